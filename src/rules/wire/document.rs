@@ -76,6 +76,13 @@ pub fn read_file(
     read_entries(entries, state)
 }
 
+/// Returns the ids of the rules in a text, without validating those rules. Returns `None` if the
+/// text is neither YAML nor JSON.
+pub fn defined_ids(text: &str) -> Option<Vec<String>> {
+    let mut documents = parse_text(text).ok()?;
+    Some(entries_of(&mut documents).iter().filter_map(RawRule::stated_id).collect())
+}
+
 /// Reads one rule in the form that `GET /v1/configuration` has under the rule's id.
 pub(crate) fn rules_under(
     id: &str,
@@ -275,6 +282,19 @@ struct RawRule<'a> {
 impl<'a> RawRule<'a> {
     fn under(id: &'a str, tree: &'a mut Tree) -> RawRule<'a> {
         RawRule { at: pointer_to("", id), id: Some(id), tree }
+    }
+
+    /// The id as the text states it, if the entry looks like a rule.
+    fn stated_id(&self) -> Option<String> {
+        let Tree::Map(keys) = &*self.tree else { return None };
+        let value = |name: &str| keys.iter().find(|(key, _)| key == name).map(|(_, tree)| tree);
+        value("data")?;
+
+        match (self.id, value("id")) {
+            (Some(id), _) => Some(id.to_owned()),
+            (None, Some(Tree::Text(id))) => Some(id.clone()),
+            (None, other) => Some(Value::from(other?.clone()).to_string()),
+        }
     }
 
     fn id_pointer(&self) -> String {

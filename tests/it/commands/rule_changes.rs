@@ -178,6 +178,39 @@ fn rules_that_no_file_has_are_deleted_only_with_consent() {
 }
 
 #[test]
+fn prune_refuses_to_delete_rule_of_skipped_file() {
+    let fleet = Fleet::start(0);
+    let commands = Commands::of(&fleet);
+    let directory = tempfile::tempdir().unwrap();
+    let folder = directory.path().to_str().unwrap();
+    let moved = directory.path().join("shop/web.yaml");
+    std::fs::create_dir(directory.path().join("shop")).unwrap();
+    std::fs::write(directory.path().join("blog.yaml"), rule("blog", "first")).unwrap();
+    std::fs::write(&moved, rule("shop", "first")).unwrap();
+    commands.ok(&["apply", folder, "--recursive", "--prune", "--yes"]);
+    std::fs::write(directory.path().join("blog.yaml"), rule("blog", "second")).unwrap();
+    let prune = |words: &[&str]| {
+        let output = run(&[words, &[folder, "--prune", "--orchestrator", &commands.0]].concat());
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+
+    for words in [&["apply", "--yes"][..], &["apply", "--dry-run"], &["diff"]] {
+        let (code, errors) = prune(words);
+
+        assert_eq!(code, Some(78), "{errors}");
+        assert!(errors.contains(moved.to_str().unwrap()), "{errors}");
+    }
+    assert_eq!(commands.json(&["get", "shop"])["version"], 1);
+    assert_eq!(commands.json(&["get", "blog"])["version"], 1);
+
+    // Once the rule is deleted deliberately, its file is only a warning.
+    commands.ok(&["delete", "shop"]);
+    let (code, errors) = prune(&["apply", "--yes"]);
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(errors.contains("warning: skipped the rules in"), "{errors}");
+}
+
+#[test]
 fn a_whole_commit_is_undone_and_rules_return_to_a_revision() {
     let fleet = Fleet::start(0);
     let commands = Commands::of(&fleet);

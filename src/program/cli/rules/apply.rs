@@ -13,7 +13,7 @@ use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::rule_files::{ParsedFiles, RulePaths, read, warn, warn_of_protected_auth_services};
 use super::site_effects::SiteEffects;
-use super::{empty_lists, never_matching};
+use super::{empty_lists, never_matching, rule_folders};
 use crate::console::client::ClientWrite;
 use crate::console::confirm::confirm;
 use crate::console::failure::CommandFailure;
@@ -21,7 +21,7 @@ use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
-    let rules = read(&paths.all()?)?;
+    let rules = read(paths)?;
     let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
     check_health_checks(&written, &[], |_| None)
         .map_err(|why| CommandFailure::configuration(why.to_string()))?;
@@ -36,7 +36,7 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
 }
 
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
-    let ParsedFiles { rules, empty_lists, .. } = arguments.what.rules().await?;
+    let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
         return Err(CommandFailure::usage("the input contains no rule"));
     }
@@ -81,6 +81,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     if arguments.prune.prune || shows_changes || has_sites(&rules) || !empty_lists.is_empty() {
         let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
+        rule_folders::check_deletions(&folders, &gone)?;
         empty_lists::check(&empty_lists, &rules, &held, &gone)?;
         effects = held.site_effects(&rules, &gone);
 

@@ -18,7 +18,7 @@ use tradewind_rules::wire::yaml::to_yaml;
 
 use super::rule_files::{ParsedFiles, RulePaths};
 use super::site_effects::SiteEffects;
-use super::{empty_lists, lost_protection, never_matching, rule_files};
+use super::{empty_lists, lost_protection, never_matching, rule_files, rule_folders};
 use crate::cli::connection::ClientArguments;
 use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::failure::CommandFailure;
@@ -65,9 +65,10 @@ struct HeldRule {
 
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure> {
     let paths = arguments.what.paths.all()?;
-    let ParsedFiles { rules, empty_lists, .. } = arguments.what.rules().await?;
+    let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
+    rule_folders::check_deletions(&folders, &gone)?;
     empty_lists::check(&empty_lists, &rules, &held, &gone)?;
 
     // Warn about rules that would never match.
@@ -111,9 +112,10 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     }
 
     let prune = if gone.is_empty() { "" } else { " --prune" };
+    let recursive = if arguments.what.paths.recursive { " --recursive" } else { "" };
     let all = plural(rules.len() + gone.len(), "rule");
     Err(CommandFailure::not_met(format!("differences in {} of {all}", differences.len()))
-        .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
+        .next(format!("tradewind apply -f {}{recursive}{prune}", paths.join(" -f "))))
 }
 
 /// Maps the id of each written rule to its new data, or to `None` if the rule is deleted.
@@ -134,7 +136,7 @@ impl FileArguments {
                 Arc::new(move |id, data| held.get(id).is_some_and(|held| held.data == *data));
             Ok(is_stored)
         };
-        rule_files::read_for_write(&self.paths.all()?, stored).await
+        rule_files::read_for_write(&self.paths, stored).await
     }
 }
 

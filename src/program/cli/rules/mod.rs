@@ -19,6 +19,7 @@ mod rollout_figures;
 pub(super) mod rollout_progress;
 pub(super) mod rule;
 pub(super) mod rule_files;
+mod rule_folders;
 pub(super) mod schema;
 pub(super) mod site_effects;
 pub(super) mod sites;

@@ -1,7 +1,7 @@
 //! Reads rules from files, directories or standard input.
 //!
-//! The problems of all files are reported together. In a directory, other files and subdirectories
-//! are skipped, with a warning if a subdirectory has rule files.
+//! The problems of all files are reported together. `rule_folders` decides which files of a directory
+//! are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -23,6 +23,7 @@ use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::warnings::warnings;
 
+use super::rule_folders::RuleFolder;
 use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
 
@@ -34,6 +35,9 @@ pub(crate) struct RulePaths {
     /// The same as PATH (repeatable)
     #[arg(short, long = "file", value_name = "PATH")]
     files: Vec<String>,
+    /// Read the subdirectories of directories too
+    #[arg(short = 'R', long)]
+    pub(super) recursive: bool,
 }
 
 impl RulePaths {
@@ -53,6 +57,39 @@ impl RulePaths {
                 .next("give a file, a directory, or - for standard input")),
         }
     }
+
+    /// Reads the text of each file once. Also returns the directories that were read.
+    fn sources(&self) -> Result<(Vec<RuleFileText>, Vec<RuleFolder>), CommandFailure> {
+        let paths = self.all()?;
+        let mut sources = Vec::new();
+        let mut folders = Vec::new();
+        let mut visited = BTreeSet::new();
+
+        for name in &paths {
+            let path = Path::new(name);
+            if name == "-" {
+                sources.push(RuleFileText::of_standard_input()?);
+            } else if path.is_dir() {
+                let folder = RuleFolder::read(path, self.recursive, &mut visited)?;
+                for file in &folder.files {
+                    sources.push(RuleFileText::of_file(file, std::fs::read(file))?);
+                }
+                folders.push(folder);
+            } else {
+                sources.push(RuleFileText::of_file(path, std::fs::read(path))?);
+            }
+        }
+
+        for folder in &folders {
+            folder.warn_of_skipped(&visited);
+        }
+
+        // A file with only comments is allowed if it is one of several, as in a directory.
+        if paths.len() > 1 || !folders.is_empty() {
+            sources.retain(|source| !source.is_blank());
+        }
+        Ok((sources, folders))
+    }
 }
 
 /// The text of a rule file, or of standard input.
@@ -67,12 +104,15 @@ struct RuleFileText {
 pub(super) struct ParsedFiles {
     pub(super) rules: Vec<ParsedRule>,
     pub(super) empty_lists: Vec<EmptyList>,
+    /// The directories from which the files were read.
+    pub(super) folders: Vec<RuleFolder>,
     warnings: Vec<String>,
 }
 
 /// Reads all rules from files, directories or standard input (`-`), and prints their warnings.
-pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, CommandFailure> {
-    parse(&all_sources(paths)?, None).map(ParsedFiles::warned)
+pub(super) fn read(paths: &RulePaths) -> Result<Vec<ParsedRule>, CommandFailure> {
+    let (sources, _) = paths.sources()?;
+    parse(&sources, None).map(ParsedFiles::warned)
 }
 
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
@@ -81,16 +121,16 @@ pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, CommandFailure> 
 /// `stored` tells which rules are unchanged. It is awaited only if a rule fails such a check. The
 /// caller must check `empty_lists` in the result.
 pub(super) async fn read_for_write(
-    paths: &[String],
+    paths: &RulePaths,
     stored: impl Future<Output = Result<IsStored, CommandFailure>>,
 ) -> Result<ParsedFiles, CommandFailure> {
-    let sources = all_sources(paths)?;
+    let (sources, folders) = paths.sources()?;
 
     // Parse once as if all rules were unchanged. If that tolerates no problem, the stored rules
     // need not be fetched.
     let all_stored: IsStored = Arc::new(|_, _| true);
     let is_stored = match parse(&sources, Some(&all_stored)) {
-        Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed),
+        Ok(parsed) if parsed.warnings.is_empty() => return Ok(ParsedFiles { folders, ..parsed }),
         Ok(_) => stored
             .await
             .inspect_err(|failure| {
@@ -100,20 +140,9 @@ pub(super) async fn read_for_write(
         Err(_) => None,
     };
 
-    parse(&sources, is_stored.as_ref()).inspect(ParsedFiles::warn)
-}
-
-fn all_sources(paths: &[String]) -> Result<Vec<RuleFileText>, CommandFailure> {
-    let mut all = Vec::new();
-    for path in paths {
-        all.extend(sources(path)?);
-    }
-
-    // A file with only comments is allowed if it is one of several, as in a directory.
-    if paths.len() > 1 {
-        all.retain(|source| !source.is_blank());
-    }
-    Ok(all)
+    let parsed = parse(&sources, is_stored.as_ref())?;
+    parsed.warn();
+    Ok(ParsedFiles { folders, ..parsed })
 }
 
 /// Parses the rules of a file that the caller has already read.
@@ -147,31 +176,6 @@ pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
             eprintln!("warning: {}: {warning}", site.id);
         }
     }
-}
-
-fn sources(file: &str) -> Result<Vec<RuleFileText>, CommandFailure> {
-    if file == "-" {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
-        return Ok(vec![RuleFileText::new("standard input".to_string(), Path::new(""), read)?]);
-    }
-
-    let path = Path::new(file);
-    let open = |path: &Path| RuleFileText::of_file(path, std::fs::read(path));
-    if !path.is_dir() {
-        return Ok(vec![open(path)?]);
-    }
-
-    let content = Directory::read(path).map_err(|error| {
-        CommandFailure::failed(format!("{} cannot be read: {error}", path.display()))
-    })?;
-    for skipped in content.directories.iter().filter(|path| has_rules(path)) {
-        let skipped = skipped.display();
-        eprintln!("warning: skipped the rules in {skipped}; to use them, name that directory");
-    }
-
-    let sources = content.files.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
-    Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
 }
 
 fn parse(
@@ -223,7 +227,7 @@ fn parse(
     }
 
     if wrong.is_empty() {
-        return Ok(ParsedFiles { rules, empty_lists, warnings });
+        return Ok(ParsedFiles { rules, empty_lists, folders: Vec::new(), warnings });
     }
 
     let count = wrong.len();
@@ -268,6 +272,12 @@ impl ParsedFiles {
 }
 
 impl RuleFileText {
+    fn of_standard_input() -> Result<RuleFileText, CommandFailure> {
+        let mut bytes = Vec::new();
+        let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
+        RuleFileText::new("standard input".to_string(), Path::new(""), read)
+    }
+
     fn of_file(
         path: &Path,
         read: std::io::Result<Vec<u8>>,
@@ -293,63 +303,44 @@ impl RuleFileText {
     }
 }
 
-/// The rule files and the subdirectories of a directory, each sorted.
-#[derive(Debug, Default)]
-struct Directory {
-    files: Vec<PathBuf>,
-    /// The visible subdirectories. Hidden directories belong to tools, such as version control and
-    /// volume mounts.
-    directories: Vec<PathBuf>,
-}
-
-impl Directory {
-    fn read(path: &Path) -> std::io::Result<Directory> {
-        let mut found = Directory::default();
-        for entry in std::fs::read_dir(path)? {
-            let path = entry?.path();
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if is_rules_file(name) && !path.is_dir() {
-                found.files.push(path);
-            } else if !name.starts_with('.') && path.is_dir() {
-                found.directories.push(path);
-            }
-        }
-
-        found.files.sort();
-        found.directories.sort();
-        Ok(found)
-    }
-}
-
-/// Whether there are rule files in this directory or below it. The subdirectories of a symbolic
-/// link are not searched, because the link may form a cycle.
-fn has_rules(path: &Path) -> bool {
-    let Ok(found) = Directory::read(path) else { return false };
-    let below = || !path.is_symlink() && found.directories.iter().any(|path| has_rules(path));
-    !found.files.is_empty() || below()
-}
-
-fn is_rules_file(name: &str) -> bool {
-    let extension = Path::new(name).extension().and_then(|extension| extension.to_str());
-    let known = |extension: &str| {
-        ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known))
-    };
-    extension.is_some_and(known) && !file_text::is_temporary(name)
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+    use crate::cli::rules::rule_folders::has_rules;
 
     fn rule(id: &str) -> String {
         format!("id: {id}\ndata: {{ respond: {{}} }}\n")
     }
 
     fn ids(path: &Path) -> Result<Vec<String>, String> {
-        let rules = read(&[path.display().to_string()]).map_err(|failure| failure.to_string())?;
+        ids_of_all(&[path], false)
+    }
+
+    fn ids_of_all(paths: &[&Path], recursive: bool) -> Result<Vec<String>, String> {
+        let paths = paths.iter().map(|path| path.display().to_string()).collect();
+        let paths = RulePaths { paths, files: Vec::new(), recursive };
+        let rules = read(&paths).map_err(|failure| failure.to_string())?;
         Ok(rules.iter().map(|rule| rule.id.to_string()).collect())
+    }
+
+    #[test]
+    fn recursive_reads_each_visible_file_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        for (folder, id) in
+            [("", "outside"), ("rules", "a"), ("rules/shop/admin", "b"), ("rules/.git", "c")]
+        {
+            std::fs::create_dir_all(at(folder)).unwrap();
+            std::fs::write(at(folder).join("rule.yaml"), rule(id)).unwrap();
+        }
+        symlink("shop", at("rules/current")).unwrap();
+        symlink("../..", at("rules/shop/up")).unwrap();
+
+        let ids = ids_of_all(&[&at("rules"), &at("rules/shop")], true);
+
+        assert_eq!(ids.unwrap(), ["a", "b"]);
     }
 
     #[test]
