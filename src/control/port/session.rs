@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn session_is_found_beside_non_ascii_cookie() {
+    fn session_is_found_among_non_ascii_cookies() {
         let sessions = Sessions::new(b"secret");
         let set = sessions.cookie("anna", NOW, u64::MAX, false);
         let line = [b"town=k\xf6ln; ", set.split(';').next().unwrap().as_bytes()].concat();

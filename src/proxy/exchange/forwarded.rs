@@ -8,7 +8,7 @@
 //! Each list begins with arbitrary bytes from the client, to which the proxies append. Lists are
 //! therefore parsed as bytes and from their end, so that their beginning cannot change the result.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
 use http::request;
@@ -245,12 +245,19 @@ fn known_scheme(stated: &[u8]) -> Option<&'static str> {
     found.map(|(_, scheme)| scheme)
 }
 
-/// Parses an IP address, with or without a port and the brackets of RFC 3986.
+/// Parses an IP address, with or without the brackets of RFC 3986. A zone and a port are ignored. The
+/// port may be obfuscated, as in `192.0.2.1:_a` (RFC 7239, section 6.3).
 fn address(sender: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(sender).ok()?;
-    let alone = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    let address = alone.parse().or_else(|_| text.parse::<SocketAddr>().map(|with| with.ip()));
-    address.ok().map(|address: IpAddr| address.to_canonical())
+    let host = match text.strip_prefix('[') {
+        Some(rest) => rest.split_once(']')?.0,
+        None => {
+            text.split_once(':').filter(|(_, port)| !port.contains(':')).map_or(text, |it| it.0)
+        }
+    };
+
+    let address: IpAddr = host.split_once('%').map_or(host, |(address, _)| address).parse().ok()?;
+    Some(address.to_canonical())
 }
 
 #[cfg(test)]

@@ -255,7 +255,7 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Ends the attempt with a failure that says nothing about the target's health.
+    /// Ends the attempt with a failure that does not affect the target's health.
     pub(super) fn excuse(&mut self) {
         self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, self.worker.clock.now());
     }

@@ -64,7 +64,7 @@ pub(crate) fn map(
     mapping.is_own_host = own_host.is_some();
 
     if presence.location {
-        let repeated = repeated_url(status, &exchange.parts);
+        let repeated = repeated_url(status, presence.set_cookie, &exchange.parts);
         edit(headers, &LOCATION, |url| mapping.location(url, repeated));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
         edit(headers, &REFRESH, |refresh| mapping.refresh(refresh));
@@ -74,12 +74,16 @@ pub(crate) fn map(
     }
 }
 
-/// Returns the request's path and query if a redirect to them would make the client repeat the
-/// request. After a POST, most redirects lead to a GET instead.
-fn repeated_url(status: StatusCode, request: &request::Parts) -> Option<&str> {
+/// Returns the request's path and query if a redirect to them would loop.
+///
+/// After a POST, most redirects lead to a GET instead. A temporary redirect that sets a cookie
+/// changes the next request too, and is how applications test whether a client accepts cookies.
+fn repeated_url(status: StatusCode, sets_cookie: bool, request: &request::Parts) -> Option<&str> {
     let keeps_method = matches!(request.method, Method::GET | Method::HEAD)
         || matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    if !status.is_redirection() || !keeps_method {
+    let is_permanent =
+        matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
+    if !status.is_redirection() || !keeps_method || sets_cookie && !is_permanent {
         return None;
     }
     request.uri.path_and_query().map(|url| url.as_str())

@@ -83,7 +83,7 @@ impl Sender<'_> {
         };
 
         // Write the request, unless its head is too large for a shared connection.
-        let large_head = match self.begin_exchange(&mut lease, body, plan) {
+        let mut large_head = match self.begin_exchange(&mut lease, body, plan) {
             Ok(large_head) => large_head,
             Err(size) => {
                 drop(lease);
@@ -103,7 +103,10 @@ impl Sender<'_> {
         let idle = self.attempt.route.payload.policy.timeouts.idle;
         let per_try = self.attempt.per_try();
         let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
-        let result = self.attempt.wait_for_head(&mut lease, &deadlines).await;
+        let result = match &mut large_head {
+            None => self.attempt.wait_for_head(&mut lease, &deadlines).await,
+            Some(head) => Box::pin(self.wait_with_large_head(head, &mut lease, &deadlines)).await,
+        };
         let waited = begun.elapsed();
         self.waited += waited;
 

@@ -127,7 +127,7 @@ pub(super) fn check_deletions(
     let cause = "--prune would delete rules that are defined in skipped files; nothing was changed";
     Err(CommandFailure::configuration(cause).evidence(Vec::from_iter(conflicts).join("\n")).next(
         "to keep the rules, add --recursive, and check that their files end in .yaml, .yml or .json; \
-         to delete them, remove their files or run `tradewind delete ID` first",
+         to delete them, remove their files or run `tradewind rule delete ID` first",
     ))
 }
 

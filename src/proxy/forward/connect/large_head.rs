@@ -1,17 +1,20 @@
 //! Sends a request with an unusually large head over HTTP/2, without endangering other requests.
 //!
 //! A head that is larger than any that the next hop has accepted is sent on an exclusive connection,
-//! as a *trial*. If the next hop then ends the connection or the stream, the request is at fault.
+//! as a *trial*. If the next hop closes the connection or resets the stream at once, the request is
+//! at fault.
+
+use std::time::Duration;
 
 use http::{Response, StatusCode};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 use tradewind_routing::plan::{
     Blame, ConnectionReuse, FailureCause, Plan, RequestDelivery, SendFailure,
 };
 
 use crate::forward::sender::{SendResult, Sender};
-use crate::forward::waiting::unless_evicted;
+use crate::forward::waiting::{Deadlines, unless_evicted};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
@@ -25,6 +28,11 @@ const REJECTIONS: [StatusCode; 3] = [
     StatusCode::URI_TOO_LONG,
     StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
 ];
+
+/// Servers reject a head as soon as they have read it. A head is taken as accepted after this time,
+/// plus the round trips in which a new connection delivers the largest head.
+const REJECTION_TIME: Duration = Duration::from_millis(400);
+const REJECTION_ROUND_TRIPS: u32 = 4;
 
 /// What is known about the size of a request's head at its next hop.
 #[derive(Clone, Copy)]
@@ -76,6 +84,31 @@ impl Sender<'_> {
         self.transmit_with(reservation, connection, plan).await
     }
 
+    /// Like `wait_for_head`, but ends the trial of a `head` that is not rejected in time. Slow
+    /// responses would otherwise make other trials wait, and a later crash would look like a rejection.
+    pub(in crate::forward) async fn wait_with_large_head(
+        &mut self,
+        head: &mut LargeHead,
+        lease: &mut Lease,
+        deadlines: &Deadlines<'_>,
+    ) -> Option<Result<Response<HeaderPresence>, ExchangeError>> {
+        while let LargeHead::OnTrial(size) = *head
+            && let Some(stream) = lease.http2()
+        {
+            let time = REJECTION_TIME + REJECTION_ROUND_TRIPS * stream.round_trip();
+            if let Ok(result) = timeout(time, self.attempt.wait_for_head(lease, deadlines)).await {
+                return result;
+            }
+
+            // A server that has not spoken yet may not have read the head either.
+            if lease.http2().is_some_and(|stream| stream.has_reached_server()) {
+                self.accept_head(size, lease);
+                *head = LargeHead::Accepted;
+            }
+        }
+        self.attempt.wait_for_head(lease, deadlines).await
+    }
+
     /// Learns from the next hop's reaction to a large head. Fails if the next hop has rejected the
     /// head without a response.
     #[cold]
@@ -86,21 +119,23 @@ impl Sender<'_> {
         lease: &mut Lease,
         plan: &Plan<'_>,
     ) -> Result<(), SendFailure> {
-        match result {
-            Ok(response) => {
-                self.large_head_answered(head, response.status(), lease);
-                Ok(())
+        match (result, head) {
+            (Err(broken), _) => {
+                return self.large_head_failure(head, broken, lease, plan).map_or(Ok(()), Err);
             }
-            Err(broken) => self.large_head_failure(head, broken, lease, plan).map_or(Ok(()), Err),
+            (Ok(response), LargeHead::OnTrial(size))
+                if !REJECTIONS.contains(&response.status()) =>
+            {
+                self.accept_head(size, lease);
+            }
+            (Ok(_), _) => {}
         }
+        Ok(())
     }
 
-    fn large_head_answered(&self, head: LargeHead, status: StatusCode, lease: &mut Lease) {
-        if let LargeHead::OnTrial(size) = head
-            && !REJECTIONS.contains(&status)
-            && let Some(stream) = lease.http2()
-        {
-            self.next_hop().learned.sharing().record_accepted(size);
+    fn accept_head(&self, size: HeadSize, lease: &mut Lease) {
+        self.next_hop().learned.sharing().record_accepted(size);
+        if let Some(stream) = lease.http2() {
             stream.end_head_trial();
         }
     }

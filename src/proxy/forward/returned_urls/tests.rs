@@ -93,16 +93,21 @@ fn redirect_to_requested_url_keeps_https() {
 }
 
 #[test]
-fn only_redirect_that_keeps_method_repeats_request() {
-    for (method, status, repeats) in
-        [("GET", 301, true), ("POST", 308, true), ("POST", 303, false), ("GET", 201, false)]
-    {
+fn only_redirect_to_identical_request_loops() {
+    for (method, status, sets_cookie, loops) in [
+        ("GET", 302, false, true),
+        ("GET", 301, true, true),
+        ("POST", 308, false, true),
+        ("GET", 302, true, false),
+        ("POST", 303, false, false),
+        ("GET", 201, false, false),
+    ] {
         let request = http::Request::builder().method(method).uri("/a?b").body(()).unwrap();
         let (request, ()) = request.into_parts();
 
-        let url = repeated_url(StatusCode::from_u16(status).unwrap(), &request);
+        let url = repeated_url(StatusCode::from_u16(status).unwrap(), sets_cookie, &request);
 
-        assert_eq!(url, repeats.then_some("/a?b"), "{method} {status}");
+        assert_eq!(url, loops.then_some("/a?b"), "{method} {status} {sets_cookie}");
     }
 }
 

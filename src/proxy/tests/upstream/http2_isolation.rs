@@ -42,6 +42,7 @@ struct TargetState {
     max_field_bytes: AtomicUsize,
     closed_connections: AtomicUsize,
     is_released: watch::Sender<bool>,
+    has_crashed: watch::Sender<bool>,
 }
 
 impl StrictTarget {
@@ -54,6 +55,7 @@ impl StrictTarget {
             max_field_bytes: MAX_FIELD_BYTES.into(),
             closed_connections: 0.into(),
             is_released: watch::Sender::new(false),
+            has_crashed: watch::Sender::new(false),
         });
 
         let shared = state.clone();
@@ -98,9 +100,11 @@ async fn serve(
     let Ok(mut connection) = builder.handshake(stream).await else { return };
     let (cancelled, mut cancellations) = mpsc::unbounded_channel();
 
+    let mut has_crashed = state.has_crashed.subscribe();
     let mut cancelled_streams = 0;
     while cancelled_streams < MAX_CANCELLATIONS {
         tokio::select! {
+            _ = has_crashed.changed() => return,
             _ = cancellations.recv() => cancelled_streams += 1,
             accepted = connection.accept() => {
                 let Some(Ok((request, response))) = accepted else { return };
@@ -302,21 +306,34 @@ fn ever_larger_heads_reuse_one_connection() {
 }
 
 #[test]
-fn burst_of_large_heads_opens_limited_connections() {
+fn slow_requests_with_large_heads_share_connections() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(20_000, Relaxed);
     let proxy = target.proxy();
     let burst = 3 * MAX_HEAD_TRIALS;
 
     let clients = Vec::from_iter((0..burst).map(|_| begin_post(&proxy, "/held", 12_000)));
-    let mut connections = target.connections_of(MAX_HEAD_TRIALS);
-    eventually("all requests are in flight", || proxy.metrics.in_flight.get() == burst as i64);
-    target.release();
+    let connections = target.connections_of(burst);
 
-    assert_eq!(connections.len(), MAX_HEAD_TRIALS);
+    assert!(connections.len() < 2 * MAX_HEAD_TRIALS, "{connections:?}");
+    assert_eq!(status_of(begin_post(&proxy, "/", 13_000)), 200);
+    target.release();
     clients.into_iter().for_each(assert_complete);
-    connections.extend(target.connections_of(burst - MAX_HEAD_TRIALS));
-    assert!(connections.len() <= MAX_HEAD_TRIALS + 1, "{connections:?}");
+}
+
+#[test]
+fn late_close_is_not_taken_for_rejected_head() {
+    let target = StrictTarget::start();
+    target.state.max_field_bytes.store(20_000, Relaxed);
+    let proxy = target.proxy();
+    let clients =
+        Vec::from_iter((0..=MAX_HEAD_TRIALS).map(|_| begin_post(&proxy, "/held", 12_000)));
+    // The last request is sent only after a trial has ended.
+    target.connections_of(clients.len());
+
+    target.state.has_crashed.send_replace(true);
+
+    assert!(clients.into_iter().map(status_of).filter(|status| *status == 502).count() >= 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use h2::RecvStream;
@@ -330,6 +330,10 @@ impl Http2Exchange {
     /// Whether the request was written to a target that has shown that it speaks HTTP/2.
     pub(crate) fn has_reached_server(&self) -> bool {
         self.unsent.is_none() && self.connection.settings.reads() > 0
+    }
+
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.connection.flow_control.round_trip()
     }
 
     /// Whether the answer to a PING on this connection is overdue.

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_head_covers_only_heads_that_are_no_larger() {
+    fn accepted_head_does_not_cover_larger_heads() {
         let compressible = size_with(&[vec![b'a'; 12_000]]).unwrap();
 
         let accepted = HeadSize::ORDINARY.raised_by(compressible);
