@@ -14,10 +14,10 @@ use crate::routes::relay_routes::settings_digest;
 use crate::transport::body::RequestBody;
 use crate::transport::headers::{FieldSink, HopHeaders};
 use crate::transport::{headers, parent_headers, relay_headers};
+use crate::upstream::head_size::HeadSize;
 use crate::upstream::http1::request;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
-use crate::upstream::http2::head_size::HeadSize;
 
 impl TargetAttempt<'_> {
     /// Writes the head for an HTTP/1.1 target, without the fields that frame the body.

@@ -22,8 +22,8 @@ use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
 use crate::transport::{read_ahead, relay_headers};
 use crate::upstream::connection_auth;
+use crate::upstream::head_size::HeadSize;
 use crate::upstream::http1::request::BodyFraming;
-use crate::upstream::http2::head_size::HeadSize;
 use crate::upstream::pool::Lease;
 use crate::upstream::sharing::{Reservation, Usage};
 

@@ -7,6 +7,7 @@ pub mod dial;
 pub mod distance;
 pub(crate) mod endpoint;
 pub mod happy_eyeballs;
+pub(crate) mod head_size;
 pub(crate) mod http1;
 pub(crate) mod http2;
 pub mod idle_budget;

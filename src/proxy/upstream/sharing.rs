@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 
-use crate::upstream::http2::head_size::HeadSize;
+use crate::upstream::head_size::HeadSize;
 
 /// How many requests may try a large head at one target concurrently. Further ones wait, and
 /// usually share a connection as soon as the target has accepted the first.

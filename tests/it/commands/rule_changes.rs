@@ -204,7 +204,7 @@ fn prune_refuses_to_delete_rule_of_skipped_file() {
     assert_eq!(commands.json(&["get", "blog"])["version"], 1);
 
     // Once the rule is deleted deliberately, its file is only a warning.
-    commands.ok(&["delete", "shop"]);
+    commands.ok(&["rule", "delete", "shop"]);
     let (code, errors) = prune(&["apply", "--yes"]);
     assert_eq!(code, Some(0), "{errors}");
     assert!(errors.contains("warning: skipped the rules in"), "{errors}");

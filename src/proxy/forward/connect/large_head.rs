@@ -18,8 +18,8 @@ use crate::forward::waiting::{Deadlines, unless_evicted};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
+use crate::upstream::head_size::HeadSize;
 use crate::upstream::http2::exchange::Http2Exchange;
-use crate::upstream::http2::head_size::HeadSize;
 use crate::upstream::pool::Lease;
 
 /// The statuses with which servers reject a large head.

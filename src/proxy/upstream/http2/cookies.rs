@@ -5,8 +5,8 @@
 
 use http::header::{COOKIE, HeaderMap, HeaderValue};
 
-use super::head_size::{ALWAYS_ORDINARY_BYTES, ORDINARY_BYTES};
 use crate::transport::http3::huffman;
+use crate::upstream::head_size::{ALWAYS_ORDINARY_BYTES, ORDINARY_BYTES};
 
 /// What the target puts between the fields when it joins them again.
 const SEPARATOR: &[u8] = b"; ";

@@ -3,7 +3,7 @@
 //! - `connection` is what the pool keeps, and `driver` performs its I/O.
 //! - `exchange` sends one request. `upload` sends its body, `sent_copy` keeps that for a retry, and
 //!   `received` reads the response body.
-//! - `head_size` finds requests that may break a connection, and `cookies` makes some of them smaller.
+//! - `cookies` splits a cookie that is too long for one field.
 //! - `observed`, `settings` and `streams` track state that h2 does not report.
 //! - `pings` probes a silent target.
 //! - `bulk` detects large transfers that occupy a connection.
@@ -14,7 +14,6 @@ pub(crate) mod connection;
 mod cookies;
 mod driver;
 pub(crate) mod exchange;
-pub(crate) mod head_size;
 mod line_quality;
 mod liveness;
 mod observed;
@@ -32,8 +31,8 @@ use http::uri::{self, Authority};
 use http::{Request, Uri, Version};
 use tradewind_model::rule::Scheme;
 
-use self::head_size::HeadSize;
 use crate::transport::headers;
+use crate::upstream::head_size::HeadSize;
 
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1).
 ///
