@@ -48,6 +48,8 @@ DISTANCE_SCENARIOS = {
     "mixed": "Four distances, one request in ten takes 1.5 s",
     "stalling": "Four distances, a quarter of the near requests stall",
     "overloaded": "Four distances, the near targets are at 130 % load",
+    "quiet-slow-target": "Two requests a second, one target is ten times slower",
+    "quiet-slow-region": "Two requests a second, the near targets are ten times slower",
 }
 SCENARIOS = POD_SCENARIOS | DISTANCE_SCENARIOS
 WORKS = {

@@ -8,7 +8,7 @@
 //! - `{certificate}` and `{key}` are PEM files, and `{both}` is one file with both.
 //! - `{access_log}` and `{dir}` are the proxy's log file and folder.
 //! - A line of a file with `{target}` or `{target_port}` is repeated for each origin, whose index
-//!   is `{number}`.
+//!   is `{number}`. `{pair}` is half of that index.
 //!
 //! With `--work site`, `{site.KEY}` expands to an entry of the table `site`. In other workloads it
 //! expands to the entry of `without_site`, or to nothing.
@@ -207,6 +207,7 @@ fn expand_targets(text: &str, targets: &[SocketAddr]) -> String {
             let line = line.replace("{target}", &targets[number].to_string());
             let line = line.replace("{target_port}", &targets[number].port().to_string());
             line.replace("{number}", &number.to_string())
+                .replace("{pair}", &(number / 2).to_string())
         })
     });
     lines.collect()

@@ -23,10 +23,10 @@ pub(crate) struct LatencyArguments {
     /// Runs of each
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Seconds that each run is measured; three times as many with pods
+    /// Seconds that each run is measured; three times as many with pods, and eight times in the quiet scenarios
     #[arg(long, default_value_t = 25)]
     seconds: u64,
-    /// Requests a second to each proxy, on average; `overloaded` and the scenarios with pods have their own rates
+    /// Requests a second to each proxy, on average; `overloaded`, the quiet scenarios and those with pods have their own rates
     #[arg(long, default_value_t = 400.0)]
     rate: f64,
     /// The seed for the arrival times and the service times of requests
@@ -143,7 +143,7 @@ async fn at_distances(
     let (from, to) = plan.trouble();
     say!(
         "\ntargets    {:?} ms away and back, {} requests at a time each, served in {} ms (median)\n\
-         requests   {rate} a second to each proxy ({:.0} % of what its targets do) unless overloaded, seed {seed}\n\
+         requests   {rate} a second to each proxy ({:.0} % of what its targets do) unless overloaded or quiet, seed {seed}\n\
          a run      {} s of warming up, {seconds} s that count; trouble from {} s to {} s of them",
         targets::ROUND_TRIPS_MS,
         targets::SERVERS,

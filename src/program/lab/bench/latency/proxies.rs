@@ -28,7 +28,7 @@ pub(super) enum LatencyContender {
     /// Another proxy, with the TOML text of its description.
     Other {
         name: String,
-        text: &'static str,
+        text: String,
     },
 }
 
@@ -59,8 +59,8 @@ impl LatencyContender {
             all.push(LatencyContender::OwnNode(hedged));
         }
 
-        for text in OTHERS {
-            let installed = Description::installed(vec![describe(text, PER_TRY)?]).pop();
+        for text in OTHERS.map(String::from).into_iter().chain([envoy_with_priorities()]) {
+            let installed = Description::installed(vec![describe(&text, PER_TRY)?]).pop();
             all.extend(installed.map(|it| LatencyContender::Other { name: it.name, text }));
         }
 
@@ -116,7 +116,9 @@ impl LatencyContender {
                 Ok(RunningProxy::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
             }
             LatencyContender::Other { text, .. } => {
-                describe(text, PER_TRY_OF_PODS)?.start(directory, pods)
+                // All pods are in one locality.
+                let text = text.replace("priority: {pair}", "priority: 0");
+                describe(&text, PER_TRY_OF_PODS)?.start(directory, pods)
             }
         }
     }
@@ -179,6 +181,14 @@ impl NodeSetup {
     }
 }
 
+/// Envoy with a priority for each pair of equally distant targets. It uses the nearest pair, and the next
+/// one only as far as the nearer targets are unhealthy.
+fn envoy_with_priorities() -> String {
+    ENVOY
+        .replace("name = \"envoy\"", "name = \"envoy-priorities\"")
+        .replace("priority: 0", "priority: {pair}")
+}
+
 fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
     Description::parse(&text.replace("{per_try}", per_try), "a description of our own")
 }
@@ -195,8 +205,9 @@ fn distances(targets: &[SocketAddr]) -> String {
     rtt + &regions
 }
 
-const OTHERS: [&str; 3] =
-    [include_str!("nginx.toml"), include_str!("haproxy.toml"), include_str!("envoy.toml")];
+const ENVOY: &str = include_str!("envoy.toml");
+const OTHERS: [&str; 4] =
+    [include_str!("nginx.toml"), include_str!("haproxy.toml"), ENVOY, include_str!("traefik.toml")];
 const NODE_FLAGS: [&str; 6] = ["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
 /// The timeout of an attempt.
 const PER_TRY: &str = "2s";

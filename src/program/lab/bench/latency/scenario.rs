@@ -34,6 +34,10 @@ pub(super) enum Scenario {
     Stalling,
     /// Nothing; the four nearest get 130 % of what they can serve, and the others serve 200 at a time
     Overloaded,
+    /// Two requests a second; it always takes ten times as long
+    QuietSlowTarget,
+    /// Two requests a second; the four nearest always take ten times as long
+    QuietSlowRegion,
     /// Nothing; a second node starts, with and without a peer that knows the targets
     Cold,
     /// Pods: each pauses for 1.2 s every 20 s, behind three instances of the proxy
@@ -107,7 +111,16 @@ impl LatencyRun {
 
 impl Scenario {
     pub(super) fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// How many of the nearest targets are always slow. These scenarios have few requests.
+    pub(super) fn slow_targets(self) -> usize {
+        match self {
+            Scenario::QuietSlowTarget => 1,
+            Scenario::QuietSlowRegion => NEAR_TARGETS,
+            _ => 0,
+        }
     }
 
     pub(super) fn fault(self) -> InjectedFault {
@@ -164,6 +177,7 @@ pub(super) async fn run(
             }
             _ => {}
         }
+        targets[..scenario.slow_targets()].iter().for_each(|it| it.set(Scenario::Slowed.fault()));
     }
 
     // Start each proxy in front of its own targets.
@@ -199,7 +213,12 @@ async fn measure_proxy(
     // Schedule the beginning and the end of the fault.
     let begun = Instant::now();
     let (from, to) = plan.trouble();
-    let troubled = &targets[..if scenario == Scenario::Stalling { NEAR_TARGETS } else { 1 }];
+    let is_quiet = scenario.slow_targets() > 0;
+    let troubled = match scenario {
+        Scenario::Stalling => &targets[..NEAR_TARGETS],
+        _ if is_quiet => &[],
+        _ => &targets[..1],
+    };
     let troubles = async {
         tokio::time::sleep_until((begun + from).into()).await;
         for target in troubled {
@@ -214,8 +233,11 @@ async fn measure_proxy(
 
     // Send the requests meanwhile, and discard those of the warm-up.
     let near_capacity = targets::capacity() * NEAR_TARGETS as f64 / targets.len() as f64;
-    let rate = if scenario == Scenario::Overloaded { OVERLOAD * near_capacity } else { plan.rate };
-    let end = WARM_UP + plan.lasting;
+    let (rate, end) = match scenario {
+        Scenario::Overloaded => (OVERLOAD * near_capacity, WARM_UP + plan.lasting),
+        _ if is_quiet => (QUIET_RATE, WARM_UP + plan.lasting * QUIET_DURATION_FACTOR),
+        _ => (plan.rate, WARM_UP + plan.lasting),
+    };
     let asking = load(rate, end, plan.seed).measure(LoadClientPool::new(at, &requests()));
     let (mut outcome, ()) = tokio::join!(asking, troubles);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
@@ -244,6 +266,9 @@ const FAULTY_TARGET: usize = 0;
 const NEAR_TARGETS: usize = 4;
 /// The load in the scenario `Overloaded`, relative to the capacity of the near targets.
 const OVERLOAD: f64 = 1.3;
+/// The requests per second of the quiet scenarios, and how many times as long they run.
+const QUIET_RATE: f64 = 2.0;
+const QUIET_DURATION_FACTOR: u32 = 8;
 /// The share of the traffic below which a proxy is considered to have left a target.
 pub(super) const LEFT_SHARE: f64 = 0.05;
 /// The unmeasured time in which the proxies learn about their targets.
