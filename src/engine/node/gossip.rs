@@ -87,7 +87,14 @@ impl Engine {
             orchestrator: digest.orchestrator,
             purges: digest.purges,
         };
-        let (want, newer) = self.receive_peer_state(peer, &remote, now);
+        let (mut want, newer) = self.receive_peer_state(peer, &remote, now);
+        if !self.peers.link(peer).is_foreign {
+            // List the missing rules even if this node will not pull them from this peer.
+            want.extend(self.missing(&remote.newer).cloned());
+            want.sort();
+            want.dedup();
+            want.truncate(limits::DIGEST_VERSIONS);
+        }
         let ComparisonMessage { marks, buckets } = self.answer_comparison(peer, &remote);
 
         // Reply with this node's own state.
@@ -260,10 +267,7 @@ impl Engine {
     /// Returns the rules for which the peer has announced a version or an override that this node
     /// lacks.
     fn lacking(&self, versions: &[(RuleId, Version)], remote: &DigestReply) -> Vec<RuleId> {
-        let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
-        let mine = |id| in_force(id).max(self.replica.waiting.version(id));
-        let versions = versions.iter().take(limits::DIGEST_VERSIONS);
-        let rules = versions.filter(|(id, theirs)| mine(id) < Some(*theirs)).map(|(id, _)| id);
+        let rules = self.missing(versions);
         let marks = remote.marks.iter().take(limits::OVERRIDE_MARKS);
         let overrides = marks.filter(|mark| self.lacks(mark)).map(|mark| &mark.id);
         let lacking: Vec<RuleId> = rules.chain(overrides).cloned().collect();
@@ -276,6 +280,14 @@ impl Engine {
             return remote.marks.iter().map(|mark| mark.id.clone()).collect();
         }
         lacking
+    }
+
+    /// Returns the rules for which `versions` has a higher version than this node.
+    fn missing<'v>(&self, versions: &'v [(RuleId, Version)]) -> impl Iterator<Item = &'v RuleId> {
+        let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
+        let mine = move |id| in_force(id).max(self.replica.waiting.version(id));
+        let versions = versions.iter().take(limits::DIGEST_VERSIONS);
+        versions.filter(move |(id, theirs)| mine(id) < Some(*theirs)).map(|(id, _)| id)
     }
 
     /// Pulls single rules from a peer, as far as the limits on pulls allow. Returns the ids that

@@ -642,8 +642,8 @@ impl NeighbourCandidate {
     }
 }
 
-/// Updates a smoothed round trip. The new sample has a weight of one eighth, as in TCP (RFC 6298,
-/// section 2).
+/// Updates a smoothed round trip. A longer sample has a weight of one eighth, as in TCP (RFC 6298,
+/// section 2). A shorter one replaces it, because delays can only add to the distance.
 fn smooth(old: Option<Duration>, sample: Duration) -> Duration {
-    old.map_or(sample, |old| (old * 7 + sample) / 8)
+    old.map_or(sample, |old| sample.min((old * 7 + sample) / 8))
 }

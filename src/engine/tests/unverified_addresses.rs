@@ -150,3 +150,31 @@ fn a_whole_fleet_of_liars_makes_a_node_knock_seldom() {
     // Waits of 4, 8, … 256 s: eight questions in ten minutes, each with its digests and one pull.
     assert!(each <= 8 * 5, "{each} requests to one address: {knocks:?}");
 }
+
+#[test]
+fn reply_lists_missing_rules_that_are_not_pulled() {
+    let mut engine = new_engine();
+    let missing = RuleId::parse("x").unwrap();
+
+    // Only the first digest from an unverified address causes a pull.
+    for version in 1..=3 {
+        let digest = Digest {
+            from: PeerCard::unknown(at(200, 7500)),
+            cluster: None,
+            head: None,
+            beacon: None,
+            overrides: None,
+            versions: vec![(missing.clone(), Version::new(version).unwrap())],
+            marks: Vec::new(),
+            orchestrator: String::new(),
+            purges: None,
+        };
+        engine.handle(moment(version), Input::DigestReceived { ticket: Ticket(version), digest });
+
+        let wanted = std::iter::from_fn(|| engine.poll()).find_map(|effect| match effect {
+            Effect::ReplyDigest { reply, .. } => Some(reply.want),
+            _ => None,
+        });
+        assert_eq!(wanted.unwrap(), std::slice::from_ref(&missing));
+    }
+}

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::{PeerCredentials, Signer};
@@ -96,7 +97,7 @@ pub(crate) enum PeerError {
 }
 
 /// A response extension with the time at which the last attempt was sent. Round trips are measured
-/// from this time, to exclude earlier attempts that only fetched a challenge.
+/// from this time, to exclude the handshakes and earlier attempts that only fetched a challenge.
 #[derive(Clone, Copy)]
 struct SentAt(Instant);
 
@@ -369,11 +370,7 @@ impl PeerClient {
             let covered = (&method, peer, path);
             self.signer.apply(&credentials, covered, &content, request.headers_mut());
 
-            let sent = SentAt(Instant::now());
-            let response = self.client.send(request).await.map_err(|error| match error {
-                HttpError::Timeout => PeerError::Late,
-                _ => PeerError::Unreachable,
-            })?;
+            let (response, sent) = self.send_timed(request).await?;
 
             // Repeat the request if the peer has asked for other credentials instead of answering.
             let status = response.status();
@@ -381,7 +378,7 @@ impl PeerClient {
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
             if again && !is_answer && left > 0 {
                 // The body is read to its end, so that the connection can be reused.
-                read_body(response.map(Body::new), REPLY_BYTES).await?;
+                read_body(response, REPLY_BYTES).await?;
                 continue;
             }
 
@@ -389,6 +386,31 @@ impl PeerClient {
                 response.map(|body| self.bytes.watch(path, TransferDirection::In, body));
             response.extensions_mut().insert(sent);
             return Ok(response);
+        }
+    }
+
+    /// Sends one request. Also returns when its connection was ready.
+    async fn send_timed(
+        &self,
+        mut request: Request<Bytes>,
+    ) -> Result<(Response<Body>, SentAt), PeerError> {
+        let mut connection = capture_connection(&mut request);
+        let mut sent = SentAt(Instant::now());
+        let connecting = async {
+            drop(connection.wait_for_connection_metadata().await);
+            sent = SentAt(Instant::now());
+            std::future::pending().await
+        };
+
+        let response = tokio::select! {
+            biased;
+            response = self.client.send(request) => response,
+            never = connecting => never,
+        };
+        match response {
+            Ok(response) => Ok((response.map(Body::new), sent)),
+            Err(HttpError::Timeout) => Err(PeerError::Late),
+            Err(_) => Err(PeerError::Unreachable),
         }
     }
 }

@@ -85,16 +85,25 @@ pub fn latency_info_to_json(
     let rows = rows.iter().take(limits::LATENCY_ROWS).map(|row| {
         let addresses = addresses.get(&row.target).into_iter().flatten().map(address_json);
         let handicap = handicaps.get(&row.target).cloned();
-        (row.target.clone(), RowJson { addresses: addresses.collect(), handicap, ..row.to_wire() })
+        let mut json = RowJson { addresses: addresses.collect(), handicap, ..row.to_wire() };
+        for ms in [&mut json.latency_ms, &mut json.net_ms, &mut json.svc_ms] {
+            *ms = ms.and_then(rounded_ms);
+        }
+        (row.target.clone(), json)
     });
     write(&TableJson { targets: rows.collect(), places })
+}
+
+/// Rounds milliseconds to microseconds. Returns `None` for a number that JSON cannot express.
+pub(super) fn rounded_ms(ms: f64) -> Option<f64> {
+    Some((ms * 1e3).round() / 1e3).filter(|ms| ms.is_finite())
 }
 
 fn address_json(of: &AddressLatency) -> AddressJson {
     AddressJson {
         address: of.address.to_string(),
         state: of.state,
-        latency_ms: of.latency_ms.filter(|ms| ms.is_finite()),
+        latency_ms: of.latency_ms.and_then(rounded_ms),
     }
 }
 

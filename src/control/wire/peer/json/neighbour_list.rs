@@ -59,7 +59,7 @@ message!(ListedNeighbour as NeighbourJson {
     kind = SkipInvalid,
     rtt_ms = AsIs,
     since,
-}, written = |_, json| json.rtt_ms = json.rtt_ms.filter(|rtt| rtt.is_finite()));
+}, written = |_, json| json.rtt_ms = json.rtt_ms.and_then(super::latency_info::rounded_ms));
 
 /// A neighbour list as JSON; at most `limits::NEIGHBOUR_LIST` entries.
 pub fn neighbour_list_to_json(list: &[ListedNeighbour]) -> Vec<u8> {

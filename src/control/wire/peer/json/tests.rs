@@ -315,6 +315,18 @@ fn lists_are_bounded() {
 }
 
 #[test]
+fn times_are_rounded_to_microseconds() {
+    let text =
+        br#"{"targets": {"x": {"latencyMs": 4.100000381, "netMs": 0.0004, "svcMs": 3.9996}}}"#;
+    let rows = latency_info_from_json(text).unwrap();
+
+    let written = latency_info_to_json(&rows, &BTreeMap::new(), &BTreeMap::new(), None);
+
+    let row = latency_info_from_json(&written).unwrap().remove(0);
+    assert_eq!([row.latency_ms, row.net_ms, row.svc_ms], [4.1, 0.0, 4.0]);
+}
+
+#[test]
 fn absurd_latencies_come_through_for_the_reader_to_clamp() {
     let text = br#"{"targets": {"x": {"latencyMs": -1e300, "netMs": null, "source": "dream"}}}"#;
     let rows = latency_info_from_json(text).unwrap();
