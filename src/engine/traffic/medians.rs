@@ -1,5 +1,7 @@
 //! Tracks the usual latency of a rule or target, and decides when a latency is slow.
 
+use std::time::Duration;
+
 use tradewind_model::moment::Moment;
 
 use super::arrival::RegionIndex;
@@ -9,6 +11,8 @@ use crate::times::TIMES;
 /// The smoothing factor, per ten seconds, with which the usual latency follows a lower median.
 const FALL_GAIN: f64 = 0.3;
 const RISE_GAIN: f64 = 0.01;
+/// Slow medians that are this far apart come from different requests.
+const LASTING_SLOWNESS: Duration = Duration::from_secs(30);
 /// A latency is slow above this multiple of the usual latency, plus a margin.
 const SLOW_FACTOR: f64 = 2.5;
 const TARGET_MARGIN_MS: f64 = 20.0;
@@ -26,6 +30,8 @@ pub struct Median {
     pub(super) at: Moment,
     /// The last time at which the median was not slow.
     timely: Moment,
+    /// When the median was first slow, if it is now.
+    slow_since: Option<Moment>,
 }
 
 /// The median from each region, sorted by region index.
@@ -36,17 +42,24 @@ impl Median {
     /// Returns `known` updated with the new median `last_ms`. The usual latency falls quickly and
     /// rises slowly. A slow latency becomes the usual one only after `BLAME_PERIOD`.
     pub(crate) fn after(known: Option<&Median>, last_ms: f64, now: Moment) -> Median {
-        let first = Median { last_ms, usual_ms: last_ms, at: now, timely: now };
-        let Some(&Median { usual_ms, timely, .. }) = known else { return first };
+        let first = Median { last_ms, usual_ms: last_ms, at: now, timely: now, slow_since: None };
+        let Some(&Median { usual_ms, timely, slow_since, .. }) = known else { return first };
 
         if !is_slow(last_ms, usual_ms) {
             let gain = if last_ms < usual_ms { FALL_GAIN } else { RISE_GAIN };
             Median { usual_ms: usual_ms + (last_ms - usual_ms) * gain, ..first }
         } else if now.since(timely) < BLAME_PERIOD {
-            Median { usual_ms, timely, ..first }
+            Median { usual_ms, timely, slow_since: slow_since.or(Some(now)), ..first }
         } else {
             first
         }
+    }
+
+    /// Whether the median has been slow repeatedly, and is not yet accepted as usual. Nodes seldom test
+    /// such a target, so a lack of requests does not show that it has recovered.
+    fn is_lastingly_slow(&self, now: Moment) -> bool {
+        self.slow_since.is_some_and(|since| self.at.since(since) >= LASTING_SLOWNESS)
+            && now.since(self.timely) < BLAME_PERIOD
     }
 
     /// The latency above which visitors notice that a response is slow.
@@ -76,7 +89,13 @@ impl Medians {
     }
 
     pub(super) fn prune(&mut self, now: Moment) {
-        self.0.retain(|(_, median)| now.since(median.at) < TIMES.traffic_retention);
+        self.0.retain(|(_, median)| {
+            now.since(median.at) < TIMES.traffic_retention || median.is_lastingly_slow(now)
+        });
+    }
+
+    pub(super) fn has_lasting_slowness(&self, now: Moment) -> bool {
+        self.0.iter().any(|(_, median)| median.is_lastingly_slow(now))
     }
 
     fn position(&self, region: RegionIndex) -> Result<usize, usize> {
@@ -103,4 +122,27 @@ pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
 /// Whether a latency is much higher than the usual one.
 pub(super) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
     last_ms > usual_ms * SLOW_FACTOR + TARGET_MARGIN_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traffic::arrival::RegionNames;
+
+    #[test]
+    fn only_repeated_slowness_outlasts_lack_of_requests() {
+        let at = |seconds| Moment::START + Duration::from_secs(seconds);
+        let region = RegionNames::default().number("fra");
+        for (slow_at, pruned_at, is_kept) in
+            [(&[10][..], 900, false), (&[10, 100], 900, true), (&[10, 100], 4_000, false)]
+        {
+            let mut medians = Medians::default();
+            medians.follow(region, 20.0, at(0));
+            slow_at.iter().for_each(|second| medians.follow(region, 400.0, at(*second)));
+
+            medians.prune(at(pruned_at));
+
+            assert_eq!(medians.get(region).is_some(), is_kept, "{slow_at:?}, {pruned_at}");
+        }
+    }
 }

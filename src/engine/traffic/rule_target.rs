@@ -131,7 +131,7 @@ impl RuleTarget {
     pub(super) fn prune(&mut self, now: Moment) -> bool {
         self.medians.prune(now);
         self.rejections.take_if(|it| it.last_second() + REJECTION_SECONDS < second(now));
-        now.since(self.heard) < TIMES.traffic_retention
+        now.since(self.heard) < TIMES.traffic_retention || self.medians.has_lasting_slowness(now)
     }
 
     /// How the target fails, if it has answered no node lately.
