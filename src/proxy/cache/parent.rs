@@ -10,7 +10,7 @@ use std::time::Duration;
 use http::Response;
 use http::header::{HeaderMap, HeaderName};
 use http::uri::PathAndQuery;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::rule::ports::RulePorts;
@@ -33,7 +33,7 @@ use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
 use crate::transport::parent_headers;
 use crate::transport::parent_headers::ParentResult;
-use crate::transport::relay_headers::RelayFailure;
+use crate::transport::relay_headers::{self, RelayFailure};
 
 /// How long a parent waits for a purge that the child has already applied. Most purges arrive
 /// within this time.
@@ -115,6 +115,7 @@ impl ChildRequest {
             slice: None,
         };
 
+        let begun = Instant::now();
         let CacheResponse { result, target, status, .. } =
             sliced_body::serve(cache, exchange, request).await;
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
@@ -130,6 +131,9 @@ impl ChildRequest {
         let upstream = target.and_then(|target| route.payload.upstreams.get(target));
         let value = upstream.and_then(|upstream| result.value(&upstream.known.text));
         response.headers_mut().insert(parent_headers::CACHE, value.ok_or(RelayFailure::Relay)?);
+        let net_ms = upstream.map_or(0.0, |upstream| upstream.known.cell.net_ms());
+        let service = begun.elapsed().saturating_sub(Duration::from_secs_f64(net_ms / 1e3));
+        relay_headers::set_waited(response.headers_mut(), service);
         status.append_to(&exchange.worker.node, response.headers_mut());
         Ok(response)
     }

@@ -53,7 +53,8 @@ impl Tester {
             .header(relay_headers::SETTINGS, format!("{:x}", settings_digest(&self.route, target)))
             .header(relay_headers::PADDING, &PADDING[..])
             .body(self.body());
-        let Ok((head, _)) = probe::send(&relay.endpoint, request, &self.worker.pool).await else {
+        let Ok((head, _)) = probe::send(&relay.endpoint, request, &self.worker.pool, drop).await
+        else {
             return TestResult::Failed;
         };
 

@@ -179,7 +179,7 @@ impl Tester {
         match (&self.question, self.check(target)) {
             (TestQuestion::AnswersHello(hello), _) => {
                 match pool.open_apart(&endpoint.for_bytes()).await {
-                    Ok(mut lease) => lease.send_hello(hello).await,
+                    Ok((mut lease, _)) => lease.send_hello(hello).await,
                     Err(_) => false,
                 }
             }
@@ -206,7 +206,7 @@ impl Tester {
         // for a method that it does not allow.
         for method in [Method::OPTIONS, Method::HEAD] {
             let request = self.root_request(target, method).body(self.body());
-            match probe::send(endpoint, request, &self.worker.pool).await {
+            match probe::send(endpoint, request, &self.worker.pool, drop).await {
                 Ok((head, _)) => return is_from_application(head.status()),
                 Err(RequestFailure::ConnectionEnded) => {}
                 Err(_) => return false,

@@ -110,10 +110,13 @@ impl<'r> TargetAttempt<'r> {
     pub(super) fn announce(&mut self, exchange: &Exchange) {
         exchange.recorder.attempt(self.index);
 
-        if let Some(observation) = self.observation.as_mut()
-            && observation.attempt.is_watched()
-            && observation.ask_for(self.route, exchange.parts.uri.path())
-        {
+        let watched = self.observation.as_mut().filter(|it| it.attempt.is_watched());
+        let Some(observation) = watched else { return };
+        if exchange.sticky.target.is_some() {
+            observation.attempt.bind();
+        }
+
+        if observation.ask_for(self.route, exchange.parts.uri.path()) {
             Tester::new(exchange, self.route, TestQuestion::Answers)
                 .compare_in_background(self.index);
         }
@@ -355,6 +358,13 @@ impl<'r> TargetAttempt<'r> {
         if let Some(mut observation) = self.observation.take() {
             observation.set_due(&self.route.payload, None);
             observation.end(self.route, self.worker, RequestOutcome::Abandoned, now);
+        }
+    }
+
+    /// Records that a parent has fetched the response, and how long it `waited` for the target.
+    pub(super) fn fetched_by_parent(&mut self, waited: Option<Duration>) {
+        if let Some(observation) = &mut self.observation {
+            observation.attempt.measured_elsewhere(waited);
         }
     }
 

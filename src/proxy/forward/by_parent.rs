@@ -150,6 +150,7 @@ impl Sender<'_> {
         result: ParentResult,
         target: usize,
     ) -> TargetResponse {
+        let waited_ms = relay_headers::number(response.head.headers(), &relay_headers::WAITED);
         relay_headers::remove_all(response.head.headers_mut());
         let answer = ParentAnswer { node: parent.node.clone(), result, target };
         response.head.extensions_mut().insert(answer);
@@ -159,6 +160,8 @@ impl Sender<'_> {
         attempt.target().endpoint.learned.paths.set_blockage(None);
         match result {
             ParentResult::Miss => {
+                let waited = waited_ms.map(|ms: f64| Duration::try_from_secs_f64(ms / 1e3));
+                attempt.fetched_by_parent(waited.and_then(Result::ok));
                 path_over(parent, attempt.route, attempt.index).reached(response.at)
             }
             ParentResult::Hit => attempt.withdraw(response.at),

@@ -115,6 +115,9 @@ pub(super) fn pick_target(
             };
             let candidates = (upstreams.len(), candidate);
 
+            if let Some(group) = &state.group {
+                selector.join(group);
+            }
             let picked =
                 state.shortlist.pick((criteria, steering), candidates, selector, now, rng, tried);
 
@@ -134,13 +137,7 @@ pub(super) fn pick_target(
                     }
                 };
 
-                for index in pick::unmeasured(
-                    (candidates.0, if_needed),
-                    chosen,
-                    of_rule.is_some(),
-                    selector,
-                    now,
-                ) {
+                for index in pick::unmeasured((candidates.0, if_needed), chosen, selector, now) {
                     measure_distance(&exchange.worker, &upstreams[index]);
                 }
             }

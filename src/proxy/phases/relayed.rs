@@ -225,8 +225,7 @@ async fn pass_on(
     let (mut response, waited) =
         for_node::send(exchange, route, target, body, body_deadline).await?;
 
-    let waited = HeaderValue::from_bytes(format!("{:.1}", waited.as_secs_f64() * 1e3).as_bytes());
-    response.headers_mut().extend(waited.map(|it| (relay_headers::WAITED, it)));
+    relay_headers::set_waited(response.headers_mut(), waited);
     Ok(response)
 }
 

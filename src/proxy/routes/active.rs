@@ -27,7 +27,7 @@ use tradewind_routing::balance::levels::{Level, keeps_client};
 use tradewind_routing::balance::pick::{Candidate, LastResortScope};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
-use tradewind_routing::balance::{RuleCells, Selector, Shortlist, Standing, TargetCell};
+use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, Standing, TargetCell};
 use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
@@ -71,6 +71,8 @@ pub struct ListState {
     /// idle rules on a large pool need no memory for each target.
     counters: OnceLock<Box<[OnceLock<CountedAt>]>>,
     pub(crate) shortlist: Shortlist,
+    /// What the rules with the same targets learn together, if the rule balances by latency.
+    pub(crate) group: Option<Arc<RuleGroup>>,
 }
 
 /// A resolved list of targets, which several rules can share.
@@ -191,7 +193,11 @@ impl TargetList {
 impl Upstreams {
     /// Creates a rule's upstreams from a list, and adapts the rule's counters and selector to that
     /// list.
-    pub(super) fn new(list: Arc<TargetList>, stats: &RuleStats) -> Upstreams {
+    pub(super) fn new(
+        list: Arc<TargetList>,
+        stats: &RuleStats,
+        group: Option<Arc<RuleGroup>>,
+    ) -> Upstreams {
         stats.counters.set_targets(list.addresses.len(), |address| list.includes(address));
         stats.selector.set_target_count(list.upstreams.len());
         if list.upstreams.first().is_some_and(|upstream| upstream.set.is_some()) {
@@ -203,7 +209,7 @@ impl Upstreams {
             ([only], None, None) => {
                 Upstreams::One(only.clone(), stats.counters.target(&only.known.endpoint.address, 1))
             }
-            _ => Upstreams::Many(list, Arc::default()),
+            _ => Upstreams::Many(list, Arc::new(ListState { group, ..ListState::default() })),
         }
     }
 

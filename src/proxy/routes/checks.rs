@@ -146,6 +146,13 @@ impl TargetCheck {
         changed
     }
 
+    /// Records the round trip of a probe's connection as the distance of the target.
+    pub(super) fn connected(&self, round_trip: Duration, now: Moment) {
+        if let Some(cell) = &*self.cell.load() {
+            cell.observe_connect(round_trip, now);
+        }
+    }
+
     /// Notifies target selection that the check passes. `had_failed` means that it has just
     /// recovered.
     fn passed(&self, had_failed: bool, now: Moment) {

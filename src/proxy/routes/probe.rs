@@ -1,11 +1,13 @@
 //! One probe of a health check: a GET, a request of grpc.health.v1, or a TCP connection.
 //!
 //! A probe always uses a new connection, and fails if it exceeds its timeout. The address policy
-//! applies as for requests. Probes are not used as latency samples.
+//! applies as for requests. A probe's connection measures the distance of the target, but its response
+//! is not a latency sample.
 
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
@@ -84,18 +86,20 @@ async fn probe_host(
     let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
     let endpoint = special.as_deref().unwrap_or(endpoint);
     let progress = BodyProgress::new(clock, Instant::now());
+    let connected = |round_trip| check.connected(round_trip, clock.now());
 
     match &check.health.probe {
         Probe::Tcp if check.options.has_dialogue() => {
-            let (lease, _) = pool.open_for_one_exchange(endpoint, true).await?;
+            let (lease, round_trip) = pool.open_for_one_exchange(endpoint, true).await?;
+            round_trip.into_iter().for_each(connected);
             let (stream, _) = lease.into_stream().ok_or(RequestFailure::Internal)?;
             tcp_dialogue::run(stream, &check.options, deadline).await
         }
-        Probe::Tcp => Ok(pool.reach(endpoint).await.map(drop)?),
+        Probe::Tcp => Ok(pool.reach(endpoint).await.map(connected)?),
         Probe::Http(path) => {
             let request = request(endpoint, host, Method::GET, path).header(ACCEPT, "*/*");
             let request = with_headers(request, check).body(RequestBody::empty(&progress));
-            let status = send(endpoint, request, pool).await?.0.status();
+            let status = send(endpoint, request, pool, connected).await?.0.status();
             if check.options.passes(status.as_u16()) {
                 Ok(())
             } else {
@@ -109,7 +113,7 @@ async fn probe_host(
                 .header(TE, "trailers");
             let request = with_headers(request, check).body(RequestBody::own(body, &progress));
 
-            let (head, lease) = send(endpoint, request, pool).await?;
+            let (head, lease) = send(endpoint, request, pool, connected).await?;
             let status = head.status();
             if status != StatusCode::OK {
                 return Err(ProbeFailure::Status(status));
@@ -155,16 +159,18 @@ pub(crate) fn request(
 }
 
 /// Sends a request on a new connection. Returns the response head, and the connection from which to
-/// read the body.
+/// read the body. `connected` receives the round trip of the connection.
 ///
 /// An invalid `request` is an internal error, because it is built from a validated rule.
 pub(crate) async fn send(
     endpoint: &Endpoint,
     request: http::Result<Request<RequestBody>>,
     pool: &Rc<ConnectionPool>,
+    connected: impl FnOnce(Duration),
 ) -> Result<(Response<HeaderPresence>, Lease), RequestFailure> {
     let mut request = request.map_err(|_| RequestFailure::Internal)?;
-    let mut lease = pool.open_apart(endpoint).await?;
+    let (mut lease, round_trip) = pool.open_apart(endpoint).await?;
+    connected(round_trip);
 
     if lease.is_http2() {
         // No client headers are passed, because the request already has `TE` if it needs it.

@@ -152,14 +152,15 @@ async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
     }
 }
 
-/// Measures targets without recent traffic, periodically.
+/// Measures targets without recent traffic, periodically and after each import from peers.
 async fn measure_unvisited(
     routes: Arc<Mutex<RoutesState>>,
     pool: Rc<ConnectionPool>,
     clock: Clock,
 ) {
+    let imports = routes.locked().imports();
     loop {
-        sleep(MEASURE_INTERVAL).await;
+        let _ = timeout(MEASURE_INTERVAL, imports.notified()).await;
         visit(&routes, &pool, clock.now()).await;
     }
 }
@@ -174,6 +175,7 @@ pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<ConnectionPool>
     let mut visiting = JoinSet::new();
     for known in unvisited {
         let pool = pool.clone();
+        known.cell.begin_visit();
         visiting.spawn_local(async move {
             // Without a connection the estimate stays as it is.
             if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&known.endpoint)).await {

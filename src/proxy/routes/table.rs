@@ -5,6 +5,7 @@
 //! server name, because results for one server name do not apply to another. That state survives
 //! changes of rules, and is dropped with the last rule that has the target.
 
+mod groups;
 mod names;
 mod pools;
 mod predecessors;
@@ -32,6 +33,7 @@ use tradewind_routing::balance::sticky::CookieKey;
 use tradewind_routing::matching::expression::RegexRefused;
 use tradewind_routing::matching::table::{Route, Table};
 
+use self::groups::RuleGroups;
 use self::names::NameState;
 use self::pools::PoolState;
 use crate::routes::active::{
@@ -65,6 +67,9 @@ pub struct RoutesState {
     names: NameState,
     targets: BTreeMap<TargetKey, Weak<KnownTarget>>,
     new_targets: Vec<Weak<KnownTarget>>,
+    groups: RuleGroups,
+    /// Notified when peers have reported targets whose distance this node should measure.
+    imported: Arc<Notify>,
     policies: RecentPolicies,
     checks: Checks,
     auth_sources: Arc<AuthSources>,
@@ -95,6 +100,8 @@ impl RoutesState {
         RoutesState {
             targets: BTreeMap::new(),
             new_targets: Vec::new(),
+            groups: RuleGroups::default(),
+            imported: Arc::default(),
             policies: RecentPolicies::default(),
             checks: Checks::default(),
             auth_sources: Arc::default(),
@@ -255,7 +262,7 @@ impl RoutesState {
         });
 
         let stats: Arc<RuleStats> = Arc::default();
-        let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
+        let upstreams = Upstreams::new(self.target_list(id, rule), &stats, None);
         let policy = self.policies.of(id, &bare, &self.auth_sources);
         let payload = ActiveRule { upstreams, stats, policy, version };
 
@@ -337,7 +344,9 @@ impl RoutesState {
             stats
         });
 
-        let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
+        let list = self.target_list(id, rule);
+        let group = self.groups.of(rule, &list);
+        let upstreams = Upstreams::new(list, &stats, group);
         let policy = self.policies.of(id, rule, &self.auth_sources);
         if let Some(replaced) = self.table.route(id) {
             policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);

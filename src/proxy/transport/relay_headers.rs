@@ -94,6 +94,12 @@ pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &HeaderName) -> Opti
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
+/// Reports how long this node has waited for the target.
+pub(crate) fn set_waited(headers: &mut HeaderMap, waited: Duration) {
+    let value = HeaderValue::from_bytes(format!("{:.1}", waited.as_secs_f64() * 1e3).as_bytes());
+    headers.extend(value.map(|value| (WAITED, value)));
+}
+
 /// Removes all `tradewind-*` fields.
 pub(crate) fn remove_all(headers: &mut HeaderMap) {
     remove_matching(headers, |name| is_between_nodes(name.as_str()));

@@ -262,9 +262,9 @@ impl ConnectionPool {
     pub(crate) async fn open_apart(
         self: &Rc<Self>,
         to: &Endpoint,
-    ) -> Result<Lease, RequestFailure> {
-        let (opened, _) = self.dialer.open(to, false).await?;
-        Ok(self.lease(Carrier::apart(opened), false, to))
+    ) -> Result<(Lease, Duration), RequestFailure> {
+        let (opened, round_trip) = self.dialer.open(to, false).await?;
+        Ok((self.lease(Carrier::apart(opened), false, to), round_trip))
     }
 
     /// The addresses of a target, for its health checks.

@@ -50,6 +50,8 @@ pub struct Attempt {
     place: Option<PlaceLocation>,
     /// The attempt's entry in the history of its place, if it was sampled.
     entry: Option<SampleIndex>,
+    /// The same in the history of the rule's group.
+    group_entry: Option<SampleIndex>,
     /// The service time so far. It is 0 until the response head arrives.
     service_ms: f32,
     /// The hashes of the request path. They are computed only for measured attempts and during a
@@ -64,6 +66,10 @@ pub struct Attempt {
     /// Whether another attempt answered the request first. If so, this attempt's time is recorded
     /// for its target, but is left out of the rule's usual response times.
     has_lost: bool,
+    /// Whether another node has fetched the response. `service_ms` is then what that node measured.
+    is_indirect: bool,
+    /// Whether the client is bound to the target, so that the request was not balanced.
+    is_bound: bool,
     /// Whether the response body was abandoned before its end.
     is_left: bool,
     /// Whether the attempt's errors apply to all rules of the target. Only `compat` sets this.
@@ -105,7 +111,7 @@ impl Attempt {
 
     /// Whether the caller should measure the duration of the response body.
     pub fn times_body(&self) -> bool {
-        self.is_measured && self.place.is_some() || self.entry.is_some()
+        self.is_measured && self.place.is_some() || self.is_sampled()
     }
 
     /// Adds the wait for one part of the response body to the service time.
@@ -123,6 +129,19 @@ impl Attempt {
         self.has_lost = true;
     }
 
+    /// Records that the client is bound to the target, such as by a cookie. Its requests may all be slow
+    /// ones, so they do not show whether the target is slower than others.
+    pub fn bind(&mut self) {
+        self.is_bound = true;
+    }
+
+    /// Records that another node has fetched the response, and `waited` so long for the target. The way
+    /// through that node is not the target's latency. Without a time, the rule's median is assumed.
+    pub fn measured_elsewhere(&mut self, waited: Option<Duration>) {
+        self.is_indirect = true;
+        self.service_ms = waited.map_or(self.profile.median(), millis).min(MAX_MS) as f32;
+    }
+
     /// Whether the wait for the response is tracked. A tracked attempt helps to detect hangs, and
     /// adds more load to its target the longer it waits.
     #[inline]
@@ -130,10 +149,8 @@ impl Attempt {
         self.has_choice && self.profile.is_known()
     }
 
-    fn record(&self, place: Option<&Place>, time: Time) {
-        if let (Some(place), Some(entry)) = (place, self.entry) {
-            place.history.record(entry, self.begun, time);
-        }
+    fn is_sampled(&self) -> bool {
+        self.entry.is_some() || self.group_entry.is_some()
     }
 
     fn took_ms(&self, now: Moment) -> f64 {
@@ -164,7 +181,8 @@ impl TargetCell {
             place.requests.add(now);
             self.address.requests.add(now);
             attempt.place = Some(place.location);
-            attempt.entry = self.add_to_history(place, selector, now);
+            attempt.is_measured |= self.address.slowness.awaits_test();
+            self.add_to_history(&mut attempt, place, selector);
         }
 
         self.start_waiting(&attempt, place.as_deref());
@@ -182,7 +200,7 @@ impl TargetCell {
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
             let place = selector.place_at(attempt.place);
-            self.stop_waiting(attempt, place.as_deref(), Time::Unknown);
+            self.stop_waiting(attempt, selector, place.as_deref(), Time::Unknown);
             self.excuse(attempt, place.as_deref());
 
             attempt.stage = AttemptStage::Sending;
@@ -199,13 +217,14 @@ impl TargetCell {
             return;
         }
 
-        self.stop_waiting(attempt, None, Time::Unknown);
+        self.stop_waiting(attempt, selector, None, Time::Unknown);
         attempt.stage = AttemptStage::Waiting;
         attempt.begun = since.max(attempt.begun);
 
         let place = selector.place_at(attempt.place);
-        attempt.entry =
-            place.as_ref().and_then(|place| self.add_to_history(place, selector, attempt.begun));
+        if let Some(place) = &place {
+            self.add_to_history(attempt, place, selector);
+        }
         self.start_waiting(attempt, place.as_deref());
     }
 
@@ -220,7 +239,7 @@ impl TargetCell {
         }
     }
 
-    fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, time: Time) {
+    fn stop_waiting(&self, attempt: &Attempt, rule: &Selector, place: Option<&Place>, time: Time) {
         if attempt.stage == AttemptStage::Sending {
             for health in self.healths() {
                 health.ejection.sending.fetch_sub(1, Relaxed);
@@ -241,23 +260,29 @@ impl TargetCell {
             }
         }
 
-        attempt.record(place, time);
+        if let Some(place) = place {
+            attempt.record(place, rule, time);
+        }
     }
 
     /// Records a response head without an error. The outcome still depends on the body.
     pub fn respond(&self, attempt: &mut Attempt, now: Moment, selector: &Selector) {
         // Split the latency into the round trip and the service time.
-        let took = attempt.took_ms(now);
-        self.address.distance.responded(took, now);
+        let mut took = attempt.took_ms(now);
+        if !attempt.is_indirect {
+            self.address.distance.responded(took, now);
+        } else if attempt.service_ms > 0.0 {
+            took = self.net_ms() + f64::from(attempt.service_ms);
+        }
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
 
         let place = selector.place_at(attempt.place);
 
         // End the wait for the head. If the rule streams, a bound of 0 lets the sampled time grow
         // until the body ends. In other rules, that growth might only measure a slow client.
-        let streams = attempt.entry.is_some() && selector.streams();
+        let streams = attempt.is_sampled() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
-        self.stop_waiting(attempt, place.as_deref(), time);
+        self.stop_waiting(attempt, selector, place.as_deref(), time);
         attempt.stage = AttemptStage::Responding;
         attempt.service_ms = service_ms as f32;
 
@@ -357,7 +382,7 @@ impl TargetCell {
         );
         let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
         let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
-        self.stop_waiting(attempt, at.place, time);
+        self.stop_waiting(attempt, at.selector, at.place, time);
 
         if !is_given_up || at.now <= self.due_at(attempt) {
             self.excuse(attempt, at.place);

@@ -6,6 +6,7 @@
 //! - `distance` measures the round trip to a target.
 //! - `durations` holds the distribution of a rule's service times.
 //! - `place` keeps a `history` of recent requests, from which `fit` predicts the service time.
+//! - `slowness` compares the speed of a target with that of the others in its place.
 //! - `errors` tracks the recent error rate.
 //! - `cost` combines these values into the number by which places are compared.
 
@@ -21,6 +22,7 @@ pub(crate) mod path_times;
 pub(super) mod place;
 pub(crate) mod shared;
 pub(crate) mod silence;
+pub(crate) mod slowness;
 
 pub use self::cost::Cost;
 pub(super) use self::cost::Estimate;

@@ -117,12 +117,16 @@ impl BalanceExplanation {
     fn add_places(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
         let now = eligible.now;
         let cell = |index: usize| eligible.candidates[index].cell;
-        let load = |index: &usize| (cell(*index).errors(now).certain > 0.0, cell(*index).open());
-        let places = Places::survey(eligible, selector, |all| all.iter().copied().min_by_key(load));
+        let places = Places::survey(eligible, selector, |all, factors| {
+            all.iter().copied().min_by_key(|&index| {
+                (cell(index).errors(now).certain > 0.0, factors.of(index) > 1.0, cell(index).open())
+            })
+        });
 
         // Find the targets that would receive the next request.
         let cheapest = Cheapest::of(&places);
         let mut in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
+        in_use.retain(|index| places.factors.of(*index) == 1.0);
         if in_use.is_empty() {
             in_use = eligible.usable().collect();
         }

@@ -28,6 +28,9 @@ pub enum Handicap {
     Stalled(f64),
     /// The target has been slower than the other targets by this factor for a while.
     Slower(f64),
+    /// The target takes at least this multiple of the time of equally near targets, and so is used
+    /// only while they are busy.
+    Reserve(f64),
     /// Requests are queueing at the target.
     Queue,
     /// The target is healthy, but a farther target is faster.
@@ -40,9 +43,12 @@ impl Handicap {
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<Handicap> {
         let estimate =
             Estimate { errors: cell.address.failures.share(now).certain, ..cell.own_estimate(now) };
-        let slowness = cell.address.slowness.load().exp();
+        let slowness = cell.address.slowness.mean().exp();
         let price = if slowness > NOTABLE_SLOWNESS { slowness } else { 1.0 };
-        Handicap::of(cell.standing(now), &Cost { price, ..estimate.cost() })
+        match Handicap::of(cell.standing(now), &Cost { price, ..estimate.cost() }) {
+            slower @ (None | Some(Handicap::Slower(_))) => Handicap::of_slow(cell).or(slower),
+            worse => worse,
+        }
     }
 
     /// Explains for each target of a latency rule why the next request goes to a farther target of
@@ -104,8 +110,15 @@ impl Handicap {
             return Some(if fails { Handicap::Failing } else { Handicap::Refusing });
         }
 
-        let factor = cell.address.slowness.load().exp();
-        (factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor))
+        let factor = cell.address.slowness.mean().exp();
+        Handicap::of_slow(cell)
+            .or((factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor)))
+    }
+
+    /// Returns the handicap of a target that was clearly slower than its siblings at the last choice.
+    fn of_slow(cell: &TargetCell) -> Option<Handicap> {
+        let factor = cell.address.slowness.factor();
+        (factor > 1.0).then_some(Handicap::Reserve(factor))
     }
 
     /// Derives the handicap from a target's standing, or else from the largest surcharge in its
@@ -143,6 +156,11 @@ impl fmt::Display for Handicap {
             Handicap::Slower(factor) => {
                 write!(f, "it takes {factor:.1} times as long as is usual for its rules")
             }
+            Handicap::Reserve(factor) => write!(
+                f,
+                "it takes at least {factor:.1} times as long as other targets nearby, and is used \
+                 only while they are busy"
+            ),
             Handicap::Queue => {
                 f.write_str("it is busy: its latency grows with the requests in progress")
             }

@@ -15,6 +15,7 @@ use super::choose::candidate::Candidate;
 use super::choose::eligible::{Eligible, Targets};
 use super::choose::fitness::Fitness;
 use super::choose::levels::Levels;
+use super::choose::speeds::SlowFactors;
 use super::estimate::distance::is_nearby;
 use super::estimate::durations::{JITTER_MS, MIN_SERVICE_MS, TOLERANCE};
 use super::estimate::shared::millis;
@@ -114,7 +115,7 @@ impl Hedging<'_> {
 
         let siblings: Targets = (0..candidates.len()).filter(is_sibling).collect();
         let eligible = Eligible { candidates, now, ..Eligible::default() };
-        eligible.by_load(&siblings, self.0.streams(), rng)
+        eligible.by_load(&siblings, &SlowFactors::default(), self.0.streams(), rng)
     }
 }
 

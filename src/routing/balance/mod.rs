@@ -14,8 +14,8 @@
 //! 3. **Region.** The first step of `balance.regions` that has an available target is used.
 //! 4. **Place.** The latency policy takes the place with the lowest [`Cost`]. Places that are about as
 //!    near and as cheap share the requests. Other policies skip this step.
-//! 5. **Target.** The latency policy takes the target with the least load for its weight. Other policies
-//!    go by turn, open requests, a [`hash`] or the order in the rule.
+//! 5. **Target.** The latency policy takes the target with the least load for its weight and speed. Other
+//!    policies go by turn, open requests, a [`hash`] or the order in the rule.
 //! 6. **Replica.** A host name is one target, which is as available as its best replica. A turn or a hash
 //!    chooses the name first and then the replica. For a choice by load, its usable replicas share its weight.
 //!
@@ -50,10 +50,16 @@
 //! A slow place thus has a high line, and an overloaded place has a steep line. If a shared
 //! database slows down, all lines rise and the nearest place wins.
 //!
+//! Within a place, each target has a **slowness** that all rules share. A clearly slow target is used
+//! only while the others are busy (`choose/speeds.rs`). Quiet rules with the same targets form a
+//! [`RuleGroup`], which compares places like one rule with their combined traffic.
+//!
 //! # How estimates decay
 //!
 //! - The samples of a place expire after 30 s, or later for slow and quiet rules. A place without
 //!   samples is assumed to have the rule's mean service time (`estimate/place.rs`).
+//! - A slow target is tested again after a number of requests that grows with its slowness
+//!   (`estimate/slowness.rs`).
 //! - The round trip is the minimum of the last two one-minute windows that had a measurement
 //!   (`estimate/distance.rs`).
 //! - Error counts have a half-life of 30 s (`estimate/errors.rs`).
@@ -65,7 +71,8 @@
 //! A node asks a few peers about each target that it has not measured, and combines their reports
 //! into a **prior** (`state/prior.rs`). The node's own measurements soon replace the prior. Without
 //! a prior, the node uses the target's latency hint. A target without either receives one request
-//! at a time until it has answered.
+//! at a time until it has answered. Distances come from connections, including those of health
+//! checks, so a far target needs no request.
 //!
 //! # Terms
 //!
@@ -165,6 +172,7 @@ pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};
 pub use self::state::cell::{Standing, TargetCell};
 pub use self::state::ejection::Ejected;
+pub use self::state::group::RuleGroup;
 pub use self::state::prior;
 pub use self::state::readings::Readings;
 pub use self::state::rule_cells::RuleCells;

@@ -24,6 +24,7 @@ mod long_lists;
 mod names;
 mod returning;
 mod sets;
+mod speeds;
 mod waiting;
 
 const ABANDONED: RequestOutcome = RequestOutcome::Abandoned;

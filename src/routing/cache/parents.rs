@@ -149,8 +149,8 @@ impl Distances {
 
     /// Chooses the region whose parents are nearest to the target. `own` is this node's region.
     ///
-    /// Until the first measurement has ended, the result is the first of `regions`. All nodes agree
-    /// on that choice, which protects the target while all caches are still empty.
+    /// Until the first measurement has ended, only the node's own region is used, because any other
+    /// may be a long detour.
     pub fn nearest<'a>(&mut self, own: &str, regions: &[&'a str]) -> Result<&'a str, NoParent> {
         let known = |region: &&'a str| Some((*region, self.regions.get(*region)?.legs?));
         let measured: Vec<(&str, Legs)> = regions.iter().filter_map(known).collect();
@@ -160,7 +160,11 @@ impl Distances {
             if regions.iter().any(has_ended) {
                 return Err(NoParent::Unmeasured);
             }
-            return regions.first().copied().ok_or(NoParent::Unmeasured);
+            return regions
+                .iter()
+                .copied()
+                .find(|region| *region == own)
+                .ok_or(NoParent::Unmeasured);
         };
 
         // Keep the current region unless another is clearly nearer, because a change sends every

@@ -95,19 +95,17 @@ pub fn unmeasured(
     now: Moment,
 ) -> Vec<usize> {
     let all = (candidates.len(), |index: usize| convert(candidates[index]));
-    balance::pick::unmeasured(all, chosen, false, &selector.inner, now)
+    balance::pick::unmeasured(all, chosen, &selector.inner, now)
 }
 
-/// Like `unmeasured`, for a rule with levels or a sticky cookie, whose unknown targets may never
-/// get a request.
+/// The same as `unmeasured`, which also suits a rule with levels or a sticky cookie.
 pub fn unmeasured_steered(
     candidates: &[Candidate<'_>],
     chosen: usize,
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
-    let all = (candidates.len(), |index: usize| convert(candidates[index]));
-    balance::pick::unmeasured(all, chosen, true, &selector.inner, now)
+    unmeasured(candidates, chosen, selector, now)
 }
 
 /// Describes how target selection currently rates each candidate.

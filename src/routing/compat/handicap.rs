@@ -55,7 +55,7 @@ impl Handicap {
             Inner::Failing => Handicap::Failing,
             Inner::Refusing => Handicap::Refusing,
             Inner::Stalled(factor) => Handicap::Stalled(factor),
-            Inner::Slower(factor) => Handicap::Slower(factor),
+            Inner::Slower(factor) | Inner::Reserve(factor) => Handicap::Slower(factor),
             Inner::Queue => Handicap::Queue,
             Inner::Outrun => Handicap::Outrun,
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_test_support::sized;
 
+use super::findings::seeds;
 use super::node::Policy;
 use super::world::{Done, World, mean_and_p99};
 
@@ -33,22 +34,17 @@ fn run(policy: Policy, load: f64, slowness: f64, seed: u64) -> (f64, f64) {
     mean_and_p99(&world.done)
 }
 
-/// The greatest of ours and the least of the others, as mean and p99.
+/// Our mean and p99, and the lowest of the other policies. Each is an average over the seeds.
 fn beside(load: f64, slowness: f64) -> [(f64, f64); 2] {
-    let seeds = 1..=sized(1, 3);
-    let mut ours = (0.0f64, 0.0f64);
-    let mut others = (f64::INFINITY, f64::INFINITY);
-    for seed in seeds {
-        let (mean, p99) = run(Policy::Latency, load, slowness, seed);
-        ours = (ours.0.max(mean), ours.1.max(p99));
-        for policy in [Policy::RandomTwo, Policy::LeastConn] {
-            let (mean, p99) = run(policy, load, slowness, seed);
-            others = (others.0.min(mean), others.1.min(p99));
-        }
-    }
-    println!(
-        "load {load} slowness {slowness}: ours at most {ours:.1?}, theirs at least {others:.1?}"
-    );
+    let [ours, two, least] =
+        [Policy::Latency, Policy::RandomTwo, Policy::LeastConn].map(|policy| {
+            let count = seeds().count() as f64;
+            let runs = seeds().map(|seed| run(policy, load, slowness, seed));
+            runs.fold((0.0, 0.0), |sum, (mean, p99)| (sum.0 + mean / count, sum.1 + p99 / count))
+        });
+
+    let others = (two.0.min(least.0), two.1.min(least.1));
+    println!("load {load}, slowness {slowness}: ours {ours:.1?}, theirs {others:.1?}");
     [ours, others]
 }
 

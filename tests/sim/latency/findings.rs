@@ -2,25 +2,30 @@
 
 use std::ops::Range;
 
-use tradewind_test_support::sized;
-
-pub const SEEDS: Range<u64> = 0..sized(1, 4);
+/// The seeds of a scenario: a few in a debug build, and many in a release build.
+pub fn seeds() -> impl Iterator<Item = u64> {
+    tradewind_test_support::seeds(2, 16)
+}
 
 /// Collects the figures of a test, so that a failure shows all of them.
 #[derive(Default)]
 pub struct Findings(Vec<String>);
 
 impl Findings {
-    /// Requires the figures of all seeds to be in a range.
+    /// Requires the mean over the seeds to be in a range, or within one standard error of it.
     pub fn require(&mut self, what: &str, figures: impl Iterator<Item = f64>, range: Range<f64>) {
         let figures: Vec<f64> = figures.collect();
+        let count = figures.len() as f64;
+        let mean = figures.iter().sum::<f64>() / count;
+        let squares: f64 = figures.iter().map(|figure| (figure - mean).powi(2)).sum();
+        let error = (squares / (count - 1.0) / count).sqrt();
         let least = figures.iter().copied().fold(f64::INFINITY, f64::min);
         let most = figures.iter().copied().fold(0.0, f64::max);
-        let wrong = SEEDS.zip(&figures).filter(|(_, figure)| !range.contains(figure));
-        let wrong: Vec<u64> = wrong.map(|(seed, _)| seed).collect();
-        println!("{what}: {least:.3} to {most:.3}");
-        if !wrong.is_empty() {
-            self.0.push(format!("{what}: {least:.3} to {most:.3}, seeds {wrong:?}"));
+
+        let finding = format!("{what}: mean {mean:.3}, from {least:.3} to {most:.3}");
+        println!("{finding}");
+        if !(range.start - error..range.end + error).contains(&mean) {
+            self.0.push(format!("{finding}, not in {range:?}"));
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tradewind_test_support::sized;
 
-use super::findings::{Findings, SEEDS};
+use super::findings::{Findings, seeds};
 use super::node::Policy;
 use super::traffic::{Service, Traffic};
 use super::world::{World, mean_and_p99, percentile};
@@ -66,7 +66,7 @@ fn require_staying(cases: &[(&str, Traffic)], rates: &[(f64, (f64, f64))]) {
         // A false alarm lasts until its samples expire, which takes long where requests do.
         let least = if name.contains("long") && !traffic.own_rule { 0.8 } else { 0.95 };
         for &(rate, seconds) in rates {
-            let all: Vec<_> = SEEDS.map(|seed| staying(traffic, rate, seconds, seed)).collect();
+            let all: Vec<_> = seeds().map(|seed| staying(traffic, rate, seconds, seed)).collect();
             let what = format!("{name}, {rate} a second");
             findings.require(&format!("{what}, share"), all.iter().map(|one| one.0), least..1.01);
             findings.require(&format!("{what}, median"), all.iter().map(|one| one.1), 0.0..1.1);
@@ -125,7 +125,7 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
                     world.run(back);
                     (during, world.share(0, left))
                 };
-                let all: Vec<(f64, f64)> = SEEDS.map(run).collect();
+                let all: Vec<(f64, f64)> = seeds().map(run).collect();
                 let what = format!("{name}, {fault:?} for {lasting} s");
                 findings.require(&format!("{what}, during"), all.iter().map(|it| it.0), 0.0..0.11);
                 findings.require(&format!("{what}, after"), all.iter().map(|it| it.1), 0.5..1.01);
@@ -167,7 +167,7 @@ fn an_overloaded_region_spills_over_and_stays_in_use() {
             world.done.clear();
             (world.share(0, seconds), mean_and_p99(&world.done).0)
         };
-        let all: Vec<(f64, f64)> = SEEDS.map(run).collect();
+        let all: Vec<(f64, f64)> = seeds().map(run).collect();
         findings.require(&format!("{name}, share"), all.iter().map(|one| one.0), 0.1..0.75);
         findings.require(&format!("{name}, mean"), all.iter().map(|one| one.1), 0.0..most_ms);
     }
@@ -199,7 +199,7 @@ fn clients_that_give_up_lead_away_from_a_hanging_target() {
             world.run(180.0);
             [in_a_row as f64, later, farthest as f64 / 900.0, world.share(0, 120.0)]
         };
-        let all: Vec<[f64; 4]> = SEEDS.map(run).collect();
+        let all: Vec<[f64; 4]> = seeds().map(run).collect();
         let ranges = [1.0..most_in_a_row, 0.0..0.05, 0.0..0.02, 0.9..1.01];
         let figures = ["in a row", "later", "farthest", "recovered"].iter().zip(ranges);
         for (at, (figure, range)) in figures.enumerate() {
@@ -231,7 +231,7 @@ fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
             world.run(60.0);
             world.share(0, 120.0)
         };
-        findings.require(&format!("{name}, always"), SEEDS.map(always), 0.0..0.2);
+        findings.require(&format!("{name}, always"), seeds().map(always), 0.0..0.2);
         let often = |seed| {
             let mut world = idle(Policy::Latency, traffic, 20.0, seed);
             world.run(60.0);
@@ -240,7 +240,7 @@ fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
             world.run(30.0);
             world.share(0, 120.0)
         };
-        findings.require(&format!("{name}, often"), SEEDS.map(often), 0.0..0.5);
+        findings.require(&format!("{name}, often"), seeds().map(often), 0.0..0.5);
     }
     findings.assert_none();
 }
@@ -256,7 +256,7 @@ fn a_quiet_young_rule_leaves_a_region_that_becomes_slow() {
         world.region_share(0, 120.0)
     };
     let mut findings = Findings::default();
-    findings.require("share", SEEDS.map(run), 0.0..0.2);
+    findings.require("share", seeds().map(run), 0.0..0.2);
     findings.assert_none();
 }
 
@@ -270,7 +270,7 @@ fn a_region_in_which_some_requests_have_always_stalled_is_left() {
         world.region_share(0, 120.0)
     };
     let mut findings = Findings::default();
-    findings.require("share", SEEDS.map(run), 0.0..0.3);
+    findings.require("share", seeds().map(run), 0.0..0.3);
     findings.assert_none();
 }
 
@@ -307,7 +307,7 @@ fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
             world.run(15.0);
             [api, pages, near(&mut world)[0]]
         };
-        let runs: Vec<[f64; 3]> = SEEDS.map(run).collect();
+        let runs: Vec<[f64; 3]> = seeds().map(run).collect();
         let figures = |at: usize| runs.iter().map(move |run| run[at]);
         findings.require(&format!("{name}, API"), figures(0), 0.0..0.1);
         findings.require(&format!("{name}, pages"), figures(1), 0.9..1.01);
@@ -331,8 +331,7 @@ fn traffic_stays_where_the_near_target_is_still_the_best() {
                 world.share(0, 120.0)
             };
             let what = format!("{name}, {slowed} targets {slowness} times as slow");
-            let mean = SEEDS.map(run).sum::<f64>() / SEEDS.count() as f64;
-            findings.require(&what, std::iter::once(mean), 0.75..1.01);
+            findings.require(&what, seeds().map(run), 0.75..1.01);
         }
     }
     findings.assert_none();

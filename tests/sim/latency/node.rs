@@ -1,5 +1,6 @@
 //! A simulated node: its estimates, and the policies by which it may choose a target.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -7,9 +8,10 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
-use tradewind_routing::balance::{RuleCells, Selector, Shortlist, TargetCell};
+use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
 
 use super::target::Target;
+use super::traffic::MAX_RULES;
 
 /// How a node chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +37,10 @@ pub enum Policy {
 pub struct Node {
     pub region: usize,
     pub cells: Vec<TargetCell>,
-    /// One for each rule; both rules have all targets.
-    pub selectors: [Selector; 2],
-    shortlists: [Shortlist; 2],
+    /// One for each rule. All rules have all targets.
+    pub selectors: Vec<Selector>,
+    shortlists: Vec<Shortlist>,
+    group: Arc<RuleGroup>,
     /// For the other policies: the mean latency and the requests outstanding of each target.
     pub ewma: Vec<(f64, u32)>,
     /// The idle connections to each target. They are kept for ever.
@@ -50,8 +53,9 @@ impl Node {
         Node {
             region,
             cells: (0..targets).map(|_| TargetCell::new(None)).collect(),
-            selectors: Default::default(),
-            shortlists: Default::default(),
+            selectors: (0..MAX_RULES).map(|_| Selector::default()).collect(),
+            shortlists: (0..MAX_RULES).map(|_| Shortlist::default()).collect(),
+            group: Arc::default(),
             ewma: vec![(0.0, 0); targets],
             idle: vec![0; targets],
             turn,
@@ -61,7 +65,7 @@ impl Node {
     /// Guesses distances as a node does where the rule names the regions of its targets.
     pub fn guess_distances(&self, regions: impl Iterator<Item = usize>) {
         for (cell, region) in self.cells.iter().zip(regions) {
-            cell.set_region(region as u32);
+            cell.set_region(region as u32 + 1);
             if region != self.region {
                 cell.hint(Duration::from_millis(250));
             }
@@ -89,6 +93,7 @@ impl Node {
                 let criteria = Criteria { balance, outlier, key: None };
                 let all = (count, |index| self.candidate(&cells, targets, index));
                 let (how, selector) = ((criteria, Steering::default()), &self.selectors[rule]);
+                selector.join(&self.group);
                 match self.shortlists[rule].pick(how, all, selector, now, rng, tried) {
                     Picked::Target(index) => Some(index),
                     Picked::NoneReady(_) => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_test_support::sized;
 
-use super::findings::{Findings, SEEDS};
+use super::findings::{Findings, seeds};
 use super::node::Policy;
 use super::target::{SERVER_ERROR, Target};
 use super::traffic::{Service, Traffic};
@@ -47,9 +47,35 @@ fn a_rolling_deployment_stays_in_the_region_and_warms_up_its_pods() {
             let later = world.region_share(0, 45.0);
             (near.min(later), (4..8).map(|pod| world.share(pod, 10.0)).fold(1.0, f64::min))
         };
-        let all: Vec<_> = SEEDS.map(run).collect();
+        let all: Vec<_> = seeds().map(run).collect();
         findings.require(&format!("{per_second}/s, region"), all.iter().map(|it| it.0), 0.85..1.01);
         findings.require(&format!("{per_second}/s, pod"), all.iter().map(|it| it.1), 0.125..0.3);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn reports_send_little_traffic_out_of_healthy_region() {
+    let mut findings = Findings::default();
+    let about = |mean| Service::LogNormal { mean, sigma: 0.3 };
+    let traffic = Traffic { others: Some((0.1, about(1_500.0))), ..Traffic::of(about(50.0)) };
+    for (per_second, slowness, most) in [
+        (0.1, 1.0, 0.015),
+        (1.0, 1.0, 0.015),
+        (1.0, 5.0, 0.015),
+        (10.0, 1.0, 0.05),
+        (10.0, 5.0, 0.05),
+    ] {
+        let run = |seed| {
+            let traffic = traffic.clone();
+            let mut world =
+                World::regions(Policy::Latency, &[0.5, 30.0], 4, traffic, per_second, seed);
+            world.targets[0].slowness = slowness;
+            world.run(60.0 + 1_000.0 / per_second);
+            world.region_share(1, 4_000.0 / per_second)
+        };
+        let what = format!("{per_second}/s, one pod {slowness} times as slow");
+        findings.require(&what, seeds().map(run), 0.0..most);
     }
     findings.assert_none();
 }
@@ -75,7 +101,7 @@ fn traffic_stays_if_other_regions_are_no_better() {
             world.targets[pods.clone()].iter_mut().for_each(change);
             world.region_share(0, 90.0)
         };
-        findings.require(name, SEEDS.map(run), 0.85..1.01);
+        findings.require(name, seeds().map(run), 0.85..1.01);
     }
     findings.assert_none();
 }
@@ -102,7 +128,7 @@ fn traffic_leaves_faulty_regions_and_returns_to_all_pods() {
             world.run(20.0);
             (healthy, (0..4).map(|pod| world.share(pod, 5.0)).fold(1.0, f64::min))
         };
-        let (all, what): (Vec<_>, _) = (SEEDS.map(run).collect(), format!("{regions} {name}"));
+        let (all, what): (Vec<_>, _) = (seeds().map(run).collect(), format!("{regions} {name}"));
         findings.require(&format!("{what}, next region"), all.iter().map(|it| it.0), 0.75..1.01);
         findings.require(&format!("{what}, pod afterwards"), all.iter().map(|it| it.1), 0.1..0.3);
     }
@@ -122,7 +148,7 @@ fn a_hiccup_of_the_next_region_does_not_make_a_slow_region_the_norm() {
         }
         world.region_share(1, 60.0)
     };
-    findings.require("share", SEEDS.map(run), 0.85..1.01);
+    findings.require("share", seeds().map(run), 0.85..1.01);
     findings.assert_none();
 }
 
@@ -151,7 +177,7 @@ fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
             world.run(30.0);
             [before, during, failed, p99, world.region_share(0, 60.0)]
         };
-        let all: Vec<_> = SEEDS.map(run).collect();
+        let all: Vec<_> = seeds().map(run).collect();
         let ranges = [0.95..1.01, 0.2..0.7, 0.0..0.02, 0.0..2_000.0, 0.9..1.01];
         let figures = ["before", "during", "failed", "p99", "after"].iter().zip(ranges);
         for (at, (figure, range)) in figures.enumerate() {
@@ -183,7 +209,7 @@ fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
                 world.run(mean / 10.0);
                 percentile(&world.done, 99)
             };
-            let ratios = SEEDS.map(|it| p99(Policy::Latency, it) / p99(Policy::LeastConn, it));
+            let ratios = seeds().map(|it| p99(Policy::Latency, it) / p99(Policy::LeastConn, it));
             findings.require(&format!("{mean} ms after {quiet_seconds} s"), ratios, 0.0..1.6);
         }
     }
@@ -203,7 +229,7 @@ fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() 
         world.run(720.0);
         (requests, world.region_share(1, 120.0))
     };
-    let all: Vec<_> = SEEDS.map(run).collect();
+    let all: Vec<_> = seeds().map(run).collect();
     findings.require("requests in half an hour", all.iter().map(|it| it.0), 1.5..9.5);
     findings.require("share as the fastest", all.iter().map(|it| it.1), 0.8..1.01);
     findings.assert_none();
@@ -219,6 +245,6 @@ fn named_regions_differ_by_their_responses_where_connections_show_no_distance() 
         world.run(20.0);
         world.region_share(0, 60.0)
     };
-    findings.require("share", SEEDS.map(run), 0.95..1.01);
+    findings.require("share", seeds().map(run), 0.95..1.01);
     findings.assert_none();
 }

@@ -6,9 +6,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_test_support::seeds;
 
-use super::findings::{Findings, SEEDS};
+use super::findings::{Findings, seeds};
 use super::node::Policy;
 use super::target::{Pauses, SERVER_ERROR, Target};
 use super::traffic::{Service, Traffic};
@@ -143,7 +142,7 @@ impl Workload {
 #[test]
 fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() {
     let (mut worse, mut ratios) = (Vec::new(), Vec::new());
-    for seed in seeds(20, 2_000) {
+    for seed in tradewind_test_support::seeds(20, 2_000) {
         let workload = Workload::draw(seed);
         let [ours, least] =
             [Policy::Latency, Policy::LeastRequests].map(|it| workload.run(it, seed));
@@ -186,7 +185,7 @@ fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_reco
             world.run(40.0);
             (during, world.share(0, 30.0))
         };
-        let all: Vec<_> = SEEDS.map(run).collect();
+        let all: Vec<_> = seeds().map(run).collect();
         findings.require(&format!("{name}, during"), all.iter().map(|it| it.0), 0.005..0.0625);
         findings.require(&format!("{name}, after"), all.iter().map(|it| it.1), 0.0625..0.4);
     }
@@ -211,7 +210,7 @@ fn a_pod_that_hangs_is_left_even_if_its_clients_give_up_or_it_serves_another_rul
             world.run(30.0);
             (failed, world.share(0, 200.0))
         };
-        let all: Vec<_> = SEEDS.map(run).collect();
+        let all: Vec<_> = seeds().map(run).collect();
         findings.require(
             &format!("{faulty_rule:?}, failed"),
             all.iter().map(|it| it.0),
@@ -223,7 +222,7 @@ fn a_pod_that_hangs_is_left_even_if_its_clients_give_up_or_it_serves_another_rul
 }
 
 #[test]
-fn a_slow_pod_keeps_a_fifth_of_its_chance() {
+fn slow_pod_gets_only_occasional_tests() {
     let mut findings = Findings::default();
     let run = |seed| {
         let mut world = eight(&Traffic::of(PAGES), 2.0, seed);
@@ -231,7 +230,7 @@ fn a_slow_pod_keeps_a_fifth_of_its_chance() {
         world.run(100.0);
         world.share(0, 1_500.0)
     };
-    findings.require("share", SEEDS.map(run), 0.018..0.04);
+    findings.require("share", seeds().map(run), 0.001..0.012);
     findings.assert_none();
 }
 
@@ -260,10 +259,9 @@ fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
             world.run(5_000.0 / per_second);
             world.done.iter().filter(|one| one.failed).count() as f64 / world.done.len() as f64
         };
-        let mean = SEEDS.map(run).sum::<f64>() / SEEDS.count() as f64;
         findings.require(
             &format!("{workers} workers, {report_ms} ms"),
-            std::iter::once(mean),
+            seeds().map(run),
             0.005..most,
         );
     }

@@ -6,6 +6,9 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+/// Rule 0 has the usual requests and rule 1 the others. Each further rule is a customer's domain.
+pub const MAX_RULES: usize = 202;
+
 /// What clients send.
 #[derive(Clone, Debug)]
 pub struct Traffic {
@@ -15,6 +18,10 @@ pub struct Traffic {
     pub others: Option<(f64, Service)>,
     /// Whether the other requests have a rule of their own, with the same targets.
     pub own_rule: bool,
+    /// The number of rules over which the usual requests are spread, or 0 if they all have rule 0.
+    pub domains: usize,
+    /// How many times as long the requests of each domain take as those of the previous one.
+    pub domain_factor: f64,
     /// The share of requests whose clients send a body, and how long that takes.
     pub uploads: Option<(f64, Duration)>,
     /// Whether targets send the response head at once, and the body after their work.
@@ -52,6 +59,8 @@ impl Traffic {
             usual,
             others: None,
             own_rule: false,
+            domains: 0,
+            domain_factor: 1.0,
             uploads: None,
             streams: false,
             regular: false,
@@ -71,9 +80,15 @@ impl Traffic {
     pub fn draw(&self, rng: &mut ChaCha8Rng) -> Request {
         let other = self.others.filter(|(share, _)| rng.random_bool(*share));
         let upload = self.uploads.filter(|(share, _)| rng.random_bool(*share));
+        let rule = match self.domains {
+            _ if other.is_some() && self.own_rule => 1,
+            0 => 0,
+            domains => 2 + rng.random_range(0..domains),
+        };
         Request {
-            rule: usize::from(other.is_some() && self.own_rule),
-            service_ms: other.map_or(self.usual, |(_, service)| service).draw(rng),
+            rule,
+            service_ms: other.map_or(self.usual, |(_, service)| service).draw(rng)
+                * self.domain_factor.powi(rule.saturating_sub(2) as i32),
             upload: upload.map(|(_, time)| time),
         }
     }

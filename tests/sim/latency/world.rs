@@ -356,7 +356,7 @@ impl World {
         let own = &mut self.nodes[node];
         let cells = own.selectors[rule].cells();
         let all = (own.cells.len(), |index| own.candidate(&cells, &self.targets, index));
-        let mut targets = unmeasured(all, chosen, false, &own.selectors[rule], self.now);
+        let mut targets = unmeasured(all, chosen, &own.selectors[rule], self.now);
         let is_new = own.idle[chosen] == 0;
         own.idle[chosen] = own.idle[chosen].saturating_sub(1);
         if is_new {

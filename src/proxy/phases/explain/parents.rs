@@ -58,7 +58,7 @@ fn explanation(reason: NoParent) -> &'static str {
              start nodes there with --relay-listen"
         }
         NoParent::OtherRegion => "`parent` names a region that cannot reach the target (`via`)",
-        NoParent::Unmeasured => "no parent has reached the target to measure its distance",
+        NoParent::Unmeasured => "no parent has measured its distance to the target yet",
         NoParent::Detour => "the way over the nearest one is a detour from this node",
         NoParent::Unavailable => {
             "those of the region are unreachable, are draining or refuse the target; see this node's log"

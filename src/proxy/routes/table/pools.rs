@@ -175,8 +175,9 @@ impl RoutesState {
         }
 
         let ActiveRule { stats, policy, version, .. } = &held.payload;
+        let group = self.groups.of(&held.rule, &list);
         let payload = ActiveRule {
-            upstreams: Upstreams::new(list, stats),
+            upstreams: Upstreams::new(list, stats, group),
             stats: stats.clone(),
             policy: policy.clone(),
             version: *version,

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use tokio::sync::Notify;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
-use tradewind_model::rule::TargetAddress;
+use tradewind_model::rule::{Balance, TargetAddress};
 use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::handicap::Handicap;
 use tradewind_routing::balance::pick::Candidate;
@@ -131,12 +132,17 @@ impl RoutesState {
         Unmeasured(std::mem::take(&mut self.new_targets))
     }
 
-    /// Up to `limit` directly reachable targets without recent traffic.
+    /// Up to `limit` directly reachable targets whose distance is due to be measured.
     pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<KnownTarget>> {
         let known = self.states().filter(|known| known.endpoint.is_current());
         let is_here =
             |known: &Arc<KnownTarget>| known.endpoint.address.is_reached_from(&self.region);
         known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
+    }
+
+    /// The signal that is notified when an import has added to the `unvisited` targets.
+    pub(crate) fn imports(&self) -> Arc<Notify> {
+        self.imported.clone()
     }
 
     /// Imports the latency estimates of peers for targets without local samples. Returns the number
@@ -152,9 +158,15 @@ impl RoutesState {
             let ActiveRule { upstreams, stats, .. } = &route.payload;
             let mut count = 0u32;
             let mut sum = 0.0;
-            for Upstream { known, .. } in upstreams.iter() {
+            let compares = upstreams.len() > 1 && route.rule.balance == Balance::Latency;
+            for (index, Upstream { known, weight, .. }) in upstreams.iter().enumerate() {
                 if let Some(prior) = priors.get(&known.endpoint.address) {
                     taken += usize::from(known.cell.import(prior, now));
+                    // A peer's round trip only bounds this node's, so measure it before clients come.
+                    if compares && *weight > 0 && !upstreams.is_standby(index) {
+                        known.cell.doubt_distance();
+                        self.imported.notify_one();
+                    }
                     count += 1;
                     sum += prior.svc_ms;
                 }

@@ -1,6 +1,7 @@
 //! Which target gets a request, and what follows from its faults.
 
 mod comparisons;
+mod distances;
 mod faults;
 mod hedging;
 mod limits;

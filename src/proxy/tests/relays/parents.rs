@@ -362,7 +362,28 @@ fn a_target_without_parents_in_its_region_gets_those_that_measure_the_shortest_r
         assert_eq!(status(&child.get(&paths.next().unwrap(), "")), 200);
         near.store.statistics().entries > 0
     });
-    assert!(far.store.statistics().entries > 0, "the first region serves until the measurement");
+    assert_eq!(far.store.statistics().entries, 0, "no miss takes a detour before the measurement");
+}
+
+#[test]
+fn way_through_parent_is_not_latency_of_target() {
+    let origin = Origin::start(obeying);
+    let data = cached(origin.address, &json!({}));
+    let parent = Node::parent(&data);
+    let port = parent.address().port();
+    let one_way =
+        move |to: &TargetAddress| Duration::from_millis(if to.port == port { 200 } else { 0 });
+    let relaying = node("sin", &Arc::default());
+    let child = Node::start(
+        &data,
+        Setup { relaying, distance: Some(Arc::new(one_way)), ..Setup::default() },
+    );
+    child.learn([("fra", parent.address())]);
+
+    assert_eq!(statuses(&child.get("/", "")).len(), 2, "the miss goes through the parent");
+
+    let rows = child.bed.state.latency_rows(child.bed.clock.now());
+    assert!(rows[0].latency_ms < 400.0 && rows[0].net_ms == 0.0, "{rows:?}");
 }
 
 #[test]

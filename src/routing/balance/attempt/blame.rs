@@ -153,6 +153,7 @@ impl TargetCell {
             AttemptFault::TimedOut | AttemptFault::CutShort => {
                 address.add_to_mean(attempt.took_ms(now).max(address.mean_ms.load()), now);
             }
+            AttemptFault::Unreachable => address.restart(now),
             _ => {}
         }
 

@@ -5,39 +5,83 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::{Attempt, Ending};
-use crate::balance::estimate::history::{SampleIndex, Time};
+use crate::balance::estimate::history::Time;
 use crate::balance::estimate::place::Place;
+use crate::balance::estimate::slowness::Slowness;
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
-impl TargetCell {
-    /// Adds a request to the history of its place, if the rule has several places and a sample is
-    /// due.
-    pub(super) fn add_to_history(
-        &self,
-        place: &Place,
-        rule: &Selector,
-        now: Moment,
-    ) -> Option<SampleIndex> {
-        // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
-        // by load already avoids a single slow target.
-        let is_typical = !self.address.is_cold(place, now)
-            && self.address.slowness.load() < place.slowness.load() + 1.0;
-
-        if rule.places().len() <= 1 {
-            return None;
+impl Attempt {
+    /// Records what is known about the service time, in the histories that have the attempt.
+    pub(super) fn record(&self, place: &Place, rule: &Selector, time: Time) {
+        if let Some(entry) = self.entry {
+            place.history.record(entry, self.begun, time);
         }
-
-        let is_due = place.history.newest.claim(rule.by_latency().interval_ms(), now);
-        if !is_due || !is_typical {
-            return None;
+        if let Some(entry) = self.group_entry {
+            in_group(place, rule, |place, _| place.history.record(entry, self.begun, time));
         }
-
-        Some(place.history.add(self.concurrency(rule), now))
     }
 
-    /// Records that the target and its place work, if a good response head arrived within the usual
-    /// time.
+    /// Whether the response head took longer than is usual for the rule.
+    fn is_late(&self) -> bool {
+        f64::from(self.service_ms) > self.profile.longest_usual()
+    }
+
+    /// Discards the samples of `place` if this response ends a stall that no place has escaped.
+    fn end_stall(&self, place: &Place, rule: &Selector, now: Moment) {
+        let stall = &rule.by_latency().stall;
+        stall.answer(now);
+
+        if self.profile.is_known()
+            && self.is_late()
+            && let Some(end) =
+                stall.excuse(self.begun, self.profile.longest_usual(), place.worked.load(), now)
+        {
+            place.forget(end);
+        }
+    }
+}
+
+/// Calls `learn` with the counterparts of `place` and `rule` in the group that the rule follows.
+fn in_group<T>(
+    place: &Place,
+    rule: &Selector,
+    learn: impl FnOnce(&Place, &Selector) -> T,
+) -> Option<T> {
+    let group = rule.followed_group()?;
+    let place = group.combined.place(&place.location)?;
+    Some(learn(&place, &group.combined))
+}
+
+impl TargetCell {
+    /// Adds an attempt to the histories of its place, if the rule has several places and a sample is
+    /// due.
+    pub(super) fn add_to_history(&self, attempt: &mut Attempt, place: &Place, rule: &Selector) {
+        if rule.places().len() <= 1 {
+            return;
+        }
+
+        // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
+        // by load already avoids a single slow target.
+        let now = attempt.begun;
+        let is_typical = !self.address.is_cold(place, now) && !self.address.slowness.is_outlier();
+
+        let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
+        let add = |place: &Place, of: &Selector, member: u16| {
+            let is_due = place.history.newest.claim(of.by_latency().interval_ms(), now);
+            let has_turn = member == 0 || rule.may_add_to(of, place, now);
+            (is_due && is_typical && has_turn).then(|| {
+                of.by_latency().stall.expect_answer(overdue);
+                place.history.add(in_flight, member, now)
+            })
+        };
+
+        attempt.entry = add(place, rule, 0);
+        attempt.group_entry =
+            in_group(place, rule, |place, group| add(place, group, rule.member_number())).flatten();
+    }
+
+    /// Learns from a good response head whether the target and its place work.
     pub(super) fn learn_from_head(
         &self,
         of: &Attempt,
@@ -45,7 +89,19 @@ impl TargetCell {
         rule: &Selector,
         now: Moment,
     ) {
-        if f64::from(of.service_ms) > of.profile.longest_usual() {
+        if let Some(place) = place.filter(|_| rule.places().len() > 1) {
+            of.end_stall(place, rule, now);
+            in_group(place, rule, |place, group| {
+                of.end_stall(place, group, now);
+                if !of.is_late() {
+                    place.worked.advance(of.begun);
+                }
+            });
+            if of.is_late() {
+                rule.report_if_slow(place, of.begun, now);
+            }
+        }
+        if of.is_late() {
             return;
         }
 
@@ -81,33 +137,41 @@ impl TargetCell {
             (RequestOutcome::Good, true) if rule.streams() => Time::AtLeast(service_ms),
             _ => Time::Unknown,
         };
-        attempt.record(Some(place), time);
+        attempt.record(place, rule, time);
 
         if !attempt.times_body() || !matches!(time, Time::Exactly(_)) {
             return;
         }
 
         // Update how slow the target is, relative to the rule's median.
-        if !rule.total_durations().is_long_poll(service_ms) {
-            self.address.record_slowness(
-                service_ms,
-                rule.total_durations().profile.load().median(),
-                place,
-            );
+        let durations = rule.total_durations();
+        let is_current = !place.history.is_obsolete(attempt.begun);
+        if is_current && !attempt.is_bound && !durations.is_long_poll(service_ms) {
+            let sample = Slowness::sample(service_ms, durations.profile.load().median());
+            self.address.slowness.record(sample, now);
         }
 
-        // Discard the place's samples if an exploration is much faster than they are, because the
-        // place has then recovered.
-        let is_exploration = self.address.is_exploration(attempt.begun);
-        if is_exploration
-            && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
-        {
-            place.forget(attempt.begun);
-        }
+        let is_typical = !attempt.has_lost && !self.address.is_cold(place, attempt.begun);
+        self.address.count_response();
 
-        if attempt.is_measured && !attempt.has_lost && !self.address.is_cold(place, attempt.begun) {
-            place.sample_for_rule(service_ms, rule.by_latency(), now);
-        }
+        let learn = |place: &Place, rule: &Selector, is_measured: bool| {
+            // Discard the place's samples if an exploration is much faster than they are, because
+            // the place has then recovered.
+            if self.address.is_exploration(attempt.begun)
+                && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
+            {
+                place.forget(attempt.begun);
+            }
+
+            if is_measured && is_typical && !place.history.is_obsolete(attempt.begun) {
+                place.sample_for_rule(service_ms, rule.by_latency(), now);
+            }
+        };
+        let is_first = durations.mean() == 0.0;
+        learn(place, rule, attempt.is_measured);
+        in_group(place, rule, |place, group| {
+            learn(place, group, attempt.group_entry.is_some() || is_first && rule.resembles(group));
+        });
     }
 
     /// Records an attempt that was abandoned after an unusually long time without a response.

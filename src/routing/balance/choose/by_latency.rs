@@ -1,7 +1,7 @@
 //! The latency policy: the cheapest places (groups of equally distant targets) share the requests,
 //! and a few requests explore the other places.
 //!
-//! `places` computes the costs, and `by_load` chooses the target.
+//! `places` computes the costs, `by_load` chooses the target, and `exploration` makes the exceptions.
 
 use rand::Rng;
 
@@ -11,7 +11,6 @@ use super::fitness::Fitness;
 use super::places::{PlaceOffer, Places};
 use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
-use crate::balance::estimate::shared::SharedMoment;
 use crate::balance::state::selector::Selector;
 
 /// The cost and round trip of the cheapest place. Other places must come close to both to receive
@@ -19,7 +18,7 @@ use crate::balance::state::selector::Selector;
 #[derive(Clone, Copy)]
 pub(crate) struct Cheapest {
     cost: f64,
-    net: f64,
+    pub(super) net: f64,
     /// The extra time beyond its usual cost at the cheapest place whose fitness is `Open`. A place
     /// at its slow start limit receives further requests only if its whole cost is below this
     /// delay.
@@ -60,6 +59,7 @@ impl Cheapest {
     fn admits(&self, offer: &PlaceOffer) -> bool {
         is_nearby(offer.estimate.net, self.reach)
             && match offer.fitness {
+                Fitness::Full if offer.takes_burst => true,
                 Fitness::Full | Fitness::Returning => offer.cost < self.delay,
                 fitness => fitness < Fitness::DueForTrial,
             }
@@ -75,7 +75,7 @@ impl Cheapest {
 
     /// Whether a target would receive requests if its service time were `part` times the rule's
     /// mean.
-    fn would_use(&self, estimate: &Estimate, part: f64) -> bool {
+    pub(super) fn would_use(&self, estimate: &Estimate, part: f64) -> bool {
         let hoped = estimate.usual_cost(part);
         is_nearby(estimate.net, self.reach)
             && (hoped < self.cost || self.is_as_good(hoped, estimate.net))
@@ -86,16 +86,17 @@ impl Eligible<'_> {
     pub(super) fn by_latency(&self, selector: &Selector, rng: &mut impl Rng) -> Option<usize> {
         selector.earn(self.now);
         let streams = selector.streams();
-        let places = Places::survey(self, selector, |all| self.by_load(all, streams, rng));
+        let places =
+            Places::survey(self, selector, |all, factors| self.by_load(all, factors, streams, rng));
+        if let Some(group) = &places.group {
+            group.combined.earn(self.now);
+        }
         let cheapest = Cheapest::of(&places);
 
-        if let Some(first) = places.first_request_or_trial(&cheapest, rng) {
-            return Some(first);
+        if let Some(trial) = places.trial(&cheapest, rng) {
+            return Some(trial);
         }
-
-        // Explore an unused target, but leave enough budget for one trial of an ejected target.
         if !self.is_retry
-            && selector.can_spend(1.0)
             && let Some(explored) = places.explore(&cheapest, rng)
         {
             return Some(explored);
@@ -107,120 +108,25 @@ impl Eligible<'_> {
             return Some(first.target);
         }
 
-        self.by_load(&places.best_targets(|at| cheapest.includes(&places.offers[at])), streams, rng)
+        let targets = places.best_targets(|at| cheapest.includes(&places.offers[at]));
+        self.by_load(&targets, &places.factors, streams, rng)
     }
 }
 
 impl Places<'_> {
-    /// Draws a target that is still unknown, or that is due for a trial and is near or cheap enough
-    /// to be useful.
-    fn first_request_or_trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
-        let Eligible { candidates, now, stays_near, .. } = *self.eligible;
-        let is_due = |(index, fitness): &&(usize, Fitness)| {
-            let cell = candidates[*index].cell;
-            let net = cell.net_ms();
-            match fitness {
-                Fitness::Open => !(cell.is_known(now) || stays_near && net > 0.0),
-                Fitness::DueForTrial => {
-                    let is_cheap = net + self.selector.mean_ms() <= 2.0 * cheapest.cost;
-                    is_nearby(net, cheapest.reach) && (is_cheap || is_nearby(net, cheapest.net))
-                }
-                _ => false,
-            }
+    /// Draws a target that is due for a trial, and is near or cheap enough to be useful.
+    fn trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
+        let is_useful = |index: &usize| {
+            let net = self.eligible.candidates[*index].cell.net_ms();
+            let is_cheap = net + self.selector.mean_ms() <= 2.0 * cheapest.cost;
+            is_nearby(net, cheapest.reach) && (is_cheap || is_nearby(net, cheapest.net))
         };
 
-        draw(self.eligible.targets.iter().filter(is_due).map(|(index, _)| *index), |_| 1.0, rng)
-    }
-
-    /// Chooses an unused target that may be better than its estimate, if the rule's exploration
-    /// budget allows it.
-    fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
-        let Eligible { candidates, now, .. } = self.eligible;
-        let rule = self.selector;
-
-        // Most faults are brief, so the pause between explorations starts short and grows.
-        let is_due = |asked: &SharedMoment, worked: &SharedMoment, longest_ms| {
-            let pause = (worked.age_ms(*now) / 4.0).clamp(MIN_PAUSE_MS, longest_ms);
-            asked.age_ms(*now) >= pause.max(rule.exploration_pause_ms())
-        };
-
-        // Find the unused places and the stuck targets whose pause is over.
-        let unused = self.offers.iter().filter(|offer @ PlaceOffer { place, .. }| {
-            !cheapest.includes(offer) && is_due(&place.history.newest, &place.worked, MAX_PAUSE_MS)
-        });
-        let stuck = self.stuck(cheapest).filter(|index| {
-            let cell = candidates[*index].cell;
-            let is_missed = !is_nearby(cheapest.net, cell.net_ms());
-            let longest_ms = if is_missed { MAX_PAUSE_MS } else { MAX_SPARE_PAUSE_MS };
-            is_due(&cell.health().asked, &cell.health().worked, longest_ms)
-        });
-
-        // Prefer a target that would be in use if it were as fast as the rule's mean.
-        let promising = unused.clone().filter(|offer| cheapest.would_use(&offer.estimate, 1.0));
-        let index = match draw(promising.map(|offer| offer.target).chain(stuck), |_| 1.0, rng) {
-            Some(index) => {
-                let is_paid = rule.spend(1.0);
-                if !is_paid {
-                    return None;
-                }
-                index
-            }
-            None => {
-                // Otherwise try a place that could win only by being unusually fast, at growing
-                // intervals. Only a request can show whether its speed makes up for its distance.
-                let PlaceOffer { place, target, .. } = unused.into_iter().find(|it| {
-                    cheapest.would_use(&it.estimate, BEST_CASE_FRACTION)
-                        && it.place.history.newest.age_ms(*now) >= it.place.backoff_ms.load()
-                })?;
-
-                let longer = (place.backoff_ms.load() * 3.0).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS);
-                let is_paid = rule.spend(3.0);
-                if !is_paid {
-                    return None;
-                }
-                place.backoff_ms.store(longer);
-                *target
-            }
-        };
-
-        // Mark the request as an exploration.
-        let offer = self.offers.iter().find(|offer| offer.target == index);
-        let cell = candidates[index].cell;
-        cell.explore(&offer.map_or_else(|| cell.own_estimate(*now), |it| it.estimate), *now);
-        Some(index)
-    }
-
-    /// Returns the targets that are unused only because they have unanswered requests. Such a
-    /// target either hangs while others of its place work, or has a trial in progress.
-    fn stuck(&self, cheapest: &Cheapest) -> impl Iterator<Item = usize> {
-        let Eligible { candidates, on_trial, stays_near, .. } = self.eligible;
-        let hanging = self.members().filter(|(_, fitness, at)| {
-            *fitness == Fitness::Hanging && self.offers[*at].fitness < Fitness::Hanging
-        });
-        let on_trial: &[usize] = if *stays_near { &[] } else { on_trial };
-
-        hanging.map(|(index, ..)| index).chain(on_trial.iter().copied()).filter(move |index| {
-            let net = candidates[*index].cell.net_ms();
-            let usual = self.selector.mean_ms();
-            cheapest.would_use(&Estimate { net, usual, ..Estimate::default() }, 1.0)
-                || is_nearby(net, cheapest.net)
-        })
+        let due = self.eligible.targets.iter().filter(|(_, it)| *it == Fitness::DueForTrial);
+        draw(due.map(|(index, _)| *index).filter(is_useful), |_| 1.0, rng)
     }
 }
 
-/// The shortest pause between the last request to a target or place and its exploration.
-const MIN_PAUSE_MS: f64 = 100.0;
-/// The limit to which the pause before an exploration grows.
-const MAX_PAUSE_MS: f64 = 2_000.0;
-/// The longest pause before a stuck target is explored, if equally near targets have taken over its
-/// requests. It replaces `MAX_PAUSE_MS`.
-const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
-/// The best case for an unknown place: its service time as a fraction of the rule's mean.
-const BEST_CASE_FRACTION: f64 = 0.25;
-/// The first pause between explorations of a place that shows no sign of being better. The pause
-/// triples each time, up to `MAX_BACKOFF_MS`.
-const MIN_BACKOFF_MS: f64 = 10_000.0;
-const MAX_BACKOFF_MS: f64 = 600_000.0;
 /// The share by which a place may cost more than the cheapest place and still be treated as equal.
 /// `TOLERANCE_MS` is allowed on top.
 const TOLERANCE: f64 = 0.15;

@@ -4,16 +4,19 @@
 //! body or tunnel adds 1. A late request still adds load for a while after it was abandoned,
 //! because most applications finish it.
 //!
-//! Among equally loaded targets, a slow target has a smaller chance. A target with clearly more
-//! errors than the others looks idle only because errors are quick, so it receives a fixed fraction
-//! of its usual share instead.
+//! The load of a clearly slow target includes the new request and is multiplied by its slowness, so
+//! it is used only while the others are busy. Among equally loaded targets, a slower one has a smaller
+//! chance. A target with clearly more errors than the others looks idle only because errors are
+//! quick, so it receives a fixed fraction of its usual share instead.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
 
 use super::draw::draw;
 use super::eligible::{Eligible, FEW_TARGETS};
+use super::speeds::SlowFactors;
 use crate::balance::estimate::errors::ErrorShare;
+use crate::balance::estimate::slowness::TOLERATED_SLOWNESS;
 
 /// The load of one target at the time of a choice, divided by the target's weight.
 #[derive(Clone, Copy)]
@@ -31,6 +34,7 @@ impl Eligible<'_> {
     pub(crate) fn by_load(
         &self,
         targets: &[usize],
+        factors: &SlowFactors,
         streams: bool,
         rng: &mut impl Rng,
     ) -> Option<usize> {
@@ -40,7 +44,7 @@ impl Eligible<'_> {
 
         // Set aside the targets that have clearly more errors than the others.
         let loads: SmallVec<[TargetLoad; FEW_TARGETS]> =
-            targets.iter().map(|index| self.loaded(*index, streams)).collect();
+            targets.iter().map(|index| self.loaded(*index, factors.of(*index), streams)).collect();
         let errors: f64 = loads.iter().map(|one| one.errors.likely).sum();
         let is_suspect = |one: &&TargetLoad| is_suspect(one.errors, errors, loads.len());
         let trusted = loads.iter().filter(|one| !is_suspect(one));
@@ -79,7 +83,7 @@ impl Eligible<'_> {
         if is_suspect(errors, sum, 2) { one } else { other }
     }
 
-    fn loaded(&self, index: usize, streams: bool) -> TargetLoad {
+    fn loaded(&self, index: usize, factor: f64, streams: bool) -> TargetLoad {
         let cell = self.candidates[index].cell;
         let weight = self.weight(index);
         let mut load = f64::from(cell.address.health.waiting());
@@ -94,6 +98,7 @@ impl Eligible<'_> {
         if streams {
             load += std::mem::take(&mut transfers);
         }
+        load += (load + 1.0) * (factor - 1.0);
 
         let errors = cell.errors(self.now);
         TargetLoad { index, load: load / weight, transfers: transfers / weight, errors }
@@ -109,7 +114,7 @@ impl Eligible<'_> {
         let mut equals = among.filter(|one| one.load <= least);
         let indexes = equals.clone().map(|one| one.index);
 
-        let slowness = |index: usize| self.candidates[index].cell.address.slowness.load();
+        let slowness = |index: usize| self.candidates[index].cell.address.slowness.mean();
         let fastest = indexes.clone().map(slowness).fold(f64::INFINITY, f64::min);
         let chance = |index: usize| {
             let slower = slowness(index) - fastest - TOLERATED_SLOWNESS;
@@ -141,10 +146,7 @@ fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
 /// The load of an abandoned request: more than a new request, and less than an old request that is
 /// known to be in progress.
 const GIVEN_UP_LOAD: f64 = 2.0;
-/// A slow or failing target keeps this part of its chance, so that it can warm up or recover.
-const MIN_CHANCE: f64 = 0.2;
-/// How much slower than the fastest target a target may be without losing traffic. Slowness is a
-/// logarithm, so this is a factor of about 1.35.
-const TOLERATED_SLOWNESS: f64 = 0.3;
+/// A new or failing target keeps this part of its chance, so that it can warm up or recover.
+pub(super) const MIN_CHANCE: f64 = 0.2;
 /// The difference in error rates up to which a target keeps its full share.
 const TOLERATED_ERRORS: f64 = 0.05;

@@ -7,6 +7,7 @@
 //! - `shortlist` saves most of this work for rules with many targets.
 //!
 //! The latency policy is `by_latency`, which compares `places` and lets `by_load` choose the target.
+//! `speeds` finds the slow targets of a place, and `exploration` tests what is being avoided.
 
 pub mod hash;
 pub mod levels;
@@ -20,7 +21,9 @@ pub(super) mod fitness;
 pub(super) mod narrow;
 pub(super) mod places;
 pub(super) mod shortlist;
+pub(super) mod speeds;
 
 mod by_load;
 mod draw;
+mod exploration;
 mod names;

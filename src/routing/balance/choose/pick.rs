@@ -7,6 +7,7 @@ use rand::Rng;
 use tradewind_model::moment::Moment;
 
 pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
+use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
 use crate::balance::state::cell::Standing;
@@ -114,15 +115,11 @@ pub fn stops_before_priority(
 /// Returns the targets whose round trip the caller should measure with a new connection, after
 /// `chosen` was picked by latency. The list is usually empty.
 ///
-/// Without these measurements, an unused target would keep its guessed distance, and a target with
-/// pooled connections would keep its first measurement.
-///
-/// A target without any estimate is normally left out, because it soon receives a request. It is
-/// included if the rule `is_steered` by levels or a sticky cookie, as that request may never come.
+/// Without these measurements, a client's request would have to find out how far a target is, and a
+/// target with pooled connections would keep its first measurement.
 pub fn unmeasured<'c>(
     (count, candidate): (usize, impl Fn(usize) -> Candidate<'c>),
     chosen: usize,
-    is_steered: bool,
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
@@ -135,15 +132,12 @@ pub fn unmeasured<'c>(
         let candidate @ Candidate { cell, weight, .. } = candidate(*index);
         // Skip the chosen target if this is its first request, which opens a connection anyway.
         let is_first = *index == chosen && !cell.is_sampled(now);
-        let standing = candidate.standing(now);
-        let is_ready = standing == Standing::Ready || is_steered && standing == Standing::Unknown;
+        let is_ready = matches!(candidate.standing(now), Standing::Ready | Standing::Unknown);
         weight > 0 && is_ready && !is_first && cell.address.distance.claim_measurement(now)
     };
 
-    (0..count).filter(is_due).take(MAX_MEASURED).collect()
+    (0..count).filter(is_due).take(FEW_TARGETS).collect()
 }
 
 /// How often a rule checks whether the distances of its targets need measuring.
 const SURVEY_INTERVAL_MS: f64 = 1_000.0;
-/// The most connections that a rule opens at once only to measure distances.
-const MAX_MEASURED: usize = 8;

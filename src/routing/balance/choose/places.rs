@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
@@ -11,12 +12,15 @@ use tradewind_model::moment::Moment;
 use super::candidate::Candidate;
 use super::eligible::{Eligible, FEW_TARGETS, Targets};
 use super::fitness::Fitness;
+use super::speeds::SlowFactors;
 use crate::balance::estimate::distance::is_nearby;
+use crate::balance::estimate::durations::{JITTER_MS, TOLERANCE};
 use crate::balance::estimate::fit::{FEW_SAMPLES, QUEUE_SURCHARGE};
 use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::ms_between;
 use crate::balance::estimate::{Estimate, MIN_MS};
 use crate::balance::state::cell::TargetCell;
+use crate::balance::state::group::RuleGroup;
 use crate::balance::state::selector::Selector;
 
 /// What one place offers for a request: its best target, and that target's cost.
@@ -28,6 +32,18 @@ pub(crate) struct PlaceOffer {
     pub(crate) target: usize,
     pub(crate) estimate: Estimate,
     pub(crate) cost: f64,
+    /// Whether the place takes requests beyond its slow start limit, because that limit is only due to
+    /// a quiet rule's lack of traffic. A page's requests would otherwise spill over to a far region.
+    pub(super) takes_burst: bool,
+    /// The place's record in the rule's group, unless the rule has evidence of its own.
+    pub(super) of_group: Option<Arc<Place>>,
+}
+
+impl PlaceOffer {
+    /// Whether the place is in a worse state than being slow.
+    pub(super) fn is_faulty(&self) -> bool {
+        self.fitness > Fitness::Full || self.estimate.hang.is_some() || self.estimate.errors > 0.0
+    }
 }
 
 /// The eligible targets of one choice, grouped into places by set, region and distance.
@@ -37,6 +53,9 @@ pub(crate) struct Places<'a> {
     /// For each eligible target, the index of its offer.
     offer_of: SmallVec<[usize; FEW_TARGETS]>,
     pub(crate) offers: SmallVec<[PlaceOffer; 6]>,
+    pub(crate) factors: SlowFactors,
+    /// The group whose estimates the rule follows, if it has several places.
+    pub(super) group: Option<Arc<RuleGroup>>,
 }
 
 impl<'a> Places<'a> {
@@ -45,51 +64,93 @@ impl<'a> Places<'a> {
     pub(crate) fn survey(
         eligible: &'a Eligible<'a>,
         selector: &'a Selector,
-        mut choose: impl FnMut(&[usize]) -> Option<usize>,
+        mut choose: impl FnMut(&[usize], &SlowFactors) -> Option<usize>,
     ) -> Places<'a> {
         let mut places = Places {
             eligible,
             selector,
             offer_of: SmallVec::default(),
             offers: SmallVec::default(),
+            factors: SlowFactors::default(),
+            group: None,
         };
 
         // Assign each target to its place, and create the places that are missing.
+        let now = eligible.now;
         let mut known = selector.places();
         for &(index, fitness) in &eligible.targets {
             let Candidate { cell, set, .. } = eligible.candidates[index];
-            cell.address.joined.replace(Moment::START, eligible.now);
+            cell.address.joined.replace(Moment::START, now);
+            cell.assume_distance_of_region(&known);
             let location = cell.location(set);
             if let Some(place) = known.iter().find(|place| place.location.includes(&location)) {
                 places.add(index, fitness, place);
             } else {
-                places.add(index, fitness, &selector.add_place(location, eligible.now));
+                places.add(index, fitness, &selector.add_place(location, now));
                 known = selector.places();
             }
+        }
+
+        if known.len() > 1 {
+            places.group = selector.followed_group();
         }
 
         // Choose one target in each place, and use its cost as that of the place.
         for at in 0..places.offers.len() {
             let best = places.best_targets(|offer| offer == at);
-            let target = choose(&best).unwrap_or(places.offers[at].target);
-            let estimate = places.estimate(target, at);
+            let place = &places.offers[at].place;
+            places.factors.compare(eligible, &best, place);
+            if known.len() > 1 {
+                let is_new = |at: &usize| eligible.candidates[*at].cell.address.is_new(place, now);
+                place.has_only_new_targets.store(best.iter().all(is_new), Relaxed);
+            }
 
-            let offer = &mut places.offers[at];
-            offer.target = target;
-            offer.estimate = estimate;
-            offer.cost = estimate.cost().total;
+            let target = choose(&best, &places.factors).unwrap_or(places.offers[at].target);
+            places.price(at, target);
         }
 
         places
+    }
+
+    /// Completes the offer at `at` for the target that would receive the request.
+    fn price(&mut self, at: usize, target: usize) {
+        let estimate = self.estimate(target, at);
+        self.offers[at].target = target;
+        self.offers[at].estimate = estimate;
+
+        // Without a profile, a hang would go unnoticed.
+        self.offers[at].takes_burst = self.offers[at].fitness == Fitness::Full
+            && self.selector.is_quiet()
+            && self.selector.profile().is_known()
+            && !self.eligible.candidates[target].cell.had_trouble(self.eligible.now);
+
+        let Estimate { service, usual, .. } = estimate;
+        let is_unusual = service.max(usual) > TOLERANCE * service.min(usual) + JITTER_MS;
+        if let Some(group) = &self.group {
+            let offer = &self.offers[at];
+            let has_own_evidence = offer.is_faulty() || is_unusual && offer.place.has_samples();
+            let of_group =
+                (!has_own_evidence).then(|| group.place(&offer.place, self.eligible.now));
+            self.offers[at].of_group = of_group;
+            self.offers[at].estimate = self.with_group(estimate, at);
+        }
+
+        self.offers[at].cost = self.offers[at].estimate.cost().total;
     }
 
     fn add(&mut self, index: usize, fitness: Fitness, place: &Arc<Place>) {
         let found = self.offers.iter().position(|offer| Arc::ptr_eq(&offer.place, place));
         let at = found.unwrap_or_else(|| {
             place.seen.store(self.eligible.now);
-            let place = place.clone();
-            let estimate = Estimate::default();
-            self.offers.push(PlaceOffer { place, fitness, target: index, estimate, cost: 0.0 });
+            self.offers.push(PlaceOffer {
+                place: place.clone(),
+                fitness,
+                target: index,
+                estimate: Estimate::default(),
+                cost: 0.0,
+                takes_burst: false,
+                of_group: None,
+            });
             self.offers.len() - 1
         });
 
@@ -126,7 +187,25 @@ impl<'a> Places<'a> {
 
         let nets = self.offers.iter().map(|other| f64::from(other.place.location.net));
         estimate.nearer = nets.filter(|net| !is_nearby(place.location.net.into(), *net)).count();
-        estimate
+        self.with_group(estimate, offer)
+    }
+
+    /// Scales the rule's usual time by the group's estimate, if the offer at `offer` follows that.
+    fn with_group(&self, own: Estimate, offer: usize) -> Estimate {
+        let Some((group, place)) = self.group.as_ref().zip(self.offers[offer].of_group.as_ref())
+        else {
+            return own;
+        };
+
+        // A rule without samples starts from the group's usual time.
+        let usual = if own.usual > 0.0 { own.usual } else { group.combined.mean_ms() };
+        let Some(times) = group.estimate(place, own.in_flight, self.eligible.now) else {
+            let service = if own.service > 0.0 { own.service } else { usual };
+            return Estimate { usual, service, ..own };
+        };
+
+        let (service, queue) = (usual * times.service, usual * times.queue);
+        Estimate { usual, service, queue, is_assumed: false, ..own }
     }
 
     /// The share of a place's requests that end in errors which another place would avoid. Clients
@@ -157,12 +236,12 @@ impl TargetCell {
         let fit = place.fit(rule.by_latency(), rule.memory_ms(), now);
         let own = self.own_estimate(now);
 
-        let (service, queue) = if self.address.imported.load(Relaxed) {
-            // Use the mean that peers reported, but only until the first response, because it may
-            // describe other kinds of requests.
-            (usual.max(own.service), 0.0)
-        } else if fit.samples > 0 {
+        let (service, queue) = if fit.samples > 0 {
             (fit.time(in_flight), fit.delay_of_others(in_flight))
+        } else if self.address.imported.load(Relaxed) && place.worked.load() == Moment::START {
+            // Use the mean that peers reported only until the place has answered this rule, because
+            // that mean may describe other kinds of requests.
+            (usual.max(own.service), 0.0)
         } else {
             (usual, 0.0)
         };
@@ -177,6 +256,19 @@ impl TargetCell {
         let queue = queue.max(QUEUE_SURCHARGE * hang.unwrap_or(0.0));
 
         Estimate { usual, service, is_assumed, queue, in_flight, hang, ..own }
+    }
+
+    /// Assumes that an unmeasured target is as far away as the other targets of its region. It would
+    /// otherwise look nearest, and receive a request however far it is.
+    fn assume_distance_of_region(&self, places: &[Arc<Place>]) {
+        let region = self.address.region.load(Relaxed);
+        if region != 0
+            && self.net_ms() == 0.0
+            && let Some(place) = places.iter().rfind(|place| place.location.region == region)
+            && !is_nearby(place.location.net.into(), 0.0)
+        {
+            self.hint(Duration::from_secs_f32(place.location.net / 1e3));
+        }
     }
 
     /// The number of requests that the target is working on. Open bodies are included only for a

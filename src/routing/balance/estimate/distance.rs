@@ -32,6 +32,8 @@ pub(crate) struct Distance {
     /// first connections may have been slow only because the node or the target was busy starting.
     confirm_after_ms: Float,
     is_from_peer: AtomicBool,
+    /// Whether the distance comes from peers, and a choice may depend on it.
+    pub(crate) is_doubted: AtomicBool,
     /// The rule's latency hint, or NaN if there is none.
     hint: Float,
 }
@@ -45,6 +47,7 @@ impl Default for Distance {
             is_from_connection: AtomicBool::new(false),
             confirm_after_ms: Float::new(0.0),
             is_from_peer: AtomicBool::new(false),
+            is_doubted: AtomicBool::new(false),
             hint: Float::new(f64::NAN),
         }
     }
@@ -93,6 +96,10 @@ impl Distance {
             self.is_from_peer.store(true, Relaxed);
             self.window_begun.store(now);
         }
+    }
+
+    pub(crate) fn doubt(&self) {
+        self.is_doubted.store(self.is_from_peer.load(Relaxed), Relaxed);
     }
 
     /// Whether the distance may have changed unnoticed.

@@ -30,6 +30,8 @@ pub(crate) struct Durations {
     counts: [[AtomicU16; 4]; BUCKETS / 4],
     total: AtomicU32,
     halved: SharedMoment,
+    /// When the latest sample was added.
+    pub(crate) added: SharedMoment,
     pub(crate) profile: SharedProfile,
     /// The mean of the service times and the mean of their squares, both without long polls.
     moments: [Float; 2],
@@ -101,6 +103,7 @@ impl Durations {
     pub(crate) fn add(&self, service_ms: f64, now: Moment) {
         self.counts.as_flattened()[bucket(service_ms)].fetch_add(1, Relaxed);
         let total = self.total.fetch_add(1, Relaxed) + 1;
+        self.added.store(now);
 
         if total == 1 || !self.is_long_poll(service_ms) {
             self.moments[0].blend(service_ms, 1.0 / f64::from(total));

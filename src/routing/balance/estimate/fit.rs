@@ -11,10 +11,10 @@ use super::history::LatencySample;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fit {
     pub(crate) samples: usize,
-    /// The measured mean of the samples' service times.
-    pub(super) mean: f64,
+    /// The highest mean service time that the samples' own variance makes plausible.
+    pub(super) highest_mean: f64,
     /// The estimated service time at the mean `load`. As far as noise could explain the measured
-    /// `mean`, this value stays at the time that is assumed from the rule's mean.
+    /// mean, this value stays at the time that is assumed from the rule's mean.
     pub(crate) level: f64,
     /// The mean load of the samples.
     load: f64,
@@ -105,11 +105,7 @@ impl Fit {
 
         // Find the part of the slope that proves a queue. Keep an earlier proof, because the
         // samples stop showing a queue once requests avoid it.
-        let proven = if evidence > QUEUE_EVIDENCE[usize::from(has_changed)] {
-            slope_from(0.0, PROVEN_ERRORS)
-        } else {
-            0.0
-        };
+        let proven = if evidence > QUEUE_EVIDENCE { slope_from(0.0, PROVEN_ERRORS) } else { 0.0 };
         let proven_slope = proven.min(level / load).max(before.proven_slope);
 
         // Estimate the final slope. If this place is slower than the best other place, assume that
@@ -121,7 +117,7 @@ impl Fit {
         let samples = samples.len();
         Fit {
             samples,
-            mean,
+            highest_mean: mean + DOUBTED_ERRORS * ((squared - mean * mean).max(0.0) / count).sqrt(),
             level,
             load,
             slope,
@@ -233,10 +229,8 @@ pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
 const DOUBTED_ERRORS: f64 = 2.0;
 /// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
-/// The value that `queue_evidence` must exceed to prove a queue: normally the first, and the second
-/// after a change of the service times. The second is higher, because the samples since a change
-/// were selected for being slow.
-const QUEUE_EVIDENCE: [f64; 2] = [1.0, 1.5];
+/// The value that `queue_evidence` must exceed to prove a queue.
+const QUEUE_EVIDENCE: f64 = 1.5;
 /// The delay that a request causes for others, as a multiple of its own wait in a queue. A quarter
 /// of this factor always applies, and the whole factor is added once the queue is statistically
 /// proven.

@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicU16, AtomicUsize};
 
 use tradewind_model::moment::Moment;
 
@@ -31,7 +31,9 @@ struct HistorySlot {
     /// request's age is used.
     took: Float,
     /// How many other requests the target had when this request began.
-    others: AtomicU32,
+    others: AtomicU16,
+    /// The number of the request's rule within its group, if this is the history of a group.
+    member: AtomicU16,
 }
 
 /// The index of a request's slot in a `PlaceHistory`.
@@ -58,18 +60,31 @@ pub(super) struct LatencySample {
     pub(super) age_ms: f64,
     /// The number of requests at the target when this request began, including itself.
     pub(super) load: f64,
+    pub(super) member: u16,
 }
 
 impl PlaceHistory {
     /// Adds a request that begins now, at a target that already has `others` requests.
-    pub(crate) fn add(&self, others: u32, now: Moment) -> SampleIndex {
+    pub(crate) fn add(&self, others: u32, member: u16, now: Moment) -> SampleIndex {
         let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| HistorySlot::default()).collect());
         let at = self.added.fetch_add(1, Relaxed) % SLOTS;
 
         slots[at].took.store(0.0);
-        slots[at].others.store(others, Relaxed);
+        slots[at].others.store(others.try_into().unwrap_or(u16::MAX), Relaxed);
+        slots[at].member.store(member, Relaxed);
         slots[at].begun.store(now);
         SampleIndex(at as u8)
+    }
+
+    /// Whether the newest sample is from this member of a group.
+    pub(crate) fn is_newest_from(&self, member: u16) -> bool {
+        let at = self.added.load(Relaxed).wrapping_sub(1) % SLOTS;
+        self.slots.get().is_some_and(|slots| slots[at].member.load(Relaxed) == member)
+    }
+
+    /// Whether the request that began at `begun` is older than the samples that were discarded.
+    pub(crate) fn is_obsolete(&self, begun: Moment) -> bool {
+        begun < self.forgotten.load()
     }
 
     /// Records the service time of a request, unless a newer request has taken its slot.
@@ -116,7 +131,8 @@ impl PlaceHistory {
         let (ms, age_ms) = if took == 0.0 { (waited, waited) } else { (took.abs(), age_ms) };
 
         let load = f64::from(slot.others.load(Relaxed)) + 1.0;
-        is_valid.then_some(LatencySample { ms, is_exact: took > 0.0, age_ms, load })
+        let member = slot.member.load(Relaxed);
+        is_valid.then_some(LatencySample { ms, is_exact: took > 0.0, age_ms, load, member })
     }
 }
 

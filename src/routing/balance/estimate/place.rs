@@ -4,8 +4,10 @@
 //! The statistics outlive individual targets. Each sample records the load of its own target, so
 //! the samples stay valid when the number of targets changes.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,12 +17,12 @@ use super::distance::is_nearby;
 use super::durations::{Durations, TOLERANCE, sample_interval_ms};
 use super::errors::RecentErrors;
 use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
-use super::history::PlaceHistory;
+use super::history::{LatencySample, PlaceHistory};
 use super::shared::{DecayingCount, Float, SharedMoment};
-use super::silence::RequestSilence;
+use super::silence::{RequestSilence, Stall};
 
 /// The number of a set of targets within its rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SetNumber(pub(crate) NonZeroU16);
 
 /// What the latency policy knows about one rule.
@@ -30,6 +32,7 @@ pub(crate) struct LatencyState {
     pub(crate) places: ArcSwap<Vec<Arc<Place>>>,
     /// The service times to the end of the response.
     pub(crate) durations: Durations,
+    pub(crate) stall: Stall,
 }
 
 /// Where a target or a place is.
@@ -54,14 +57,18 @@ pub(crate) struct Place {
     pub(crate) silence: RequestSilence,
     fit: ArcSwap<Fit>,
     fitted: SharedMoment,
-    /// Like `AddressState::slowness`, but averaged over all targets of the place.
-    pub(crate) slowness: Float,
     pub(crate) failures: RecentErrors,
     pub(crate) refusals: RecentErrors,
     /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
     /// The pause between explorations while the place shows no sign of being better.
     pub(crate) backoff_ms: Float,
+    /// Whether a deployment has replaced all targets that the last choice found here.
+    pub(crate) has_only_new_targets: AtomicBool,
+    /// For the place of a group: until when a busy member's report that it is slow is valid, and the
+    /// reported factor.
+    pub(crate) reported_until: SharedMoment,
+    pub(crate) reported_factor: Float,
 }
 
 impl LatencyState {
@@ -110,15 +117,29 @@ impl Place {
 
         // Collect the samples, looking further back if the place may be the fastest. Proving that
         // takes many explorations, while too good an estimate is soon corrected.
-        let memory_ms = memory_ms * if self.may_be_fastest(&before, usual) { 3.0 } else { 1.0 };
-        let samples = self.history.samples(self.location.net.into(), memory_ms, now);
+        let memory_ms = memory_ms * if self.may_be_fastest(usual) { 3.0 } else { 1.0 };
+        let mut samples = self.history.samples(self.location.net.into(), memory_ms, now);
 
         // Fit the line. If the service times have changed, use only the samples since the change.
-        let (count, evidence) = since_change(&samples, &rule.durations);
-        let has_changed = evidence > CHANGE_EVIDENCE;
-        let (newer, older) = samples.split_at(if has_changed { count } else { samples.len() });
         let elsewhere = self.best_other(rule).unwrap_or(usual);
-        let mut fit = Fit::of((newer, has_changed), &rule.durations, elsewhere, &before);
+        let fit_to = |samples: &[LatencySample]| {
+            let (count, evidence) = since_change(samples, &rule.durations);
+            let has_changed = evidence > CHANGE_EVIDENCE;
+            let newer = &samples[..if has_changed { count } else { samples.len() }];
+            (Fit::of((newer, has_changed), &rule.durations, elsewhere, &before), count, has_changed)
+        };
+        let (mut fit, mut count, mut has_changed) = fit_to(&samples);
+
+        // In a group, a difference must remain without the member that contributes most to it.
+        let difference = fit.level - usual;
+        let window = &samples[..if has_changed { count } else { samples.len() }];
+        if let Some(member) = main_contributor(window, usual, difference) {
+            samples.retain(|sample| sample.member != member);
+            (fit, count, has_changed) = fit_to(&samples);
+            if (fit.level - usual) * difference < 0.0 {
+                fit.level = usual;
+            }
+        }
 
         // Note a change that is hinted at but not proven. Ignore such hints in a new place, where
         // only the short requests have ended so far.
@@ -128,7 +149,8 @@ impl Place {
             && !has_changed
             && !has_common_cause(fit.level, elsewhere, usual);
 
-        if let Some(last) = older.first()
+        if has_changed
+            && let Some(last) = samples.get(count)
             && has_common_cause(fit.level, elsewhere, usual)
         {
             // All places have slowed down, so discard the samples from before the change. The new
@@ -137,19 +159,31 @@ impl Place {
             self.history.forgotten.advance(now - Duration::from_secs_f64(last.age_ms / 1e3));
         }
 
-        // Explore a promising place without backoff.
-        if self.may_be_fastest(&fit, usual) {
-            self.backoff_ms.store(0.0);
-        }
-
         self.fit.store(Arc::new(fit));
         fit
     }
 
-    /// Whether the place's samples suggest that it beats the rule's mean by more than its round
-    /// trip.
-    fn may_be_fastest(&self, fit: &Fit, usual: f64) -> bool {
-        fit.samples > 0 && TOLERANCE * fit.mean + f64::from(self.location.net) < usual
+    /// Whether the latest fit rests on any samples.
+    pub(crate) fn has_samples(&self) -> bool {
+        self.fit.load().samples > 0
+    }
+
+    /// How many times as long as usual the place takes, if it is slow while another place is not. That
+    /// place must have answered a request that began after `since`.
+    pub(crate) fn proven_slowdown(&self, rule: &LatencyState, since: Moment) -> Option<f64> {
+        let usual = rule.durations.mean();
+        let factor = self.fit.load().level / usual;
+        let is_proven = factor > TOLERANCE * TOLERANCE
+            && self.best_other(rule)? <= TOLERANCE * usual
+            && rule.places.load().iter().any(|other| other.worked.load() > since);
+        is_proven.then_some(factor)
+    }
+
+    /// Whether the place's samples suggest that it beats the rule's mean by more than its round trip.
+    /// Once they include the rule's rare slow requests, their mean is too uncertain for that.
+    pub(crate) fn may_be_fastest(&self, usual: f64) -> bool {
+        let fit = self.fit.load();
+        fit.samples > 0 && TOLERANCE * fit.highest_mean + f64::from(self.location.net) < usual
     }
 
     /// Adds a service time to the rule's distribution, which should describe the best place.
@@ -186,6 +220,20 @@ impl Place {
         self.history.forgotten.store(begun);
         self.fitted.store(Moment::START);
     }
+}
+
+/// Returns the member of a group whose samples add most to the `difference` between a place's level and
+/// the `usual` time. Returns `None` if there is no difference, or the samples are those of one rule.
+fn main_contributor(samples: &[LatencySample], usual: f64, difference: f64) -> Option<u16> {
+    if difference == 0.0 || samples.first()?.member == 0 {
+        return None;
+    }
+
+    let mut sums = BTreeMap::new();
+    for sample in samples {
+        *sums.entry(sample.member).or_insert(0.0) += (sample.ms - usual) * difference;
+    }
+    sums.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).map(|(member, _)| member)
 }
 
 /// Whether both this place (`level`) and the best other place (`elsewhere`) are slower than usual,

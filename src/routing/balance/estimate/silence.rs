@@ -45,6 +45,52 @@ pub(crate) struct RequestSilence {
     last_target: AtomicUsize,
 }
 
+/// Detects a time in which no place of a rule answers, as during a pause of a shared database.
+#[derive(Debug, Default)]
+pub(crate) struct Stall {
+    /// The sampled requests since the last response.
+    unanswered: UnansweredCount<3>,
+    /// When the last stall ended, and when the one before it did.
+    ended: [SharedMoment; 2],
+}
+
+impl Stall {
+    /// Adds a request that becomes overdue at the given moment.
+    pub(crate) fn expect_answer(&self, overdue: Moment) {
+        self.unanswered.add(overdue);
+    }
+
+    /// Records a response from any place.
+    pub(crate) fn answer(&self, now: Moment) {
+        if self.unanswered.is_empty() {
+            return;
+        }
+
+        if self.unanswered.overdue_since(now).is_some() {
+            self.ended[1].store(self.ended[0].load());
+            self.ended[0].store(now);
+        }
+        self.unanswered.clear();
+    }
+
+    /// Returns the end of the stall that explains why the request from `begun` was answered late. That
+    /// end is at most `usual_ms` ago.
+    ///
+    /// A place that has not `worked` since the previous stall is simply slow, and its requests come in
+    /// bursts.
+    pub(crate) fn excuse(
+        &self,
+        begun: Moment,
+        usual_ms: f64,
+        worked: Moment,
+        now: Moment,
+    ) -> Option<Moment> {
+        let [last, previous] = &self.ended;
+        let is_released = begun < last.load() && last.age_ms(now) <= usual_ms;
+        (is_released && worked >= previous.load()).then(|| last.load())
+    }
+}
+
 impl<const N: u32> UnansweredCount<N> {
     /// Adds a request that becomes overdue at the given moment.
     pub(crate) fn add(&self, overdue: Moment) {

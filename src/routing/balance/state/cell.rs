@@ -128,6 +128,7 @@ impl TargetCell {
 
         if had_failed {
             self.address.recovered.store(now);
+            self.address.restart(now);
             self.address.failing_rules.store(0, Relaxed);
             health.answer(now);
             health.silence.answer(now, true, now);
@@ -151,10 +152,15 @@ impl TargetCell {
     /// place instead, except while the mean comes from peers.
     pub(crate) fn own_estimate(&self, now: Moment) -> Estimate {
         let net = self.net_ms();
-        let service = (self.address.mean_ms.load() - net).max(MIN_SERVICE_MS);
+        let service = self.mean_service_ms();
         let hang = self.hangs_since(now).map(|since| ms_between(since, now));
         let in_flight = self.address.health.waiting();
         Estimate { net, usual: service, service, hang, in_flight, ..Estimate::default() }
+    }
+
+    /// The target's mean latency over all rules, without the round trip.
+    pub(crate) fn mean_service_ms(&self) -> f64 {
+        (self.address.mean_ms.load() - self.net_ms()).max(MIN_SERVICE_MS)
     }
 
     /// The recent share of failures and refusals: for all rules or for this cell's rule, whichever
@@ -223,6 +229,12 @@ impl TargetCell {
     /// When a request last ended in an error.
     pub(crate) fn last_error(&self) -> Moment {
         self.health().troubled.load().max(self.address.health.troubled.load())
+    }
+
+    /// Whether the target has had an error or a hang within `TTL`.
+    pub(crate) fn had_trouble(&self, now: Moment) -> bool {
+        let mut moments = self.healths().flat_map(|health| [&health.troubled, &health.restarted]);
+        moments.any(|moment| moment.age_ms(now) < millis(TTL))
     }
 
     /// Whether the last attempt failed.
@@ -322,11 +334,22 @@ impl TargetCell {
         self.address.is_sampled(now)
     }
 
-    /// Whether the target has been idle for so long that its distance may have changed unnoticed,
-    /// although its estimate has not expired yet.
+    /// Whether the distance should be measured although the target has no traffic. Either only
+    /// peers have reported it, or it may have changed while the target was idle and its estimate is still valid.
     pub fn is_unvisited(&self, now: Moment) -> bool {
         let is_idle = now.since(self.address.sampled.load()) >= TTL / 2;
-        self.is_sampled(now) && is_idle && self.address.distance.is_old(now)
+        self.address.distance.is_doubted.load(Relaxed)
+            || self.is_sampled(now) && is_idle && self.address.distance.is_old(now)
+    }
+
+    /// Asks for one measurement of the distance, unless a connection has already measured it.
+    pub fn doubt_distance(&self) {
+        self.address.distance.doubt();
+    }
+
+    /// Records that the measurement of an unvisited target has begun.
+    pub fn begin_visit(&self) {
+        self.address.distance.is_doubted.store(false, Relaxed);
     }
 
     /// The network round trip in milliseconds, as measured, reported by peers or hinted. It is 0 if

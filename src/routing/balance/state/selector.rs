@@ -11,13 +11,14 @@ use arc_swap::Guard;
 use tradewind_model::moment::Moment;
 
 use super::cell::TargetCell;
+use super::group::Membership;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
 use crate::balance::estimate::path_times::PathTimes;
 pub use crate::balance::estimate::place::SetNumber;
 use crate::balance::estimate::place::{LatencyState, Place, PlaceLocation};
-use crate::balance::estimate::shared::{Float, SharedMoment};
+use crate::balance::estimate::shared::{Float, SharedMoment, millis};
 
 /// The balancing state of one rule: its usual response times, its places and its exploration
 /// budget.
@@ -47,8 +48,10 @@ pub(crate) struct RuleTrafficState {
     pub(crate) path_times: PathTimes,
     /// When the last request came.
     asked: SharedMoment,
-    /// The mean time between requests, in ms.
+    /// The recent mean time between requests, in ms. Gaps count only up to `EXPLORATION_MS`.
     request_interval: Float,
+    /// The mean time between requests over a longer period, in ms. Gaps count up to `TTL`.
+    long_interval: Float,
     /// The number of explorations that the rule can afford, minus 2. A new rule has the default of
     /// 0, and so begins with two explorations.
     saved: Float,
@@ -56,6 +59,7 @@ pub(crate) struct RuleTrafficState {
     pub(crate) surveyed: SharedMoment,
     cells: SharedRuleCells,
     pub(crate) hedge: HedgeState,
+    pub(super) membership: Membership,
     /// The state of the latency policy, which is allocated on first use.
     by_latency: OnceLock<Box<LatencyState>>,
 }
@@ -97,18 +101,29 @@ impl Selector {
 
     /// How long the samples of a place stay valid. Slow and quiet rules keep them for longer.
     pub(crate) fn memory_ms(&self) -> f64 {
-        MEMORY_MS
-            + MEMORY_MEANS * self.mean_ms()
-            + MEMORY_EXPLORATIONS * self.exploration_pause_ms()
+        MEMORY_MS + MEMORY_MEANS * self.mean_ms() + MEMORY_REQUESTS * self.request_interval_ms()
+    }
+
+    /// The mean time between the rule's requests.
+    pub(crate) fn request_interval_ms(&self) -> f64 {
+        self.history().long_interval.load()
+    }
+
+    /// Whether the rule has too few requests to notice a slow place within seconds.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.request_interval_ms() >= QUIET_INTERVAL_MS
     }
 
     /// Records a request, which adds a fraction of an exploration to the budget. The fraction is
     /// larger if requests are rare.
     pub(crate) fn earn(&self, now: Moment) {
-        let RuleTrafficState { asked, request_interval, .. } = self.history();
+        let RuleTrafficState { asked, request_interval, long_interval, .. } = self.history();
         let interval = asked.age_ms(now).min(EXPLORATION_MS);
-        if asked.load() != Moment::START {
+        if asked.load() == Moment::START {
+            long_interval.store(2.0 * QUIET_INTERVAL_MS);
+        } else {
             request_interval.blend(interval, 1.0 / INTERVAL_SAMPLES);
+            long_interval.blend(asked.age_ms(now).min(millis(TTL)), 0.5 / INTERVAL_SAMPLES);
         }
         asked.store(now);
 
@@ -263,16 +278,18 @@ impl Selector {
 }
 
 /// A rule earns one exploration in this time, so that a recovered target is found soon.
-const EXPLORATION_MS: f64 = 2_500.0;
+pub(super) const EXPLORATION_MS: f64 = 2_500.0;
 /// The smallest share of a rule's requests that is budgeted for explorations.
 const MIN_EXPLORED: f64 = 0.005;
 /// The largest share of a rule's requests that is budgeted for explorations.
 const MAX_EXPLORED: f64 = 0.04;
 /// The base lifetime of a place's samples. It is extended by `MEMORY_MEANS` mean service times and
-/// `MEMORY_EXPLORATIONS` exploration pauses.
+/// the time of `MEMORY_REQUESTS` requests.
 const MEMORY_MS: f64 = 30_000.0;
 const MEMORY_MEANS: f64 = 15.0;
-const MEMORY_EXPLORATIONS: f64 = 6.0;
+const MEMORY_REQUESTS: f64 = 150.0;
+/// A rule is quiet if its requests are this far apart on average.
+pub(crate) const QUIET_INTERVAL_MS: f64 = 500.0;
 /// The request interval is averaged over about this many requests, so that one gap does not make a
 /// rule look quiet.
 const INTERVAL_SAMPLES: f64 = 16.0;

@@ -206,7 +206,7 @@ fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
     let regions = Regions::new();
     let due = |seconds| {
         let now = regions.now + Duration::from_secs(seconds);
-        unmeasured((2, |at| regions.candidates()[at]), 0, false, &regions.selector, now)
+        unmeasured((2, |at| regions.candidates()[at]), 0, &regions.selector, now)
     };
     let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
     assert_eq!(confirmations, [0, 1, 3, 7, 15, 31, 63, 127]);

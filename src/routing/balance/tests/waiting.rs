@@ -77,6 +77,8 @@ fn a_repeat_takes_nobodys_turn() {
 fn a_target_that_has_to_prove_itself_is_not_sent_every_upload() {
     let (well, selector, now) = trained(&[7.0; 40]);
     let cells = [well, TargetCell::new(None)];
+    // With these transfers, the new target is the less loaded one as long as it may be chosen.
+    (0..10).for_each(|_| cells[0].body_begin());
     let choose = || choose(&cells, &[1, 1], &selector, now, 1);
     let mut uploads = 0;
     while choose() == Picked::Target(1) {

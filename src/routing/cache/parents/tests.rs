@@ -73,11 +73,12 @@ fn a_detour_of_over_a_fifth_and_five_milliseconds_is_avoided_except_in_the_own_r
 }
 
 #[test]
-fn the_first_region_is_used_until_a_measurement_ends_and_measurements_repeat() {
+fn only_own_region_is_used_until_measurement_ends() {
     let mut distances = Distances::default();
     assert_eq!(distances.begin_measuring(REGIONS, at(0)).len(), 2);
     assert!(distances.begin_measuring(REGIONS, at(0)).is_empty());
-    assert_eq!(distances.nearest("fra", REGIONS), Ok("ams"));
+    assert_eq!(distances.nearest("fra", REGIONS), Ok("fra"));
+    assert_eq!(distances.nearest("sin", REGIONS), Err(NoParent::Unmeasured));
     measure(&mut distances, Some(1), [None, None]);
     assert_eq!(distances.nearest("fra", REGIONS), Err(NoParent::Unmeasured));
 

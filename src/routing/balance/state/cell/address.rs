@@ -20,6 +20,7 @@ use crate::balance::estimate::distance::Distance;
 use crate::balance::estimate::errors::RecentErrors;
 use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::{DecayingCount, Float, SharedMoment, ms_between};
+use crate::balance::estimate::slowness::Slowness;
 use crate::balance::estimate::{MIN_MS, TTL};
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
@@ -57,9 +58,11 @@ pub(crate) struct AddressState {
     pub(crate) sampled: SharedMoment,
     /// Whether `mean_ms` comes from peers and includes no local sample yet.
     pub(crate) imported: AtomicBool,
-    /// The moving average of ln(service time / median of the rule). It is positive for a slow
-    /// target.
-    pub(crate) slowness: Float,
+    pub(crate) slowness: Slowness,
+    /// The good responses that rules with the latency policy have timed.
+    responses: AtomicU32,
+    /// When the target last seemed to restart: it accepted no connection, or passed a failed check.
+    restarted: SharedMoment,
     /// When the target was first a candidate in a choice by latency or among replicas.
     pub(crate) joined: SharedMoment,
     /// When the last exploration began. That is a request which tests whether an avoided target is
@@ -70,19 +73,40 @@ pub(crate) struct AddressState {
 }
 
 impl AddressState {
-    /// Whether the target recently joined an existing place, and may still be warming up.
-    pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
-        self.joined.load() > place.created.load()
-            && (self.joined.age_ms(now) < COLD_MS || self.samples.load(Relaxed) < COLD_RESPONSES)
+    /// The number of the target's responses, if it was added to `place` after that was created.
+    pub(crate) fn responses_if_added(&self, place: &Place) -> Option<u32> {
+        (self.joined.load() > place.created.load()).then(|| self.responses.load(Relaxed))
     }
 
-    /// Updates the slowness of the target and its place, from a response's service time and the
-    /// median of its rule.
-    pub(crate) fn record_slowness(&self, service_ms: f64, median_ms: f64, place: &Place) {
-        let ratio = if median_ms > 0.0 { service_ms / median_ms } else { 1.0 };
-        for slowness in [&self.slowness, &place.slowness] {
-            slowness.blend(ratio.ln().clamp(-MAX_SLOWNESS, MAX_SLOWNESS), SLOWNESS_WEIGHT);
-        }
+    pub(crate) fn count_response(&self) {
+        self.responses.store(self.responses.load(Relaxed).saturating_add(1), Relaxed);
+    }
+
+    /// Whether the target recently joined an existing place.
+    pub(crate) fn is_new(&self, place: &Place, now: Moment) -> bool {
+        self.responses_if_added(place).is_some_and(|count| is_young(&self.joined, count, now))
+    }
+
+    /// Whether the target is new or has recently restarted, and so needs requests even if it is slow.
+    pub(crate) fn is_warming_up(&self, place: &Place, now: Moment) -> bool {
+        let has_restarted = self.restarted.load() > Moment::START;
+        self.is_new(place, now)
+            || has_restarted && is_young(&self.restarted, self.slowness.samples(), now)
+    }
+
+    /// Whether the target's times are left out of the estimate of its place, because it is new. If all
+    /// targets are new, only the first minute and the first response of each are left out.
+    pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
+        self.is_new(place, now)
+            && (self.joined.age_ms(now) < COLD_MS
+                || self.responses.load(Relaxed) == 0
+                || !place.has_only_new_targets.load(Relaxed))
+    }
+
+    /// Forgets how slow the target was, because its process has probably been replaced.
+    pub(crate) fn restart(&self, now: Moment) {
+        self.restarted.store(now);
+        self.slowness.clear();
     }
 
     pub(crate) fn is_exploration(&self, begun: Moment) -> bool {
@@ -168,6 +192,11 @@ impl AddressState {
     }
 }
 
+/// Whether a target that started at `since`, and has sent so many `responses`, may still be cold.
+fn is_young(since: &SharedMoment, responses: u32, now: Moment) -> bool {
+    since.age_ms(now) < COLD_MS || responses < COLD_RESPONSES
+}
+
 /// Returns the weight of a new sample in the moving average, from 0 to 1.
 ///
 /// `idle` is the time in seconds since the previous sample: the older the mean is, the more of it
@@ -188,10 +217,7 @@ const MEAN_SECONDS: f64 = 14.0;
 /// A new target is considered cold for this time, and until it has sent `COLD_RESPONSES` good
 /// responses.
 const COLD_MS: f64 = 60_000.0;
-const COLD_RESPONSES: u64 = 64;
-/// The limit of one slowness sample: about twelve times as slow, or as fast, as the rule's median.
-const MAX_SLOWNESS: f64 = 2.5;
-const SLOWNESS_WEIGHT: f64 = 0.125;
+const COLD_RESPONSES: u32 = 64;
 /// How many samples an estimate from peers is worth. After four local samples, it makes up at most
 /// a fifth of the mean (1/2 * 2/3 * 3/4 * 4/5). With a value of 2 it would still make up a third.
 const IMPORTED_SAMPLES: u64 = 1;

@@ -1,0 +1,192 @@
+//! Sends a few requests to avoided places and targets, which may be better than their estimates.
+
+use rand::Rng;
+
+use super::by_latency::Cheapest;
+use super::by_load::MIN_CHANCE;
+use super::draw::draw;
+use super::eligible::Eligible;
+use super::fitness::Fitness;
+use super::places::{PlaceOffer, Places};
+use crate::balance::estimate::Estimate;
+use crate::balance::estimate::distance::is_nearby;
+use crate::balance::estimate::place::Place;
+use crate::balance::estimate::shared::SharedMoment;
+use crate::balance::state::selector::{QUIET_INTERVAL_MS, Selector};
+
+impl Places<'_> {
+    /// Chooses an unused target that may be better than its estimate, if the exploration budget
+    /// allows it.
+    pub(super) fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
+        let Eligible { candidates, now, .. } = *self.eligible;
+        let index = self
+            .promising_target(cheapest, rng)
+            .or_else(|| self.target_to_warm_up(cheapest))
+            .or_else(|| self.long_shot(cheapest));
+        let Some(index) = index else { return self.slow_target(cheapest, rng) };
+
+        let offer = self.offers.iter().find(|offer| offer.target == index);
+        let cell = candidates[index].cell;
+        cell.explore(&offer.map_or_else(|| cell.own_estimate(now), |it| it.estimate), now);
+        Some(index)
+    }
+
+    fn unused(&self, cheapest: &Cheapest) -> impl Iterator<Item = &PlaceOffer> + Clone {
+        self.offers.iter().filter(|offer| !cheapest.includes(offer))
+    }
+
+    /// Returns the rule or group whose estimate an offer has, with its own record of the place.
+    fn source<'o>(&'o self, offer: &'o PlaceOffer) -> (&'o Selector, &'o Place) {
+        match (&self.group, &offer.of_group) {
+            (Some(group), Some(place)) => (&group.combined, place),
+            _ => (self.selector, &offer.place),
+        }
+    }
+
+    /// Whether the pause after the last request is over. Most faults are brief, so the pause starts
+    /// short and grows.
+    fn is_due(&self, rule: &Selector, [asked, worked]: [&SharedMoment; 2], most_ms: f64) -> bool {
+        let now = self.eligible.now;
+        let pause = (worked.age_ms(now) / 4.0).clamp(MIN_PAUSE_MS, most_ms);
+        asked.age_ms(now) >= pause.max(rule.exploration_pause_ms())
+    }
+
+    fn is_place_due(&self, rule: &Selector, place: &Place) -> bool {
+        self.is_due(rule, [&place.history.newest, &place.worked], MAX_PAUSE_MS)
+    }
+
+    /// Chooses a target that would be in use if it were as fast as the rule's mean.
+    fn promising_target(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
+        let of_places = self.unused(cheapest).filter_map(|offer| {
+            let (rule, place) = self.source(offer);
+            let is_due = cheapest.would_use(&offer.estimate, 1.0) && self.is_place_due(rule, place);
+            is_due.then_some((offer.target, rule))
+        });
+        let stuck = self.stuck(cheapest).filter(|index| {
+            let cell = self.eligible.candidates[*index].cell;
+            let is_missed = !is_nearby(cheapest.net, cell.net_ms());
+            let most_ms = if is_missed { MAX_PAUSE_MS } else { MAX_SPARE_PAUSE_MS };
+            self.is_due(self.selector, [&cell.health().asked, &cell.health().worked], most_ms)
+        });
+
+        // Leave enough budget for one trial of an ejected target.
+        let due = of_places.chain(stuck.map(|index| (index, self.selector)));
+        let (index, payer) = draw(due.filter(|(_, payer)| payer.can_spend(1.0)), |_| 1.0, rng)?;
+        payer.spend(1.0).then_some(index)
+    }
+
+    /// Chooses a target of a redeployed place that is avoided only for being slow. Like a single new
+    /// target, the place keeps a part of its requests until it has had the chance to warm up.
+    fn target_to_warm_up(&self, cheapest: &Cheapest) -> Option<usize> {
+        let Eligible { candidates, now, .. } = *self.eligible;
+        let is_due = |(at, offer): &(usize, &PlaceOffer)| {
+            let (rule, place) = self.source(offer);
+            let members = self.members().filter(|(.., of)| of == at);
+            let responses = members.map(|(index, ..)| {
+                candidates[index].cell.address.responses_if_added(&offer.place).unwrap_or(u32::MAX)
+            });
+
+            !cheapest.includes(offer)
+                && cheapest.would_use(&offer.estimate, 1.0)
+                && !offer.is_faulty()
+                && place.history.newest.age_ms(now) >= rule.request_interval_ms() / MIN_CHANCE
+                && responses.fold(0, u32::saturating_add) < WARM_UP_RESPONSES
+        };
+        self.offers.iter().enumerate().find(is_due).map(|(_, offer)| offer.target)
+    }
+
+    /// Chooses a place that could win only by being unusually fast, at growing intervals. Only a
+    /// request can show whether its speed makes up for its distance.
+    ///
+    /// A member of a group also tries on its own, because its data may be nearer to that place. The
+    /// group pays for that too.
+    fn long_shot(&self, cheapest: &Cheapest) -> Option<usize> {
+        let could_win = |offer: &&PlaceOffer| {
+            cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
+                && !cheapest.would_use(&offer.estimate, 1.0)
+        };
+
+        for offer in self.unused(cheapest).filter(could_win) {
+            let (payer, place) = self.source(offer);
+            // Wait for a full budget, because the other explorations are more useful.
+            if !payer.can_spend(3.0) {
+                continue;
+            }
+
+            if self.claim_long_shot(payer, place) {
+                return Some(offer.target);
+            }
+            if offer.of_group.is_some() && self.claim_long_shot(self.selector, &offer.place) {
+                payer.add_to_budget(-1.0);
+                return Some(offer.target);
+            }
+        }
+        None
+    }
+
+    /// Pays for a long shot of `rule` at its `place`, if one is due.
+    fn claim_long_shot(&self, rule: &Selector, place: &Place) -> bool {
+        // Back off only while the place shows no sign of being better. For a quiet rule, the pause
+        // is stretched so that it spans enough requests.
+        let is_hopeful = place.may_be_fastest(rule.mean_ms());
+        let backoff_ms = place.backoff_ms.load();
+        let stretch = (rule.request_interval_ms() / QUIET_INTERVAL_MS).max(1.0);
+        let has_waited = place.history.newest.age_ms(self.eligible.now) >= stretch * backoff_ms;
+
+        let is_paid =
+            (is_hopeful || has_waited) && self.is_place_due(rule, place) && rule.spend(3.0);
+        if is_paid && !is_hopeful {
+            place.backoff_ms.store((backoff_ms * 3.0).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
+        }
+        is_paid
+    }
+
+    /// Chooses a slow target of a place in use, if it is due for a test.
+    fn slow_target(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
+        let Eligible { candidates, now, .. } = *self.eligible;
+        if self.factors.is_empty() {
+            return None;
+        }
+
+        let slowness = |index: usize| &candidates[index].cell.address.slowness;
+        let mut due = self.best_targets(|at| cheapest.includes(&self.offers[at]));
+        due.retain(|index| self.factors.of(*index) > 1.0 && slowness(*index).pass_over(now));
+
+        let index = draw(due.into_iter(), |_| 1.0, rng).filter(|_| self.selector.spend(1.0))?;
+        slowness(index).begin_test(now);
+        Some(index)
+    }
+
+    /// Returns the targets that are unused only because they have unanswered requests. Such a
+    /// target either hangs while others of its place work, or has a trial in progress.
+    fn stuck(&self, cheapest: &Cheapest) -> impl Iterator<Item = usize> {
+        let Eligible { candidates, on_trial, stays_near, .. } = self.eligible;
+        let hanging = self.members().filter(|(_, fitness, at)| {
+            *fitness == Fitness::Hanging && self.offers[*at].fitness < Fitness::Hanging
+        });
+        let on_trial: &[usize] = if *stays_near { &[] } else { on_trial };
+
+        hanging.map(|(index, ..)| index).chain(on_trial.iter().copied()).filter(move |index| {
+            let net = candidates[*index].cell.net_ms();
+            let usual = self.selector.mean_ms();
+            cheapest.would_use(&Estimate { net, usual, ..Estimate::default() }, 1.0)
+                || is_nearby(net, cheapest.net)
+        })
+    }
+}
+
+/// The shortest pause between the last request to a target or place and its exploration.
+const MIN_PAUSE_MS: f64 = 100.0;
+/// The limit to which the pause before an exploration grows.
+const MAX_PAUSE_MS: f64 = 2_000.0;
+/// The longest pause before a stuck target is explored, if equally near targets have taken over its
+/// requests. It replaces `MAX_PAUSE_MS`.
+const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
+/// The best case for an unknown place: its service time as a fraction of the rule's mean.
+const BEST_CASE_FRACTION: f64 = 0.25;
+/// The first pause between explorations of a place that shows no sign of being better. The pause
+/// triples each time, up to `MAX_BACKOFF_MS`.
+const MIN_BACKOFF_MS: f64 = 10_000.0;
+const MAX_BACKOFF_MS: f64 = 600_000.0;
+/// The responses after which a place with only new targets is considered warm.
+const WARM_UP_RESPONSES: u32 = 256;

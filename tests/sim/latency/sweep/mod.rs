@@ -1,0 +1,73 @@
+//! Compares the latency policy with an oracle that knows the speed and the queue of every target.
+//!
+//! The *regret* is the share by which the policy's mean latency exceeds the oracle's, with the same
+//! requests. The oracle minimises the time of each single request, so a policy can beat it where
+//! workers are scarce. Nothing fails or hangs here, and connections open at once.
+
+mod node;
+mod situations;
+mod world;
+
+use self::situations::Situation;
+use self::world::{Policy, World};
+use super::findings::seeds;
+
+/// The requests per second of each node and rule, with the highest regret that `guarantees.md` allows.
+const PROMISED_REGRETS: [(f64, f64); 6] =
+    [(0.01, 0.2), (0.1, 0.16), (1.0, 0.14), (10.0, 0.09), (100.0, 0.09), (1_000.0, 0.1)];
+
+/// The regret of one situation with this many nodes, over `runs` seeds.
+fn regret_with(situation: &Situation, rate: f64, nodes: usize, runs: usize) -> f64 {
+    let [ours, ideal] = [Policy::Latency, Policy::Oracle].map(|policy| {
+        let run = |seed| World::run(situation, policy, rate, nodes, seed);
+        let times: Vec<f64> = seeds().take(runs).flat_map(run).collect();
+        times.iter().sum::<f64>() / times.len() as f64
+    });
+    ours / ideal - 1.0
+}
+
+/// The mean of the regrets with one node and with ten. Only small runs are repeated.
+fn regret(situation: &Situation, rate: f64) -> f64 {
+    let runs = if rate >= 1_000.0 || situation.busy_rule > 0.0 { 1 } else { 5 };
+    (regret_with(situation, rate, 1, runs) + regret_with(situation, rate, 10, 1)) / 2.0
+}
+
+#[test]
+#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
+fn mean_latency_is_close_to_oracle_at_every_rate() {
+    let mut misses = Vec::new();
+    for (rate, promised) in PROMISED_REGRETS {
+        let mut logarithms = Vec::new();
+        for situation in situations::all().iter().filter(|it| it.rules == 1 || rate <= 1.0) {
+            let regret = regret(situation, rate);
+            println!("{rate}/s, {}: {:.0} %", situation.name, 100.0 * regret);
+            logarithms.push(regret.ln_1p());
+        }
+
+        let regret = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp_m1();
+        println!("{rate}/s, geometric mean: {:.1} %", 100.0 * regret);
+        misses.extend((regret > promised).then_some((rate, regret)));
+    }
+
+    assert_eq!(misses, []);
+}
+
+#[test]
+fn quiet_rule_avoids_slow_target() {
+    for name in ["1of2-50x", "1of4-5x", "1of16-2x"] {
+        for rate in [0.01, 1.0] {
+            let regret = regret_with(&situations::named(name), rate, 1, 5);
+
+            assert!(regret < 0.2, "{name} at {rate}/s: {regret:.2}");
+        }
+    }
+}
+
+#[test]
+fn young_rules_leave_slow_region_together() {
+    for rate in [0.01, 1.0] {
+        let regret = regret_with(&situations::named("30-rules-region"), rate, 1, 5);
+
+        assert!(regret < 0.6, "{rate}/s: {regret:.2}");
+    }
+}
