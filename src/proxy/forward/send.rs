@@ -48,8 +48,7 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> SendResult {
         let exchange = self.exchange;
-        let worker = self.attempt.worker;
-        let progress = self.attempt.progress;
+        let TargetAttempt { worker, progress, .. } = self.attempt;
 
         // Get a pooled or a new connection.
         self.attempt.discount_connecting(exchange);
@@ -110,9 +109,7 @@ impl Sender<'_> {
         let waited = begun.elapsed();
         self.waited += waited;
 
-        if let Some(head) = large_head
-            && let Some(result) = &result
-        {
+        if let Some((head, result)) = large_head.zip(result.as_ref()) {
             self.review_large_head(*head, result, &mut lease, plan)?;
         }
 

@@ -64,7 +64,7 @@ impl TargetCell {
         // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
         // by load already avoids a single slow target.
         let now = attempt.begun;
-        let is_typical = !self.address.is_cold(place, now) && !self.address.slowness.is_outlier();
+        let is_typical = !self.address.is_cold(place, now) && !self.address.slowness.is_slow();
 
         let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
         let add = |place: &Place, of: &Selector, member: u16| {

@@ -53,9 +53,9 @@ impl Slowness {
         self.gap.load().exp()
     }
 
-    /// Whether the target is so much slower than the others that it does not represent its place.
-    pub(crate) fn is_outlier(&self) -> bool {
-        self.gap.load() > 1.0
+    /// Whether the target was clearly slower than its reference at the last choice.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.gap.load() > 0.0
     }
 
     pub(crate) fn samples(&self) -> u32 {
@@ -86,7 +86,7 @@ impl Slowness {
         let deviation = sample - self.mean();
         self.variance.blend(deviation * deviation, 1.0 / f64::from(samples.min(VARIANCE_SAMPLES)));
 
-        if self.gap.load() == 0.0 && sample < TOLERATED_SLOWNESS {
+        if !self.is_slow() && sample < TOLERATED_SLOWNESS {
             self.credit.blend(MAX_CREDIT, 1.0 / f64::from(VARIANCE_SAMPLES));
             self.earned.store(now);
         }
@@ -122,7 +122,7 @@ impl Slowness {
         });
 
         // Write only if necessary, because all traffic threads read this cache line.
-        if gap > 0.0 || self.gap.load() > 0.0 {
+        if gap > 0.0 || self.is_slow() {
             self.gap.store(gap);
         }
         gap > 0.0
