@@ -164,6 +164,13 @@ impl Sender<'_> {
             return None;
         }
 
+        // Without a GOAWAY, the target may have crashed, so allow a retry. Do not blame it, because a
+        // reset can also destroy the GOAWAY of a rejection.
+        if stream.has_ended_abruptly() && self.is_repeatable(plan) {
+            self.attempt.excuse();
+            return None;
+        }
+
         debug!(bytes = size.bytes(), error = ?broken, "the target rejected a large request head");
         let delivery = RequestDelivery::PossiblyDelivered;
         Some(self.failure(FailureCause::HeadRejected, delivery, RequestFailure::HeadRejected))

@@ -101,6 +101,9 @@ async fn serve(
     let (cancelled, mut cancellations) = mpsc::unbounded_channel();
 
     let mut has_crashed = state.has_crashed.subscribe();
+    if *has_crashed.borrow() {
+        return;
+    }
     let mut cancelled_streams = 0;
     while cancelled_streams < MAX_CANCELLATIONS {
         tokio::select! {
@@ -319,6 +322,26 @@ fn slow_requests_with_large_heads_share_connections() {
     assert_eq!(status_of(begin_post(&proxy, "/", 13_000)), 200);
     target.release();
     clients.into_iter().for_each(assert_complete);
+}
+
+#[test]
+fn large_get_is_retried_after_crash_of_its_target() {
+    let targets = [StrictTarget::start(), StrictTarget::start()];
+    targets.iter().for_each(|target| target.state.max_field_bytes.store(20_000, Relaxed));
+    let proxy = Bed::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
+    let mut client = proxy.client();
+    write!(client, "GET /held?{} HTTP/1.0\r\nhost: a\r\n\r\n", "a".repeat(12_000)).unwrap();
+    let mut first = None;
+    eventually("a target has the request", || {
+        first = targets.iter().position(|target| target.requests.try_recv().is_ok());
+        first.is_some()
+    });
+
+    let [crashing, other] = [first.unwrap(), 1 - first.unwrap()].map(|at| &targets[at]);
+    other.release();
+    crashing.state.has_crashed.send_replace(true);
+
+    assert_complete(client);
 }
 
 #[test]

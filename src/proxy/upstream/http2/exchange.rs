@@ -332,6 +332,11 @@ impl Http2Exchange {
         self.unsent.is_none() && self.connection.settings.reads() > 0
     }
 
+    /// Whether the connection has ended without a GOAWAY, as it does when the target crashes.
+    pub(crate) fn has_ended_abruptly(&self) -> bool {
+        self.connection.driver.has_ended() && !self.connection.streams.borrow().is_going_away()
+    }
+
     pub(crate) fn round_trip(&self) -> Duration {
         self.connection.flow_control.round_trip()
     }
