@@ -16,7 +16,7 @@ use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::request::host_of;
-use tradewind_proxy::routes::active::RouteTargets;
+use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_routing::pools::Pools;

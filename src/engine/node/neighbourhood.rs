@@ -10,6 +10,7 @@
 //! neighbours and `limits::PASSIVE_VIEW` candidates.
 
 mod carriers;
+mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,10 +34,6 @@ const MAX_BOOTSTRAP_PEERS: usize = 16;
 const CANDIDATES_PER_ROUND: usize = 4;
 /// The number of consecutive failures after which a peer is dropped.
 const MAX_FAILURES: u32 = 3;
-/// Round trips that differ by less than this are treated as equal.
-const RTT_MARGIN: Duration = Duration::from_micros(200);
-/// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
-const UNKNOWN_RTT: Duration = Duration::from_secs(60);
 
 /// A node's neighbours, the candidates to replace them, and the timers of discovery.
 pub(super) struct Neighbourhood {
@@ -486,106 +483,6 @@ impl Neighbourhood {
         }
     }
 
-    /// Makes the closest peers the near neighbours. An existing near neighbour is only replaced for
-    /// a clear gain.
-    fn fill_near(&mut self, near: usize, now: Moment) {
-        while let Some((rtt, address)) = self.closest_unchosen() {
-            if self.count(NeighbourKind::Near) < near {
-                self.promote(address, NeighbourKind::Near, now);
-                continue;
-            }
-
-            let Some((worst_rtt, worst)) = self.slowest_near() else { return };
-            if rtt + RTT_MARGIN > worst_rtt.mul_f64(0.8) {
-                return;
-            }
-
-            debug!(peer = %worst, rtt = ?worst_rtt, "replacing a neighbour by a closer one");
-            self.demote(worst);
-            self.promote(address, NeighbourKind::Near, now);
-        }
-    }
-
-    /// Returns the inbound neighbour or candidate with the shortest measured round trip.
-    fn closest_unchosen(&self) -> Option<(Duration, PeerAddr)> {
-        let inbound = self.active.iter().filter(|(_, peer)| peer.kind == NeighbourKind::Inbound);
-        let inbound = inbound.filter_map(|(address, peer)| Some((peer.rtt?, *address)));
-        let candidates =
-            self.passive.iter().filter_map(|(address, peer)| Some((peer.rtt?, *address)));
-        inbound.chain(candidates).min()
-    }
-
-    /// Returns the near neighbour with the longest round trip.
-    fn slowest_near(&self) -> Option<(Duration, PeerAddr)> {
-        let near = self.active.iter().filter(|(_, peer)| peer.kind == NeighbourKind::Near);
-        near.map(|(address, peer)| (peer.rtt.unwrap_or(UNKNOWN_RTT), *address)).max()
-    }
-
-    /// Fills the places for far neighbours with random candidates, and regularly replaces one of
-    /// them.
-    fn fill_far(&mut self, far: usize, now: Moment, rng: &mut ChaCha8Rng) {
-        if now >= self.redraw_at {
-            self.redraw_at = now + self.pace.redraw.mul_f64(rng.random_range(1.0..1.5));
-            let held: Vec<PeerAddr> = self.of_kind(NeighbourKind::Far);
-            let has_replacement = self.passive.values().any(|candidate| candidate.rtt.is_some());
-            if let Some(old) = held.choose(rng)
-                && has_replacement
-                && held.len() >= far
-            {
-                debug!(peer = %old, "drawing another far neighbour, as is done regularly");
-                self.demote(*old);
-            }
-        }
-
-        while self.count(NeighbourKind::Far) < far {
-            let Some(address) = self.draw_far(rng) else { return };
-            self.promote(address, NeighbourKind::Far, now);
-        }
-    }
-
-    /// Draws a measured candidate, preferably from another region in which this node has not chosen
-    /// a neighbour yet.
-    fn draw_far(&self, rng: &mut ChaCha8Rng) -> Option<PeerAddr> {
-        let covered_regions: Vec<&str> = self
-            .active
-            .values()
-            .filter(|peer| peer.kind != NeighbourKind::Inbound)
-            .map(|peer| peer.card.region.as_str())
-            .chain([self.own.region.as_str()])
-            .collect();
-
-        let measured = || self.passive.iter().filter(|(_, peer)| peer.rtt.is_some());
-        let elsewhere: Vec<PeerAddr> = measured()
-            .filter(|(_, peer)| !covered_regions.contains(&peer.card.region.as_str()))
-            .map(|(address, _)| *address)
-            .collect();
-        let anywhere: Vec<PeerAddr> = measured().map(|(address, _)| *address).collect();
-
-        elsewhere.choose(rng).or_else(|| anywhere.choose(rng)).copied()
-    }
-
-    fn promote(&mut self, address: PeerAddr, kind: NeighbourKind, now: Moment) {
-        if let Some(active) = self.active.get_mut(&address) {
-            active.kind = kind;
-        } else if let Some(candidate) = self.passive.remove(&address) {
-            let active = ActiveNeighbour::new(candidate.card, kind, candidate.rtt, now);
-            self.active.insert(address, active);
-            self.turnover.up.push(address);
-        }
-        debug!(peer = %address, kind = kind.as_str(), rtt = ?self.rtt(address), "chose a neighbour");
-    }
-
-    /// Turns a neighbour back into a candidate, which keeps its measured round trip.
-    fn demote(&mut self, address: PeerAddr) {
-        if let Some(active) = self.active.remove(&address) {
-            let candidate = NeighbourCandidate { card: active.card, rtt: active.rtt, failures: 0 };
-            if self.passive.len() < limits::PASSIVE_VIEW {
-                self.passive.insert(address, candidate);
-            }
-            self.turnover.down.push(address);
-        }
-    }
-
     /// Adds a candidate, and evicts a random one if the list is full.
     fn add_candidate(&mut self, candidate: NeighbourCandidate, rng: &mut ChaCha8Rng) {
         if self.passive.len() >= limits::PASSIVE_VIEW {
@@ -646,4 +543,17 @@ impl NeighbourCandidate {
 /// section 2). A shorter one replaces it, because delays can only add to the distance.
 fn smooth(old: Option<Duration>, sample: Duration) -> Duration {
     old.map_or(sample, |old| sample.min((old * 7 + sample) / 8))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trip_falls_at_once_and_rises_slowly() {
+        let ms = Duration::from_millis;
+
+        assert_eq!(smooth(Some(ms(240)), ms(80)), ms(80));
+        assert_eq!(smooth(Some(ms(80)), ms(240)), ms(100));
+    }
 }

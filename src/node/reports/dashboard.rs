@@ -52,7 +52,7 @@ use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::{HostPattern, RULE_FORMAT};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
-use tradewind_proxy::routes::active::RouteTargets;
+use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
 use crate::message::DriverMessage;

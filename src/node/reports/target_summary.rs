@@ -15,7 +15,8 @@ use tradewind_model::reports::outcome_counts::{
 use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::reports::traffic::{TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
-use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, Upstream, Upstreams};
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
+use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_routing::balance::{RuleCells, Standing};
 
 use super::relay_problems::RelayProblems;

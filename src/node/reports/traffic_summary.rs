@@ -29,8 +29,9 @@ use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
-use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, RouteTraffic};
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use tradewind_proxy::routes::auth_sources::AuthSources;
+use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
 use super::cache_summary;

@@ -14,7 +14,8 @@ use super::slice::Slice;
 use super::store::{CacheKey, SourceTarget};
 use crate::exchange::Exchange;
 use crate::forward::{outgoing_head, selection};
-use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
+use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::route_targets::RouteTargets;
 use crate::transport::headers;
 
 /// What the cache needs to know of a request besides its `Exchange`.

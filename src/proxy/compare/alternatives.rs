@@ -8,7 +8,8 @@ use rand::seq::SliceRandom;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use super::tester::{TestedPaths, Tester, Via};
-use crate::routes::active::{ActiveRoute, RouteTargets};
+use crate::routes::active::ActiveRoute;
+use crate::routes::route_targets::RouteTargets;
 use crate::upstream::shared_tests::{Test, TestResult};
 
 /// The most targets with the same failover level and region that are tested as alternatives.

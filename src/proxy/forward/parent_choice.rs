@@ -9,7 +9,8 @@ use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
 use tradewind_routing::cache::settings::ParentChoice;
 use tradewind_routing::path_health::AffectedRequests;
 
-use crate::routes::active::{ActiveRoute, RouteTargets};
+use crate::routes::active::ActiveRoute;
+use crate::routes::route_targets::RouteTargets;
 use crate::upstream::parents::{Parent, Parents};
 use crate::upstream::path_changes::PathToTarget;
 

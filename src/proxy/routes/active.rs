@@ -12,14 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
-use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ids::Version;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, TargetError};
 use tradewind_model::reports::traffic::Figures;
-use tradewind_model::rule::pool::PoolName;
-use tradewind_model::rule::{Balance, Rule, Target, TargetAddress};
+use tradewind_model::rule::{Balance, Rule, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 use tradewind_routing::balance::budget::Budget;
@@ -213,7 +212,7 @@ impl Upstreams {
         }
     }
 
-    fn list(&self) -> Option<&TargetList> {
+    pub(super) fn list(&self) -> Option<&TargetList> {
         match self {
             Upstreams::Many(list, _) => Some(list),
             Upstreams::One(..) | Upstreams::None => None,
@@ -292,52 +291,6 @@ pub trait RouteTraffic {
 
     /// The latencies and responses of the targets that have left the rule's pools.
     fn departed_figures(&self) -> Figures;
-}
-
-/// Access to all targets of an [`ActiveRoute`]. The route's `rule` field lacks the targets of
-/// pools, because several rules share them.
-pub trait RouteTargets {
-    /// A rule that lists all of this route's targets, including those from pools. Use only its
-    /// targets and their origins: the other settings may belong to another rule that shares the
-    /// target list.
-    fn joined(&self) -> &Rule;
-
-    /// The target of the upstream with this index.
-    fn target(&self, index: usize) -> &Target;
-
-    /// The pool of the upstream at `index` and the rule that added it, if it comes from a pool.
-    fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)>;
-
-    /// The number that identifies the target of the upstream at `index` in traffic summaries.
-    fn reported_index(&self, index: usize) -> u32;
-
-    /// The route's own rule, including the targets of its pools. This copies the rule if it uses
-    /// pools.
-    fn rule_with_targets(&self) -> Arc<Rule>;
-}
-
-impl RouteTargets for ActiveRoute {
-    fn joined(&self) -> &Rule {
-        self.payload.upstreams.list().and_then(|list| list.joined.as_deref()).unwrap_or(&self.rule)
-    }
-
-    fn target(&self, index: usize) -> &Target {
-        &self.joined().targets()[self.payload.upstreams.target_index(index)]
-    }
-
-    fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)> {
-        self.joined().added_by(self.payload.upstreams.target_index(index))
-    }
-
-    fn reported_index(&self, index: usize) -> u32 {
-        self.joined().place_of(self.payload.upstreams.target_index(index))
-    }
-
-    fn rule_with_targets(&self) -> Arc<Rule> {
-        let joined = self.payload.upstreams.list().and_then(|list| list.joined.as_deref());
-        let Some(Rule { action, pools, .. }) = joined else { return self.rule.clone() };
-        Arc::new(Rule { action: action.clone(), pools: pools.clone(), ..Rule::clone(&self.rule) })
-    }
 }
 
 impl RouteTraffic for ActiveRoute {

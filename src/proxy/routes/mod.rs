@@ -17,6 +17,7 @@ pub mod readiness;
 pub(crate) mod readiness_state;
 pub mod relay_routes;
 mod report_poller;
+pub mod route_targets;
 pub(crate) mod service_watch;
 pub mod sites;
 pub mod source;

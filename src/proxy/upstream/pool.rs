@@ -14,6 +14,7 @@
 mod background;
 mod bulk;
 mod exclusive;
+mod lease;
 mod silence;
 mod splicing;
 mod upkeep;
@@ -22,34 +23,25 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http::header::HeaderMap;
-use http::{Request, Response};
-use http_body::{Frame, SizeHint};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 use tradewind_model::rule::Scheme;
 
-use crate::transport::body::{BodyTimeouts, RequestBody};
-use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::connection_auth::BoundConnections;
 use crate::upstream::dial::{OpenedConnection, TargetDialer};
 use crate::upstream::endpoint::ByEndpoint;
 pub(crate) use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http1::connection::Http1Connection;
-use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http1::upload::Http1Upload;
 use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::http2::exchange::Http2Exchange;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
 use crate::upstream::sharing::Usage;
-use crate::upstream::silence::{SilenceWatcher, Watched};
+use crate::upstream::silence::SilenceWatcher;
 
 /// The connections of a traffic thread to its targets.
 pub(crate) struct ConnectionPool {
@@ -402,218 +394,6 @@ impl ConnectionPool {
             Some(kept) => kept.push(new),
             None => drop(idle.insert(to.clone(), vec![new])),
         }
-    }
-}
-
-impl Carrier {
-    /// Begins an exchange over this connection.
-    fn http2(connection: Rc<Multiplexed>) -> Carrier {
-        Carrier::Http2(Box::new(Http2Exchange::begin(connection)))
-    }
-
-    /// Begins an exchange over a connection that no other exchange uses at the same time.
-    fn apart(opened: OpenedConnection) -> Carrier {
-        match opened {
-            OpenedConnection::Http1(connection) => Carrier::Http1(connection),
-            OpenedConnection::Http2(connection) => Carrier::http2(connection.into()),
-        }
-    }
-
-    /// Finishes sending the request in a separate task, and drops the guard `counted` on completion
-    /// or timeout.
-    pub(crate) fn finish_in_background(
-        self,
-        timeouts: BodyTimeouts,
-        counted: impl Sized + 'static,
-    ) {
-        match self {
-            Carrier::Uploading(upload) => upload.finish_in_background(timeouts, counted),
-            Carrier::Http2(exchange) => exchange.finish_in_background(timeouts, counted),
-            Carrier::Http1(_) | Carrier::Over => {}
-        }
-    }
-}
-
-impl Lease {
-    pub(crate) fn is_http2(&self) -> bool {
-        matches!(self.carrier, Carrier::Http2(_))
-    }
-
-    /// Begins an exchange over HTTP/1.1. `head` writes the request head without framing fields and
-    /// the final empty line.
-    pub(crate) fn begin_http1(
-        &mut self,
-        head: impl FnOnce(&mut Vec<u8>),
-        to_head: bool,
-        framing: BodyFraming,
-        body: RequestBody,
-    ) {
-        if let Carrier::Http1(connection) = &mut self.carrier {
-            connection.begin(head, to_head, framing, body);
-        }
-    }
-
-    pub(crate) fn begin_http2(&mut self, request: Request<RequestBody>) {
-        if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.send(request, None);
-        }
-    }
-
-    /// Sends the request and waits for the response head. Early hints are dropped.
-    pub(crate) fn poll_head(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
-        self.poll_head_with_hints(cx, &drop)
-    }
-
-    /// Like `poll_head`, but `on_hints` receives the fields of each 103 (Early Hints).
-    pub(crate) fn poll_head_with_hints(
-        &mut self,
-        cx: &mut Context<'_>,
-        on_hints: &dyn Fn(HeaderMap),
-    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
-        match &mut self.carrier {
-            Carrier::Http1(connection) => connection.poll_head(cx, on_hints),
-            Carrier::Http2(exchange) => exchange.poll_head(cx),
-            _ => Poll::Ready(Err(ExchangeError::Ended)),
-        }
-    }
-
-    /// Returns the request's body if nothing of the request was sent.
-    pub(crate) fn take_unsent(&mut self) -> Option<RequestBody> {
-        match &mut self.carrier {
-            Carrier::Http1(connection) => connection.take_unsent(),
-            Carrier::Http2(exchange) => exchange.take_unsent(),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn http2(&mut self) -> Option<&mut Http2Exchange> {
-        if let Carrier::Http2(exchange) = &mut self.carrier { Some(exchange) } else { None }
-    }
-
-    pub(crate) fn poll_frame(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
-        match &mut self.carrier {
-            Carrier::Http1(connection) => connection.poll_frame(cx),
-            Carrier::Uploading(upload) => upload.with(|connection| connection.poll_frame(cx)),
-            Carrier::Http2(exchange) => exchange.poll_frame(cx),
-            Carrier::Over => Poll::Ready(None),
-        }
-    }
-
-    pub(crate) fn size_hint(&self) -> SizeHint {
-        let left = match &self.carrier {
-            Carrier::Http1(connection) => connection.left(),
-            Carrier::Uploading(upload) => upload.with(|connection| connection.left()),
-            Carrier::Http2(exchange) => return exchange.size_hint(),
-            Carrier::Over => Some(0),
-        };
-        left.map_or_else(SizeHint::default, SizeHint::with_exact)
-    }
-
-    pub(crate) fn is_end_stream(&self) -> bool {
-        match &self.carrier {
-            Carrier::Http2(exchange) => exchange.is_end_stream(),
-            _ => self.size_hint().exact() == Some(0),
-        }
-    }
-
-    /// Sends the rest of the request in a separate task, so that the upload continues while the
-    /// client is not reading the response.
-    pub(crate) fn send_in_background(&mut self) {
-        let sending = matches!(&self.carrier, Carrier::Http1(connection) if !connection.is_sent());
-        if sending && let Carrier::Http1(connection) = self.take() {
-            self.carrier = Carrier::Uploading(Http1Upload::begin(connection));
-        }
-    }
-
-    /// Binds the connection to `client`, because either side has used connection-bound
-    /// authentication.
-    pub(crate) fn bind_to(&mut self, client: &Rc<BoundConnections>) {
-        self.owner = Some(client.clone());
-    }
-
-    /// Records the time from the request to the head of its response.
-    pub(crate) fn responded(&mut self, after: Duration) {
-        if let Carrier::Http1(connection) = &mut self.carrier {
-            connection.round_trip.responded(after);
-        }
-    }
-
-    /// Records that the target has presumably closed the connection while it was idle.
-    pub(crate) fn closed_while_idle(&self) {
-        self.endpoint.learned.idle_limit.closed(self.idle);
-    }
-
-    /// Excludes the connection from reuse.
-    pub(crate) fn spoil(&mut self) {
-        self.spoilt = true;
-        if let Carrier::Http2(exchange) = &self.carrier {
-            exchange.spoil();
-            self.pool.close_idle_spares(&self.endpoint);
-        }
-    }
-
-    /// Ends an exchange whose response is complete, and pools the connection if it can be reused.
-    ///
-    /// If the request is still being sent, returns its carrier instead. Dropping the carrier
-    /// cancels the upload.
-    pub(crate) fn give_back(&mut self) -> Option<Carrier> {
-        let connection = match self.take() {
-            Carrier::Http1(connection) => connection,
-            Carrier::Uploading(upload) => match upload.into_connection() {
-                Ok(connection) => connection,
-                Err(upload) => return Some(Carrier::Uploading(upload)),
-            },
-            Carrier::Http2(exchange) if !exchange.is_sent() => {
-                return Some(Carrier::Http2(exchange));
-            }
-            Carrier::Http2(_) | Carrier::Over => return None,
-        };
-
-        if !self.spoilt && connection.is_clean() {
-            connection.remote.watch.release();
-            match &self.owner {
-                None => self.pool.put(&self.endpoint, connection),
-                Some(client) => client.put(&self.endpoint, connection),
-            }
-        }
-        None
-    }
-
-    /// Sends the first bytes of a tunnel, and returns whether the target has answered.
-    pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
-        let Carrier::Http1(connection) = &mut self.carrier else { return false };
-        connection.send_hello(hello).await
-    }
-
-    /// Converts an HTTP/1.1 connection into a tunnel's stream and the bytes already read from it.
-    pub(crate) fn into_stream(mut self) -> Option<(Box<Watched>, Bytes)> {
-        match self.take() {
-            Carrier::Http1(connection) => Some(connection.into_parts()),
-            _ => None,
-        }
-    }
-
-    fn take(&mut self) -> Carrier {
-        std::mem::replace(&mut self.carrier, Carrier::Over)
-    }
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        // The carrier is dropped before the budget is enforced, because an HTTP/2 connection
-        // becomes idle when its last exchange ends.
-        if let Carrier::Http1(mut connection) = self.take() {
-            connection.abandon();
-        }
-
-        self.pool.budget.exchange_ended();
-        self.pool.enforce_budget();
     }
 }
 

@@ -25,7 +25,8 @@ use crate::phases::rewrite::{
     Rewriting, check_published, rewritten_within_protection, unchanged_path,
 };
 use crate::phases::{mirror, redirect, rewrite_protection};
-use crate::routes::active::{RouteTargets, RouteTraffic};
+use crate::routes::active::RouteTraffic;
+use crate::routes::route_targets::RouteTargets;
 use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 

@@ -10,7 +10,8 @@ use tradewind_routing::balance::sets::SetName;
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::targets::explanation;
-use crate::routes::active::{ActiveRoute, RouteTargets};
+use crate::routes::active::ActiveRoute;
+use crate::routes::route_targets::RouteTargets;
 use crate::routes::sites::Routes;
 
 /// The maximum number of rules that `of_all_rules` lists.

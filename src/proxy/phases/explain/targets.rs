@@ -15,7 +15,8 @@ use tradewind_routing::balance::levels::{LeftOut, Level};
 use tradewind_routing::balance::pick::{Candidate, Criteria};
 use tradewind_routing::balance::sets::SetName;
 
-use crate::routes::active::{ActiveRoute, ActiveRule, RouteTargets, Upstream};
+use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::routes::route_targets::RouteTargets;
 
 /// One target in an explanation.
 pub struct ExplainedTarget {

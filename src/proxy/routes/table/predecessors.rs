@@ -7,7 +7,8 @@ use tradewind_model::rule::{Target, TargetAddress};
 use tradewind_routing::balance::levels::Level;
 use tradewind_routing::balance::pick::LastResortScope;
 
-use crate::routes::active::{ActiveRoute, RouteTargets, Unchecked};
+use crate::routes::active::{ActiveRoute, Unchecked};
+use crate::routes::route_targets::RouteTargets;
 
 /// What was in service before a rule's targets changed: the target addresses, the pools and the
 /// best failover level.
