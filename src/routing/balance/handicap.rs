@@ -117,8 +117,8 @@ impl Handicap {
 
     /// Returns the handicap of a target that was clearly slower than its siblings at the last choice.
     fn of_slow(cell: &TargetCell) -> Option<Handicap> {
-        let factor = cell.address.slowness.factor();
-        (factor > 1.0).then_some(Handicap::Reserve(factor))
+        let slowness = &cell.address.slowness;
+        slowness.is_slow().then(|| Handicap::Reserve(slowness.factor()))
     }
 
     /// Derives the handicap from a target's standing, or else from the largest surcharge in its

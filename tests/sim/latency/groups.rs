@@ -132,7 +132,7 @@ fn young_rules_of_different_speeds_stay_in_healthy_region() {
                 450.0,
             )
         };
-        findings.require(&format!("factor {domain_factor}"), seeds().map(run), 0.98..1.01);
+        findings.require(&format!("factor {domain_factor}"), seeds().map(run), 0.987..1.01);
     }
     findings.assert_none();
 }

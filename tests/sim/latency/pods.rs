@@ -227,7 +227,7 @@ fn slow_pod_gets_only_occasional_tests() {
     let run = |seed| {
         let mut world = eight(&Traffic::of(PAGES), 2.0, seed);
         world.targets[0].slowness = 5.0;
-        world.run(100.0);
+        world.run(1_500.0);
         world.share(0, 1_500.0)
     };
     findings.require("share", seeds().map(run), 0.001..0.012);
@@ -264,6 +264,28 @@ fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
             seeds().map(run),
             0.005..most,
         );
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn pods_that_are_reloaded_unnoticed_warm_up() {
+    let mut findings = Findings::default();
+    for (reloaded, per_second) in [(1, 2.0), (3, 2.0), (3, 10.0), (3, 50.0)] {
+        let run = |seed| {
+            let traffic = Traffic::of(Service::LogNormal { mean: 20.0, sigma: 0.2 });
+            let mut world = World::regions(Policy::Latency, &[0.5], 4, traffic, per_second, seed);
+            world.run(600.0 / per_second);
+
+            world.targets[..reloaded]
+                .iter_mut()
+                .for_each(|pod| (pod.served, pod.warm_up) = (0, 40));
+            world.run(600.0 / per_second);
+
+            world.share(3, 300.0 / per_second)
+        };
+        let what = format!("{reloaded} pods, {per_second}/s");
+        findings.require(&what, seeds().map(run), 0.18..0.32);
     }
     findings.assert_none();
 }

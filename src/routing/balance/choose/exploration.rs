@@ -98,47 +98,48 @@ impl Places<'_> {
     /// Chooses a place that could win only by being unusually fast, at growing intervals. Only a
     /// request can show whether its speed makes up for its distance.
     ///
-    /// A member of a group also tries on its own, because its data may be nearer to that place. The
-    /// group pays for that too.
+    /// A member of a group also tries on its own, because its data may be nearer to that place. Each
+    /// try is charged to both, so that a group explores no more than its members would alone.
     fn long_shot(&self, cheapest: &Cheapest) -> Option<usize> {
         let could_win = |offer: &&PlaceOffer| {
             cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
                 && !cheapest.would_use(&offer.estimate, 1.0)
         };
 
-        for offer in self.unused(cheapest).filter(could_win) {
-            let (payer, place) = self.source(offer);
-            // Wait for a full budget, because the other explorations are more useful.
-            if !payer.can_spend(3.0) {
-                continue;
-            }
+        let offer = self.unused(cheapest).filter(could_win).find(|offer| {
+            has_full_budget(self.source(offer).0)
+                && self.payers(offer).any(|(rule, place)| self.is_long_shot_due(rule, place))
+        })?;
 
-            if self.claim_long_shot(payer, place) {
-                return Some(offer.target);
-            }
-            if offer.of_group.is_some() && self.claim_long_shot(self.selector, &offer.place) {
-                payer.add_to_budget(-1.0);
-                return Some(offer.target);
+        for (rule, place) in self.payers(offer) {
+            rule.add_to_budget(-1.0);
+            // Back off only while the place shows no sign of being better.
+            if !place.may_be_fastest(rule.mean_ms()) {
+                let backoff_ms = 3.0 * place.backoff_ms.load();
+                place.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
             }
         }
-        None
+        Some(offer.target)
     }
 
-    /// Pays for a long shot of `rule` at its `place`, if one is due.
-    fn claim_long_shot(&self, rule: &Selector, place: &Place) -> bool {
-        // Back off only while the place shows no sign of being better. For a quiet rule, the pause
-        // is stretched so that it spans enough requests.
-        let is_hopeful = place.may_be_fastest(rule.mean_ms());
-        let backoff_ms = place.backoff_ms.load();
-        let stretch = (rule.request_interval_ms() / QUIET_INTERVAL_MS).max(1.0);
-        let has_waited = place.history.newest.age_ms(self.eligible.now) >= stretch * backoff_ms;
+    /// Returns the `source` of an offer, followed by this rule if the source is its group.
+    fn payers<'o>(
+        &'o self,
+        offer: &'o PlaceOffer,
+    ) -> impl Iterator<Item = (&'o Selector, &'o Place)> {
+        let own = offer.of_group.is_some().then_some((self.selector, &*offer.place));
+        std::iter::once(self.source(offer)).chain(own)
+    }
 
-        let is_paid =
-            (is_hopeful || has_waited) && self.is_place_due(rule, place) && rule.spend(3.0);
-        if is_paid && !is_hopeful {
-            place.backoff_ms.store((backoff_ms * 3.0).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
-        }
-        is_paid
+    fn is_long_shot_due(&self, rule: &Selector, place: &Place) -> bool {
+        // For a quiet rule, the pause is stretched so that it spans enough requests.
+        let stretch = (rule.request_interval_ms() / QUIET_INTERVAL_MS).max(1.0);
+        let pause_ms = stretch * place.backoff_ms.load();
+        let has_waited = place.history.newest.age_ms(self.eligible.now) >= pause_ms;
+
+        (has_waited || place.may_be_fastest(rule.mean_ms()))
+            && self.is_place_due(rule, place)
+            && has_full_budget(rule)
     }
 
     /// Chooses a slow target of a place in use, if it is due for a test.
@@ -173,6 +174,11 @@ impl Places<'_> {
                 || is_nearby(net, cheapest.net)
         })
     }
+}
+
+/// Long shots wait for a full budget, because the other explorations are more useful.
+fn has_full_budget(rule: &Selector) -> bool {
+    rule.can_spend(3.0)
 }
 
 /// The shortest pause between the last request to a target or place and its exploration.

@@ -25,7 +25,7 @@ pub(crate) struct Slowness {
     /// How far the mean was above that of the reference at the last comparison, or 0 if the target
     /// was not clearly slower.
     gap: Float,
-    /// How many usual response times the target may waste in frequent tests, once it has become slow.
+    /// How many usual response times the target may waste while it warms up, once it has become slow.
     /// Responses at the usual speed earn this credit.
     credit: Float,
     earned: SharedMoment,
@@ -84,15 +84,18 @@ impl Slowness {
         self.needs_baseline.store(true, Relaxed);
 
         let deviation = sample - self.mean();
-        self.variance.blend(deviation * deviation, 1.0 / f64::from(samples.min(VARIANCE_SAMPLES)));
+        self.variance.blend(deviation * deviation, 1.0 / f64::from(samples.min(RECENT_SAMPLES)));
 
-        if !self.is_slow() && sample < TOLERATED_SLOWNESS {
-            self.credit.blend(MAX_CREDIT, 1.0 / f64::from(VARIANCE_SAMPLES));
+        let usual = self.mean() - self.gap.load();
+        if self.is_slow() {
+            let wasted = (sample - usual).exp_m1().max(0.0);
+            self.credit.store((self.credit.load() - wasted).max(0.0));
+        } else if sample < TOLERATED_SLOWNESS {
+            self.credit.blend(MAX_CREDIT, 1.0 / f64::from(RECENT_SAMPLES));
             self.earned.store(now);
         }
 
         // Tests are rare, so each weighs more. One at the usual speed ends the avoidance.
-        let usual = self.mean() - self.gap.load();
         match self.awaits_test.swap(false, Relaxed) {
             true if sample < usual + TOLERATED_SLOWNESS => self.mean.store(usual),
             true => self.mean.blend(sample, TEST_WEIGHT),
@@ -128,17 +131,23 @@ impl Slowness {
         gap > 0.0
     }
 
+    /// Whether the target has only just become slow. It may have been restarted or reloaded
+    /// unnoticed, and then needs requests to warm up.
+    pub(crate) fn may_be_cold(&self, now: Moment) -> bool {
+        self.credit.load() >= self.waste() && self.earned.age_ms(now) < millis(TTL)
+    }
+
+    /// How many usual response times one more request would waste.
+    fn waste(&self) -> f64 {
+        self.factor() - 1.0
+    }
+
     /// Counts a request that avoids the target, and returns whether a test is due. The pause is
     /// proportional to the time that the test will probably waste.
-    ///
-    /// A target that has only just become slow has no pause while its credit lasts. It may have been
-    /// restarted or reloaded unnoticed, and then needs requests to warm up.
     pub(crate) fn pass_over(&self, now: Moment) -> bool {
-        let waste = self.factor() - 1.0;
         let passed = f64::from(self.passed_over.fetch_add(1, Relaxed));
         let is_overdue = passed >= MAX_PASSED_OVER && self.tested.age_ms(now) >= millis(TTL);
-        let has_credit = self.credit.load() >= waste && self.earned.age_ms(now) < millis(TTL);
-        passed >= REQUESTS_PER_WASTE * waste || is_overdue || has_credit
+        passed >= REQUESTS_PER_WASTE * self.waste() || is_overdue
     }
 
     pub(crate) fn awaits_test(&self) -> bool {
@@ -147,7 +156,6 @@ impl Slowness {
 
     pub(crate) fn begin_test(&self, now: Moment) {
         self.passed_over.store(0, Relaxed);
-        self.credit.store((self.credit.load() - self.factor()).max(0.0));
         self.tested.store(now);
         self.awaits_test.store(true, Relaxed);
     }
@@ -160,7 +168,8 @@ const SLOWNESS_WEIGHT: f64 = 0.125;
 const TEST_WEIGHT: f64 = 0.5;
 /// The limit of one sample: about 55 times as slow, or as fast, as the rule's median.
 const MAX_SLOWNESS: f64 = 4.0;
-const VARIANCE_SAMPLES: u32 = 32;
+/// The variance and the credit are averaged over about this many samples.
+const RECENT_SAMPLES: u32 = 32;
 /// Three standard errors of the difference between two means, in standard deviations of a sample.
 const NOISE_DEVIATIONS: f64 = 1.1;
 /// The requests between two tests, for each usual response time that a test wastes. Tests of one
@@ -168,5 +177,5 @@ const NOISE_DEVIATIONS: f64 = 1.1;
 const REQUESTS_PER_WASTE: f64 = 50.0;
 /// The most requests between two tests that are also `TTL` apart, so that a wrong verdict ends.
 const MAX_PASSED_OVER: f64 = 1_000.0;
-/// The credit of a target that has long been fast. It pays for 30 tests that take ten times as long.
-const MAX_CREDIT: f64 = 300.0;
+/// The credit of a target that has long been fast. It pays for 20 responses that take ten times as long.
+const MAX_CREDIT: f64 = 200.0;

@@ -335,7 +335,7 @@ impl TargetCell {
     }
 
     /// Whether the distance should be measured although the target has no traffic. Either only
-    /// peers have reported it, or it may have changed while the target was idle and its estimate is still valid.
+    /// peers have reported it, or it may have changed while the target was idle.
     pub fn is_unvisited(&self, now: Moment) -> bool {
         let is_idle = now.since(self.address.sampled.load()) >= TTL / 2;
         self.address.distance.is_doubted.load(Relaxed)

@@ -46,7 +46,8 @@ fn mean_latency_is_close_to_oracle_at_every_rate() {
 
         let regret = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp_m1();
         println!("{rate}/s, geometric mean: {:.1} %", 100.0 * regret);
-        misses.extend((regret > promised).then_some((rate, regret)));
+        // The promise is in whole percents, and other seeds change the result by a few tenths.
+        misses.extend((regret >= promised + 0.005).then_some((rate, regret)));
     }
 
     assert_eq!(misses, []);

@@ -87,11 +87,12 @@ impl AddressState {
         self.responses_if_added(place).is_some_and(|count| is_young(&self.joined, count, now))
     }
 
-    /// Whether the target is new or has recently restarted, and so needs requests even if it is slow.
+    /// Whether the target is new or may have just restarted, and so needs requests even if it is slow.
     pub(crate) fn is_warming_up(&self, place: &Place, now: Moment) -> bool {
         let has_restarted = self.restarted.load() > Moment::START;
         self.is_new(place, now)
             || has_restarted && is_young(&self.restarted, self.slowness.samples(), now)
+            || self.slowness.may_be_cold(now)
     }
 
     /// Whether the target's times are left out of the estimate of its place, because it is new. If all
