@@ -155,8 +155,7 @@ impl Bucket {
 
     /// Returns how many requests this node has admitted and seen since the last report, if any.
     ///
-    /// The arguments are unused. Counts are never held back, however large the fleet is, because
-    /// other nodes would mistake a late report for a burst.
+    /// The arguments are unused.
     pub fn report(&mut self, _nodes: usize, _now: Moment) -> Option<(u32, u32)> {
         let shared = self.shared.as_mut().filter(|shared| shared.tried > 0)?;
         Some((std::mem::take(&mut shared.passed), std::mem::take(&mut shared.tried)))
@@ -191,6 +190,19 @@ impl Bucket {
     pub fn remaining(&self, now: Moment) -> Duration {
         self.shared.as_ref().map_or(self.full_at, |shared| shared.full_at).since(now)
     }
+}
+
+/// Whether a bucket's unreported usage is so small that it can wait for further requests, in a fleet of
+/// this many `nodes`.
+///
+/// All nodes together then defer no more than the limit refills in `DEFERRED_REFILL`, which has the
+/// effect of that much extra delay. They defer less the closer the client is to its limit, and nothing
+/// once it is refused.
+pub fn may_defer_report(bucket: &Bucket, nodes: usize, now: Moment) -> bool {
+    let Some(shared) = &bucket.shared else { return false };
+    let room = 1.0 - shared.limit.used_part(bucket.remaining(now));
+    let share = DEFERRED_REFILL.div_duration_f64(shared.limit.interval()) / nodes as f64;
+    shared.tried == shared.passed && f64::from(shared.passed) <= share * room
 }
 
 impl FleetBucket {
@@ -252,6 +264,8 @@ impl RecentCount {
 /// The attempts per second at other nodes from which throttling applies. Below this rate, two nodes
 /// rarely spend the same capacity.
 const COMPETING_ATTEMPTS_MIN: f64 = 2.0;
+/// The part of `REPORT_DELAY_MAX` that deferred reports may use up.
+const DEFERRED_REFILL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -12,7 +12,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::rate_limit::{
     BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport,
 };
-use tradewind_routing::rate_limit::Bucket;
+use tradewind_routing::rate_limit::{Bucket, may_defer_report};
 use tradewind_test_support::seeded;
 
 /// The time over which nodes and the orchestrator collect usage.
@@ -28,6 +28,8 @@ struct World {
     spread: fn(u64, usize) -> usize,
     /// Whether reports are delivered, by second.
     connected: fn(u64) -> bool,
+    /// Whether nodes defer slight usage, as they do without an orchestrator.
+    defers: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,14 @@ enum Event {
 
 impl World {
     fn new(limit: RateLimit, nodes: usize) -> World {
-        World { limit, nodes, hop_ms_max: 150, spread: |_, nodes| nodes, connected: |_| true }
+        World {
+            limit,
+            nodes,
+            hop_ms_max: 150,
+            spread: |_, nodes| nodes,
+            connected: |_| true,
+            defers: false,
+        }
     }
 
     /// The times of those requests that are admitted.
@@ -70,7 +79,8 @@ impl World {
                 }
                 Event::Report { node } => {
                     will_report[node] = false;
-                    if let Some((passed, tried)) = buckets[node].report(self.nodes, now)
+                    if !(self.defers && may_defer_report(&buckets[node], self.nodes, now))
+                        && let Some((passed, tried)) = buckets[node].report(self.nodes, now)
                         && (self.connected)(time.as_secs())
                     {
                         let collected = Event::Collected { node, passed, tried };
@@ -124,6 +134,12 @@ fn worlds(rng: &mut ChaCha8Rng) -> Vec<World> {
                 worlds.push(World { hop_ms_max, ..World::new(limit(count, window, burst), nodes) });
             }
         }
+    }
+
+    // Only a fast limit leaves room for deferred usage, which takes a quarter of the allowed delay.
+    for (burst, nodes) in [(30, 3), (600, 2), (600, 10)] {
+        let world = World::new(limit(100, 1, burst), nodes);
+        worlds.push(World { hop_ms_max: 275, defers: true, ..world });
     }
     worlds
 }
@@ -216,6 +232,18 @@ fn a_client_above_the_limit_gets_the_rate_in_a_fleet_of_any_size() {
             assert!(share > 0.4, "{nodes} nodes, load {load}: only {share} in second {second}");
         }
     }
+}
+
+#[test]
+fn deferred_usage_counts_when_each_node_sees_little() {
+    let rng = &mut seeded();
+    let limit = limit(1_000, 1, 2_000);
+    let requests = flood(&limit, 1.5, Duration::from_secs(30), rng);
+
+    let admitted = World { defers: true, ..World::new(limit, 40) }.run(&requests, rng);
+
+    let share = share(&admitted, &limit, 15..30);
+    assert!((0.95..=1.05).contains(&share), "{share}");
 }
 
 #[test]

@@ -139,6 +139,12 @@ impl UsageGossip {
         self.waiting.push(report);
     }
 
+    /// The number of nodes whose reports have been seen, including this one.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn reporting_nodes(&self) -> usize {
+        self.seen.0.len()
+    }
+
     /// Takes the queued reports, which are to be sent to the neighbours.
     pub fn take(&mut self) -> Vec<UsageReport> {
         self.waiting_buckets = 0;

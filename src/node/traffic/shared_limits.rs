@@ -3,6 +3,7 @@
 //! Invariant: each usage report is applied once, even if it arrives by several paths.
 
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
@@ -31,6 +32,8 @@ pub(crate) struct NodeSharedLimits {
     pub(crate) view: Arc<ArcSwap<NodeView>>,
     gossip: Arc<Mutex<UsageGossip>>,
     delays: Arc<Mutex<NodeDelays>>,
+    /// Whether this node's last report went to its neighbours, and not to an orchestrator.
+    is_known_to_peers: Arc<AtomicBool>,
 }
 
 /// Applies the usage reports that arrive on one stream from an orchestrator.
@@ -58,21 +61,33 @@ impl NodeSharedLimits {
             view,
             gossip: Arc::default(),
             delays: Arc::default(),
+            is_known_to_peers: Arc::default(),
         }
     }
 
     /// This node's new report, if there is one, and the reports of neighbours that it passes on.
     pub(crate) fn take_reports(&self) -> Vec<UsageReport> {
         let now = self.clock.now();
-        let usage = self.limiter.report(now);
+        let usage = self.limiter.report(self.deferring_nodes(), now);
 
         let mut gossip = self.gossip.locked();
         if !usage.is_empty() {
             let node = self.node.clone();
             let number = self.report_number(now);
             gossip.say(UsageReport { node, started: self.started.0, number, usage });
+            self.is_known_to_peers.store(!self.follows(), Relaxed);
         }
         gossip.take()
+    }
+
+    /// The number of nodes that may defer slight usage, if this node is one of them.
+    ///
+    /// Only nodes without an orchestrator defer, because each of their reports travels over every link.
+    /// They begin after their first report, so that all others count them.
+    fn deferring_nodes(&self) -> Option<usize> {
+        let may_defer = !self.follows() && self.is_known_to_peers.load(Relaxed);
+        let neighbours = self.view.load().neighbours.len();
+        may_defer.then(|| self.gossip.locked().reporting_nodes().max(neighbours + 1))
     }
 
     /// Processes usage reports from a neighbour, and returns the reports to send back.

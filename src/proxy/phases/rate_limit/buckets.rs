@@ -65,15 +65,21 @@ impl Buckets {
     }
 
     /// Takes the usage of shared limits since the last call. Each entry comes with the fraction of
-    /// its bucket that is used up.
-    pub(super) fn take_usage(&self, now: Moment) -> Vec<(Usage, f64)> {
+    /// its bucket that is used up. The usage of a bucket that `is_deferred` stays until its next use.
+    pub(super) fn take_usage(
+        &self,
+        is_deferred: impl Fn(&Bucket) -> bool,
+        now: Moment,
+    ) -> Vec<(Usage, f64)> {
         let mut usage = Vec::new();
         for shard in &self.0 {
             let mut shard = lock(shard);
             for bucket in std::mem::take(&mut shard.used) {
                 let Some(entry) = shard.buckets.get_mut(&bucket) else { continue };
                 entry.is_listed = false;
-                if let Some((passed, tried)) = entry.bucket.report(1, now) {
+                if !is_deferred(&entry.bucket)
+                    && let Some((passed, tried)) = entry.bucket.report(1, now)
+                {
                     let limit = entry.limit;
                     usage.push((Usage { bucket, limit, passed, tried }, entry.used_part(now)));
                 }

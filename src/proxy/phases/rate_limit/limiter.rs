@@ -15,7 +15,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, Usage};
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::rate_limit::Bucket;
+use tradewind_routing::rate_limit::{Bucket, may_defer_report};
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 
 use super::buckets::{BucketShard, Buckets, LockedBuckets};
@@ -158,8 +158,14 @@ impl RateLimiter {
     /// Takes the usage of shared limits since the last call. If it does not fit into one report,
     /// clients with admitted requests take precedence, ordered by how much of their limit they have
     /// used.
-    pub fn report(&self, now: Moment) -> Vec<Usage> {
-        let mut usage = self.buckets.take_usage(now);
+    ///
+    /// With `deferring_nodes`, the number of nodes that do the same, slight usage is left for a later
+    /// report.
+    pub fn report(&self, deferring_nodes: Option<usize>, now: Moment) -> Vec<Usage> {
+        let is_deferred = |bucket: &Bucket| {
+            deferring_nodes.is_some_and(|nodes| may_defer_report(bucket, nodes, now))
+        };
+        let mut usage = self.buckets.take_usage(is_deferred, now);
         if usage.len() > REPORT_BUCKETS {
             usage.select_nth_unstable_by(REPORT_BUCKETS, |(a, a_part), (b, b_part)| {
                 (b.passed > 0).cmp(&(a.passed > 0)).then(b_part.total_cmp(a_part))
@@ -311,10 +317,24 @@ mod tests {
                 shard.use_shared(id(number), limit, now).0.commit(&limit, now);
             }
         }
-        let report = limiter.report(now);
+        let report = limiter.report(None, now);
         assert_eq!(report.len(), REPORT_BUCKETS);
         assert_eq!(report.iter().filter(|usage| usage.passed == 5).count(), 20);
         assert_eq!(limiter.dropped.load(Relaxed), 2_000 - REPORT_BUCKETS as u64);
+    }
+
+    #[test]
+    fn deferred_usage_is_reported_with_later_requests() {
+        let (limiter, now) = (RateLimiter::default(), Moment::START);
+        let limit = RateLimit { count: 6_000, window: Duration::from_secs(60), burst: 6_000 };
+        let id = BucketId([1; 16]);
+
+        let reported = [(); 10].map(|()| {
+            limiter.buckets.shard(id).use_shared(id, limit, now).0.commit(&limit, now);
+            limiter.report(Some(6), now).first().map_or(0, |usage| usage.passed)
+        });
+
+        assert_eq!(reported, [0, 0, 0, 0, 5, 0, 0, 0, 0, 5]);
     }
 
     #[test]
