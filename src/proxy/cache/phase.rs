@@ -81,7 +81,7 @@ pub(crate) async fn serve(
     let mut removed_cookies = None;
     if settings.session_cookies.is_some() {
         removed_cookies = RemovedCookies::take(&mut exchange.parts.headers);
-    } else if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
+    } else if key::has_only_sticky_cookie(exchange.sticky.get(), &exchange.parts.headers) {
         exchange.parts.headers.remove(COOKIE);
     }
 

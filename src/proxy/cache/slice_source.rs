@@ -67,7 +67,7 @@ impl SliceSource {
     ) -> Rc<SliceSource> {
         let mut exchange = unrecorded_copy(client);
         conditions::remove(&mut exchange.parts.headers);
-        exchange.preferred_target = target;
+        exchange.preferred_target.set(target);
 
         Rc::new(SliceSource {
             cache: cache.clone(),

@@ -5,16 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::seq::SliceRandom;
-use tradewind_routing::plan::MAX_FAILED_RELAYS;
+use tradewind_routing::plan::{MAX_FAILED_RELAYS, MAX_TARGETS_PER_LOCALITY};
 
 use super::tester::{TestedPaths, Tester, Via};
 use crate::routes::active::ActiveRoute;
 use crate::routes::route_targets::RouteTargets;
 use crate::upstream::shared_tests::{Test, TestResult};
 
-/// The most targets with the same failover level and region that are tested as alternatives.
-/// Testing more gains little, because such targets often fail together.
-const MAX_ALIKE: usize = 2;
 const MAX_ALTERNATIVES: usize = 8;
 
 impl Tester {
@@ -49,12 +46,12 @@ impl Tester {
             (upstreams.level(*index), other.is_out_of_service(), other.cell.hangs(now), is_sibling)
         });
 
-        // Take the best, but only a few from each level and region.
+        // Take the best, but only a few from each level and region, which often fail together.
         let kind = |index: usize| (upstreams.level(index), &self.route.target(index).region);
         let mut chosen: Vec<usize> = Vec::new();
         for other in others {
             let alike = chosen.iter().filter(|it| kind(**it) == kind(other)).count();
-            if alike < MAX_ALIKE && chosen.len() < MAX_ALTERNATIVES {
+            if alike < MAX_TARGETS_PER_LOCALITY && chosen.len() < MAX_ALTERNATIVES {
                 chosen.push(other);
             }
         }

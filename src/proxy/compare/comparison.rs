@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::{sleep_until, timeout};
-use tradewind_routing::balance::Stake;
+use tradewind_routing::balance::{SECOND_CHANCE, Stake};
 use tradewind_routing::evidence::ComparisonResult;
 
 use super::tester::{Tester, Via};
@@ -22,8 +22,6 @@ use crate::upstream::shared_tests::{Test, TestResult};
 const MAX_TEST_AGE: Duration = Duration::from_secs(1);
 /// How often an ejected target is tested for the visitors that wait for it.
 const RETEST_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to wait for the suspect's second test, in addition to its round trips.
-const SECOND_TEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a test: one each for TCP, TLS and the request.
 const ROUND_TRIPS: f64 = 3.0;
 
@@ -83,7 +81,7 @@ impl Tester {
 
     /// Returns the first of `targets` that passes on any path. A target is tested only if the
     /// earlier ones have not passed in time.
-    pub(super) async fn first_passing(&self, targets: &[usize]) -> Option<usize> {
+    pub(crate) async fn first_passing(&self, targets: &[usize]) -> Option<usize> {
         let test = async |target: usize| {
             let tests = self.start_all(target, &self.paths_to(target), MAX_TEST_AGE);
             Test::first_answer(&tests).await.map(|_| target).ok_or(())
@@ -101,8 +99,7 @@ impl Tester {
         of_path: Stake,
     ) -> ComparisonResult {
         let net_ms = self.upstream(target).known.cell.net_ms();
-        let round_trips =
-            Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(SECOND_TEST_TIMEOUT);
+        let round_trips = Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(SECOND_CHANCE);
 
         // Give the suspect's first test a head start.
         let _ = timeout(self.head_start(target), first.result()).await;
@@ -128,7 +125,7 @@ impl Tester {
             biased;
             result = second.unless_failed() => return of_suspect(result),
             Some(_) = Test::first_answer(&of_paths), if of_path == Stake::Steering => {}
-            () = sleep_until(second.begins + SECOND_TEST_TIMEOUT + round_trips) => {}
+            () = sleep_until(second.begins + SECOND_CHANCE + round_trips) => {}
         }
 
         // Prefer another path to the same target over another target.

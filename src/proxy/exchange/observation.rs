@@ -78,6 +78,35 @@ impl AttemptObservation {
         cell.respond(attempt, now, &rule.stats.selector);
     }
 
+    /// Records that the client has stopped waiting for the response. `request` is the client and its
+    /// URL path.
+    pub(crate) fn note_departure(
+        &mut self,
+        rule: &ActiveRule,
+        request: (Witness, &str),
+        now: Moment,
+    ) {
+        let (cell, attempt) = self.at_cell(rule);
+        if cell.note_departure(attempt, request, &rule.stats.selector, now) {
+            rule.stats.doubts.store(true, Relaxed);
+        }
+    }
+
+    /// Tells the rule's other targets that this one has served `path`, in case their clients have given
+    /// up on it.
+    #[inline]
+    pub(crate) fn note_success(&self, rule: &ActiveRule, path: &str, now: Moment) {
+        if !rule.stats.doubts.load(Relaxed) {
+            return;
+        }
+
+        let cells = rule.cells();
+        let others = rule.upstreams.iter().enumerate().filter(|(index, _)| *index != self.index);
+        for cell in others.filter_map(|(_, upstream)| cells.own(&upstream.known.cell)) {
+            cell.note_success_elsewhere(&self.attempt, path, now);
+        }
+    }
+
     /// Whether the target has answered other requests long after this attempt began.
     pub(crate) fn target_has_worked(&mut self, rule: &ActiveRule) -> bool {
         let (cell, attempt) = self.at_cell(rule);
@@ -186,7 +215,7 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
 
 /// Reports a success at target `index` to all targets of the rule. If a similar request has failed
 /// at another target, the success may confirm that the target was at fault and not the client.
-/// Returns whether any errors are still unconfirmed.
+/// Returns whether any errors or departures are still unconfirmed.
 fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
     let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
     let stake = if is_costly { Stake::Moving } else { Stake::Steering };
@@ -196,7 +225,7 @@ fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
     let mut has_doubts = false;
     for cell in targets.clone().chain(targets.filter_map(TargetCell::name)).map(|it| cells.of(it)) {
         cell.compare_errors(success, stake);
-        has_doubts |= cell.doubted_error().is_some();
+        has_doubts |= cell.doubted_error().is_some() || cell.has_departures();
     }
     has_doubts
 }

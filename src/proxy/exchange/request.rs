@@ -13,6 +13,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, request};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_model::moment::Moment;
 use tradewind_routing::balance::pick::ChosenSet;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::matching::matcher::MatchInput;
@@ -90,13 +91,13 @@ pub(crate) struct Exchange {
     /// The key by which a hash policy selects the target.
     pub(crate) hash_key: Option<u64>,
     /// The result of reading the request's sticky cookies.
-    pub(crate) sticky: Visit,
+    pub(crate) sticky: Cell<Visit>,
     /// The replica that the sticky cookies name.
-    pub(crate) replica_tag: ReplicaTag,
+    pub(crate) replica_tag: Cell<ReplicaTag>,
     /// The set of targets, if it was chosen ahead of target selection.
-    pub(crate) chosen_set: Option<ChosenSet>,
+    pub(crate) chosen_set: Cell<Option<ChosenSet>>,
     /// The target to try first, provided that it is available.
-    pub(crate) preferred_target: Option<usize>,
+    pub(crate) preferred_target: Cell<Option<usize>>,
     /// What to send to the parent (a caching node near the target), if this cache fetch tries one
     /// first.
     pub(crate) parent: Option<Box<ParentRequest>>,
@@ -184,10 +185,10 @@ impl Exchange {
             auth_cookies: Vec::new(),
             precompressed: None,
             hash_key: None,
-            sticky: Visit::default(),
-            replica_tag: ReplicaTag::default(),
-            chosen_set: None,
-            preferred_target: None,
+            sticky: Cell::default(),
+            replica_tag: Cell::default(),
+            chosen_set: Cell::default(),
+            preferred_target: Cell::default(),
             parent: None,
             previous_attempts: Cell::new(0),
             head_timeout: Duration::ZERO,
@@ -263,10 +264,10 @@ impl Exchange {
             outgoing: self.outgoing.clone(),
             added_headers: self.added_headers.clone(),
             hash_key: self.hash_key,
-            chosen_set: self.chosen_set,
-            preferred_target: self.preferred_target,
-            sticky: self.sticky,
-            replica_tag: self.replica_tag,
+            chosen_set: self.chosen_set.clone(),
+            preferred_target: self.preferred_target.clone(),
+            sticky: self.sticky.clone(),
+            replica_tag: self.replica_tag.clone(),
             head_timeout: self.head_timeout,
             deadline: self.deadline,
             ..Exchange::new(worker, client, recorder, self.parts.clone(), ClientBody::Empty)
@@ -293,13 +294,22 @@ impl Exchange {
 
     /// Resets target selection after the request has waited for a target. `route` has the same
     /// policy as before, but its targets may have other indexes.
-    pub(crate) fn start_over(&mut self, route: Arc<ActiveRoute>) {
-        (self.sticky, self.replica_tag) =
-            route.payload.visit(&self.parts.headers, self.worker.clock.now());
-        self.chosen_set = None;
-        self.preferred_target = None;
-        self.recorder.start_over(route.clone());
-        self.route = Some(route);
+    ///
+    /// Returns the route, which the recorder keeps. The caller assigns `self.route` once the request has
+    /// been forwarded.
+    pub(crate) fn start_over(&self, route: Arc<ActiveRoute>) -> Option<&Arc<ActiveRoute>> {
+        self.read_sticky_cookies(&route, self.worker.clock.now());
+        self.chosen_set.set(None);
+        self.preferred_target.set(None);
+        self.recorder.start_over(route);
+        self.recorder.route()
+    }
+
+    /// Finds the target and the replica of `route` that the request's sticky cookies name.
+    pub(crate) fn read_sticky_cookies(&self, route: &ActiveRoute, now: Moment) {
+        let (visit, tag) = route.payload.visit(&self.parts.headers, now);
+        self.sticky.set(visit);
+        self.replica_tag.set(tag);
     }
 
     /// Stores `challenge` for `WWW-Authenticate`, and returns the 401 failure.

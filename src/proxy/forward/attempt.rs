@@ -81,11 +81,24 @@ impl<'r> TargetAttempt<'r> {
         progress: &'r Rc<BodyProgress>,
         now: Moment,
     ) -> TargetAttempt<'r> {
+        let mut attempt = TargetAttempt::placeholder(worker, route, index, progress);
+        attempt.observation = Some(AttemptObservation::begin(&route.payload, index, now));
+        attempt
+    }
+
+    /// Stands in for the attempt of a request that has no target yet. It records nothing.
+    #[inline]
+    pub(super) fn placeholder(
+        worker: &'r Worker,
+        route: &'r Arc<ActiveRoute>,
+        index: usize,
+        progress: &'r Rc<BodyProgress>,
+    ) -> TargetAttempt<'r> {
         TargetAttempt {
             worker,
             route,
             index,
-            observation: Some(AttemptObservation::begin(&route.payload, index, now)),
+            observation: None,
             is_counted: false,
             progress,
             longest: Duration::MAX,
@@ -112,7 +125,7 @@ impl<'r> TargetAttempt<'r> {
 
         let watched = self.observation.as_mut().filter(|it| it.attempt.is_watched());
         let Some(observation) = watched else { return };
-        if exchange.sticky.target.is_some() {
+        if exchange.sticky.get().target.is_some() {
             observation.attempt.bind();
         }
 
@@ -258,6 +271,20 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
+    /// Whether the attempt has begun, and has neither a response head nor an outcome.
+    #[inline]
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.observation.is_some() && !self.is_counted
+    }
+
+    /// Records that the client has stopped waiting for the response.
+    pub(super) fn note_departure(&mut self, exchange: &Exchange) {
+        if let Some(observation) = &mut self.observation {
+            let request = (witness::of(exchange), exchange.parts.uri.path());
+            observation.note_departure(&self.route.payload, request, self.worker.clock.now());
+        }
+    }
+
     /// Ends the attempt with a failure that does not affect the target's health.
     pub(super) fn excuse(&mut self) {
         self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, self.worker.clock.now());
@@ -310,7 +337,12 @@ impl<'r> TargetAttempt<'r> {
 
         observation.witnessed(witness::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
-            RequestOutcome::Good => self.accept_head(at),
+            RequestOutcome::Good => {
+                if head.status().is_success() {
+                    observation.note_success(&self.route.payload, exchange.parts.uri.path(), at);
+                }
+                self.accept_head(at);
+            }
             RequestOutcome::Refused => self.finish(RequestOutcome::Refused, at),
             error => {
                 *self.upstream().known.last_error.locked() = None;

@@ -2,6 +2,7 @@
 //! `Plan` that decides on paths and retries.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use http::{Response, Version};
 use http_body::Body;
@@ -12,29 +13,14 @@ use tradewind_routing::plan::{Plan, PlanScope};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::TargetAttempt;
-use crate::forward::selection::{first_target, no_target};
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::take_in::buffer_body;
-use crate::forward::target_wait::{self, TargetWait};
-use crate::forward::{hedge, plan_loop, response, retry};
+use crate::forward::{hedge, plan_loop, response, retry, target_wait};
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::{BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
 use crate::transport::{headers, unused_body};
-
-/// A request for which no attempt has produced a response.
-struct Unserved {
-    error: RequestFailure,
-    unsent: Option<RequestBody>,
-    may_wait: bool,
-}
-
-impl From<RequestFailure> for Unserved {
-    fn from(error: RequestFailure) -> Unserved {
-        Unserved { error, unsent: None, may_wait: false }
-    }
-}
 
 /// Sends the request to the targets of its rule, and returns the response with a streaming body.
 pub(crate) async fn forward(
@@ -58,82 +44,63 @@ pub(crate) async fn forward(
         return Err(read_unsent_body(body, exchange, full).await);
     }
 
-    // Try the targets. If none is available, wait for one and start over.
-    let mut wait = TargetWait::default();
-    loop {
-        let Unserved { error, unsent, may_wait } =
-            match follow_plan(exchange, body, &progress, &mut wait, now).await {
-                Ok(response) => return Ok(response),
-                Err(unserved) => unserved,
-            };
-
-        body = unsent.ok_or(error)?;
-        if !may_wait || !Box::pin(wait.until_target(exchange, &progress)).await {
-            return Err(read_unsent_body(body, exchange, error).await);
-        }
-        now = exchange.worker.clock.now();
+    let mut has_waited = false;
+    let result = follow_plan(exchange, route, body, &progress, &mut has_waited, now).await;
+    if has_waited {
+        exchange.route = exchange.recorder.route().cloned();
     }
+    result
 }
 
-/// Chooses the first target, and runs the request's plan.
+/// Chooses the first target, and runs the request's plan. Sets `has_waited` if the request has waited
+/// for a target, and so has used a newer route.
 async fn follow_plan(
     exchange: &Exchange,
+    route: &Arc<ActiveRoute>,
     body: RequestBody,
     progress: &Rc<BodyProgress>,
-    wait: &mut TargetWait,
+    has_waited: &mut bool,
     now: Moment,
-) -> Result<Response<ProxyBody>, Unserved> {
-    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
-    let target =
-        if target_wait::is_certain(route) { None } else { first_target(route, exchange, now) };
-    let Some(target) = target else {
-        return Err(Unserved { error: no_target(route), unsent: Some(body), may_wait: true });
-    };
-
-    let is_hedged =
-        route.payload.policy.hedge == Some(true) && hedge::applies(&route.payload, exchange, &body);
+) -> Result<Response<ProxyBody>, RequestFailure> {
+    let worker = &exchange.worker;
+    let target = target_wait::first_target_unless_waiting(route, exchange, now);
+    let is_hedged = route.payload.policy.hedge == Some(true)
+        && target.is_some()
+        && hedge::applies(&route.payload, exchange, &body);
 
     // Set up the plan and the first attempt.
     let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
-    // Allow no retries if the request was already delivered before it waited for a target. It may
-    // have crashed that target, and would do so again after every restart.
-    let retries = if wait.was_delivered { retries.used_up() } else { retries };
     let mut plan = Plan::new(retries, PlanScope::Rule, target);
-    let attempt = TargetAttempt::begin(&exchange.worker, route, target, progress, now);
+    let attempt = match target {
+        Some(target) => TargetAttempt::begin(worker, route, target, progress, now),
+        None => TargetAttempt::placeholder(worker, route, 0, progress),
+    };
     let mut sender = Sender::new(exchange, PlanScope::Rule, attempt, body);
-
-    if let Some(ended) = wait.ended {
-        sender.waited = ended - exchange.begun();
-        sender.path_since = ended;
+    if target.is_some() {
+        sender.announce_attempt(&plan, now);
     }
 
-    // Time spent waiting for any target to become available is not this target's latency.
-    let unavailable = sender.waited;
-    sender.announce_attempt(&plan, now);
-
     // Run the plan, with hedging if it applies.
-    let result = if is_hedged && wait.ended.is_none() {
+    let result = if is_hedged {
         // The future is boxed because most rules do not hedge.
         Box::pin(hedge::run(&mut plan, &mut sender)).await
     } else {
         let first = plan.first(&sender);
         plan_loop::follow(&mut plan, &mut sender, first).await
     };
+    *has_waited = sender.target_wait.has_ended();
 
     match result {
         Ok(response) => {
             if !sender.attempt.is_from_parents_cache() {
+                let unavailable = sender.target_wait.unavailable;
                 exchange.recorder.target_responded(response.at, sender.waited, unavailable);
             }
-            Ok(response::for_client(&mut sender.attempt, response, exchange)?)
+            response::for_client(&mut sender.attempt, response, exchange)
         }
         Err(GivenUp { error, .. }) => {
-            wait.was_delivered |= sender.was_delivered;
-            Err(Unserved {
-                error,
-                unsent: sender.body.take(progress),
-                may_wait: sender.awaits_target,
-            })
+            let body = sender.body.take(progress).ok_or(error)?;
+            Err(Box::pin(read_unsent_body(body, exchange, error)).await)
         }
     }
 }

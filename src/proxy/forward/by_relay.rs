@@ -44,14 +44,16 @@ impl Sender<'_> {
         // Send the request. Treat a connect timeout that the relay reports like a local one.
         let begun = Instant::now();
         let watch = PathWatch::begin(&self.attempt, Some(&relay));
-        let result = match self.transmit_beside_other_paths(connection, plan).await {
-            Ok(response) => match self.read_relay_response(response, plan) {
-                Err(reported) if reported.cause == FailureCause::ConnectTimeout => {
-                    Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
-                }
-                result => result,
-            },
-            Err(failure) => Err(failure),
+        let (result, finding) = self.transmit_beside_other_paths(connection, plan).await;
+        let result = match result.map(|response| self.read_relay_response(response, plan)) {
+            Ok(Err(reported)) if reported.cause == FailureCause::ConnectTimeout => {
+                Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
+            }
+            // The relay has the same timeouts, and may report one just before it expires here.
+            Ok(Err(failure)) | Err(failure) => {
+                Err(Box::pin(self.blame_broken_path(failure, finding)).await)
+            }
+            Ok(response) => response,
         };
 
         watch.end(&result);

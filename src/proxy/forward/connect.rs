@@ -2,6 +2,7 @@
 
 pub(super) mod large_head;
 mod late_replica;
+mod overflow;
 pub(super) mod patience;
 
 use std::time::Duration;
@@ -20,12 +21,15 @@ use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::unless_evicted;
 use crate::transport::failure::RequestFailure;
 use crate::upstream::connection_auth;
+use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::pool::{Endpoint, Lease};
 use crate::upstream::relays::Relay;
 use crate::upstream::sharing::Usage;
 
 /// How often a request that waits for a connection to a relay looks at the result of its probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The round trips needed to connect: one for TCP, and up to two for TLS.
+const ROUND_TRIPS: f64 = 3.0;
 
 impl Sender<'_> {
     /// Returns a pooled connection, if one is available and the send may reuse it.
@@ -77,6 +81,10 @@ impl Sender<'_> {
         let begun = Instant::now();
         let until = self.exchange.head_deadline(self.attempt.progress.moved()).min(begun + limit);
 
+        if self.is_last_hop() {
+            self.unaccepted_since.get_or_insert(begun);
+        }
+
         // Connect, until the wait is no longer worthwhile.
         let opened = tokio::select! {
             biased;
@@ -97,6 +105,15 @@ impl Sender<'_> {
 
         if self.authenticates() {
             self.keep_for_client(&mut lease);
+        }
+        if self.is_last_hop() {
+            self.unaccepted_since = None;
+            if ended - begun < self.usual_connect_time() {
+                self.attempt
+                    .target()
+                    .cell
+                    .note_prompt_connection(worker.clock.at(ended.into_std()));
+            }
         }
 
         // Record the round trip for the target, unless it was measured to a parent. That says
@@ -187,7 +204,10 @@ impl Sender<'_> {
     async fn until_given_up(&self, begun: Instant, limit: Instant, plan: &Plan<'_>) -> WaitEnd {
         let waiting = async {
             if self.may_outwait(limit) {
-                return self.outwait(TestQuestion::Connects, begun, limit, plan).await;
+                return tokio::select! {
+                    end = self.outwait(TestQuestion::Connects, begun, limit, plan) => end,
+                    end = self.until_overflow(begun, plan), if self.is_last_hop() => end,
+                };
             }
             sleep_until(limit).await;
             self.attempt.worker.lag.note(limit.max(begun), Instant::now());
@@ -208,6 +228,11 @@ impl Sender<'_> {
             end = waiting => end,
             Some(winner) = Box::pin(self.faster_replica(plan.tried(), limit)) => WaitEnd::FasterTarget(winner),
         }
+    }
+
+    /// The time within which a healthy target accepts a connection, unless a packet is lost.
+    pub(super) fn usual_connect_time(&self) -> Duration {
+        STAGGER + Duration::from_secs_f64(ROUND_TRIPS * self.attempt.target().cell.net_ms() / 1e3)
     }
 
     /// Returns another path once `relay` has failed its probe. The last path is never left.

@@ -92,7 +92,7 @@ impl DetachedAttempt {
             };
 
             // Send the request, and wait for the response head.
-            let mut plan = Plan::new(retries, PlanScope::Attempt, target);
+            let mut plan = Plan::new(retries, PlanScope::Attempt, Some(target));
             let first = plan.first(&sender);
             let result = plan_loop::follow(&mut plan, &mut sender, first).await;
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use rand::RngExt;
 use tradewind_model::rule::Balance;
+use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::levels::Level;
 use tradewind_routing::path_health::{AffectedRequests, ForwardingPath};
 use tradewind_routing::plan::{
@@ -33,7 +34,9 @@ impl Environment for Sender<'_> {
         let exchange = self.exchange;
         let rule = &self.attempt.route.payload;
 
-        if rule.bound_target(target, exchange.sticky, exchange.replica_tag) == Some(target) {
+        if rule.bound_target(target, exchange.sticky.get(), exchange.replica_tag.get())
+            == Some(target)
+        {
             Binding::Cookie
         } else if exchange.hash_key.is_some() || rule.policy.balance == Balance::First {
             Binding::Policy
@@ -42,12 +45,22 @@ impl Environment for Sender<'_> {
         }
     }
 
+    fn is_in_service(&self, target: usize) -> bool {
+        let cells = self.attempt.route.payload.cells();
+        let standing = self.upstream(target).standing(&cells, self.exchange.worker.clock.now());
+        matches!(standing, Standing::Ready | Standing::Unknown)
+    }
+
+    fn shares_locality(&self, one: usize, other: usize) -> bool {
+        self.upstream(one).known.cell.shares_locality(&self.upstream(other).known.cell)
+    }
+
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
         let now = self.exchange.worker.clock.now();
 
         // Prefer the sticky cookie's target if it is still untried. That happens when the request
         // was first sent elsewhere as a trial.
-        if let Some(own) = self.exchange.sticky.target
+        if let Some(own) = self.exchange.sticky.get().target
             && self.binding(own) == Binding::Cookie
             && !tried.iter().any(|other| self.replicas_of(own).contains(other))
             && self.attempt.route.payload.keeps_client(own, now)

@@ -11,19 +11,15 @@ use http::{HeaderName, Response};
 use http_body::Body;
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
-use tradewind_model::moment::Moment;
-use tradewind_routing::balance::Standing;
-use tradewind_routing::balance::sticky::Visit;
 use tradewind_routing::plan::{Blame, Plan, PlanScope};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, reply};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
-use crate::forward::selection::pick_replica;
+use crate::forward::selection::first_replica;
 use crate::forward::sender::{GivenUp, Sender};
-use crate::forward::target_wait::TargetWait;
-use crate::forward::{attempts, plan_loop, response, retry, witness};
-use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::forward::{attempts, plan_loop, response, retry};
+use crate::routes::active::ActiveRoute;
 use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
@@ -64,52 +60,46 @@ pub(crate) async fn send(
     let own_failure = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = BodyProgress::new(worker.clock, exchange.begun());
     let until = body_deadline.or(exchange.deadline);
-    let mut body =
+    let body =
         attempts::request_body(route, exchange, body, until, &progress).map_err(own_failure)?;
 
+    // Choose a replica, and set up a plan that stays within the target.
+    let replica = first_replica(exchange, route, target, exchange.recorder.begun_at()).await;
     let may_wait = waits_here(route, &body);
-    let mut wait = TargetWait::default();
-    let mut ready_at = exchange.recorder.begun_at();
+    let (mut retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
+    if header_text(exchange, &relay_headers::REPEATABLE) != Some("1") {
+        retries = retries.used_up();
+    }
+    if !may_wait {
+        retries = retries.without_waiting();
+    }
 
-    loop {
-        // Choose a replica, and run a plan that stays within the target.
-        let mut reported = RelayFailure::Target { failure: RequestFailure::NoTarget, unsent: true };
-        if let Some(index) = first_replica(exchange, route, target, ready_at).await {
-            let (mut retries, kept) = retry::prepare(&route.payload, &exchange.parts, body);
-            if header_text(exchange, &relay_headers::REPEATABLE) != Some("1") {
-                retries = retries.used_up();
-            }
+    let now = worker.clock.now();
+    let mut plan = Plan::new(retries, PlanScope::Target, replica);
+    let attempt = match replica {
+        Some(replica) => TargetAttempt::begin(worker, route, replica, &progress, now),
+        None => TargetAttempt::placeholder(worker, route, target, &progress),
+    };
+    let mut sender = Sender::new(exchange, PlanScope::Target, attempt, body);
+    if replica.is_some() {
+        sender.announce_attempt(&plan, now);
+    }
 
-            let now = worker.clock.now();
-            let mut plan = Plan::new(retries, PlanScope::Target, index);
-            let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
-            let mut sender = Sender::new(exchange, PlanScope::Target, attempt, kept);
-            sender.announce_attempt(&plan, now);
+    let first = plan.first(&sender);
+    let result = plan_loop::follow(&mut plan, &mut sender, first).await;
+    let waited = sender.waited.saturating_sub(sender.target_wait.unavailable);
 
-            let first = plan.first(&sender);
-            match plan_loop::follow(&mut plan, &mut sender, first).await {
-                Ok(answered) => {
-                    let response =
-                        respond(&mut sender.attempt, answered, exchange).map_err(own_failure)?;
-                    return Ok((response, sender.waited));
-                }
-                // Respond as the target would over HTTP/1.1, so that the sending node blames neither
-                // the target nor this relay.
-                Err(GivenUp { error: error @ RequestFailure::HeadRejected, .. }) => {
-                    let accepts_json = reply::wants_json(&exchange.parts.headers);
-                    return Ok((reply::failed(error, &worker.node, accepts_json), sender.waited));
-                }
-                Err(given_up) => reported = report(given_up),
-            }
-            body = sender.body.take(&progress).ok_or(reported)?;
+    match result {
+        Ok(answered) => {
+            Ok((respond(&mut sender.attempt, answered, exchange).map_err(own_failure)?, waited))
         }
-
-        // Wait for a replica if the request is still unsent, and start over.
-        let is_waiting = may_wait && matches!(reported, RelayFailure::Target { unsent: true, .. });
-        if !is_waiting || !Box::pin(wait.until_replica(exchange, route, target, &progress)).await {
-            return Err(reported);
+        // Respond as the target would over HTTP/1.1, so that the sending node blames neither the
+        // target nor this relay.
+        Err(GivenUp { error: error @ RequestFailure::HeadRejected, .. }) => {
+            let accepts_json = reply::wants_json(&exchange.parts.headers);
+            Ok((reply::failed(error, &worker.node, accepts_json), waited))
         }
-        ready_at = worker.clock.now();
+        Err(given_up) => Err(report(given_up)),
     }
 }
 
@@ -145,65 +135,6 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
     RelayFailure::Target { failure, unsent }
 }
 
-/// Chooses the replica for the first attempt. Returns `None` if the target is down.
-async fn first_replica(
-    exchange: &Exchange,
-    route: &ActiveRoute,
-    target: usize,
-    now: Moment,
-) -> Option<usize> {
-    let rule = &route.payload;
-    let replicas = &rule.upstreams[rule.upstreams.replicas_of(target)];
-
-    // If health checks select a role, wait for their first results until one replica has passed.
-    for unchecked in
-        replicas.iter().filter(|it| it.awaits_role()).filter_map(|it| it.check.as_ref())
-    {
-        if !replicas.iter().any(has_passed) {
-            Box::pin(unchecked.first_result()).await;
-        }
-    }
-
-    // Prefer the replica to which the client is bound.
-    let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
-    let index = bound
-        .filter(|index| is_in_service(rule, *index, now))
-        .or_else(|| pick_replica(route, exchange, target, &[], now))?;
-
-    // Divert the request if similar requests keep failing at this replica.
-    let replicas = rule.upstreams.replicas_of(index);
-    if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
-        return pick_replica(route, exchange, index, &avoided, now);
-    }
-
-    // Wait for the replica's first health check result, which the sending node cannot know to be
-    // missing. If the check fails, that node can then use a healthy target.
-    if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
-        && rule.upstreams.iter().any(has_passed)
-    {
-        Box::pin(check.first_result()).await;
-        return pick_replica(route, exchange, index, &[], exchange.worker.clock.now());
-    }
-
-    Some(index)
-}
-
-fn is_in_service(rule: &ActiveRule, index: usize, now: Moment) -> bool {
-    let cells = rule.cells();
-    let replica = rule.upstreams[index].candidate(&cells);
-    match replica.standing(now) {
-        Standing::Down => false,
-        _ if rule.policy.outlier.max_ejected <= 0.0 => true,
-        Standing::Ejected => !replica.fails_for_everybody(now),
-        Standing::HalfOpen => !replica.cell.hangs(now),
-        Standing::Ready | Standing::Unknown => true,
-    }
-}
-
-fn has_passed(target: &Upstream) -> bool {
-    target.check.as_ref().is_some_and(|check| check.has_passed())
-}
-
 /// Builds the response for the sending node, which needs the replica's tag for its sticky cookie.
 fn respond(
     attempt: &mut TargetAttempt<'_>,
@@ -216,7 +147,7 @@ fn respond(
     let mut response = response::for_client(attempt, answered, exchange)?;
     relay_headers::remove_all(response.headers_mut());
 
-    if exchange.recorder.is_comparison.get() && exchange.replica_tag.0 > 0 {
+    if exchange.recorder.is_comparison.get() && exchange.replica_tag.get().0 > 0 {
         // Drop the cookies of a replica that was used only as a test. They would replace the
         // client's session at its usual replica.
         response.headers_mut().remove(SET_COOKIE);

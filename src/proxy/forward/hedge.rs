@@ -83,8 +83,8 @@ fn may_end_sign_in(parts: &request::Parts) -> bool {
 /// Whether a request whose rule has `retry.hedge` may be hedged.
 pub(super) fn applies(rule: &ActiveRule, exchange: &Exchange, body: &RequestBody) -> bool {
     let sends_data = !body.is_end_stream() || exchange.upgrade.is_tunnel();
-    exclusion(rule, &exchange.parts, sends_data, exchange.sticky).is_none()
-        && exchange.preferred_target.is_none()
+    exclusion(rule, &exchange.parts, sends_data, exchange.sticky.get()).is_none()
+        && exchange.preferred_target.get().is_none()
         && exchange.client.known_bound_connections().is_none()
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
         let first = plan.first(sender);
         let result = plan_loop::follow(plan, sender, first).await;
-        if plan.tried().is_empty() {
+        if plan.tried().is_empty() && !sender.target_wait.has_ended() {
             earn(&sender.attempt, &result, begun.elapsed());
         }
         return result;

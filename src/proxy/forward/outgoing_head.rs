@@ -134,7 +134,7 @@ impl TargetAttempt<'_> {
 
         let settings = format!("{:x}", settings_digest(self.route, self.index));
         let repeatable = if self.is_repeatable { "1" } else { "0" };
-        let tag = Some(exchange.replica_tag.0).filter(|tag| *tag > 0);
+        let tag = Some(exchange.replica_tag.get().0).filter(|tag| *tag > 0);
         let affinity = [
             tag.map(|tag| (relay_headers::REPLICA, tag.into())),
             exchange.hash_key.map(|key| (relay_headers::KEY, key.into())),

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::balance::Stake;
@@ -59,20 +59,22 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> SendResult {
         let watch = PathWatch::begin(&self.attempt, None);
-        let result = self.transmit_beside_other_paths(connection, plan).await;
+        let (result, finding) = self.transmit_beside_other_paths(connection, plan).await;
+        let result = match result {
+            Err(failure) => Err(Box::pin(self.blame_broken_path(failure, finding)).await),
+            response => response,
+        };
         watch.end(&result);
         result
     }
 
     /// Sends the request, and compares its path with the target's other paths shortly before the
-    /// timeout.
-    ///
-    /// Otherwise the target would be blamed for a broken path, and the retry could go to a standby.
+    /// timeout. Also returns the result of that comparison, if it has ended.
     pub(super) async fn transmit_beside_other_paths(
         &mut self,
         connection: ConnectionReuse,
         plan: &Plan<'_>,
-    ) -> SendResult {
+    ) -> (SendResult, Option<ComparisonResult>) {
         let exchange = self.exchange;
         let TargetAttempt { route, index: target, .. } = self.attempt;
         let via = self.attempt.path.node().cloned();
@@ -93,16 +95,34 @@ impl Sender<'_> {
             result = self.transmit(connection, plan) => result,
             never = comparing => never,
         };
+        (result, finding)
+    }
 
-        // Blame a timeout on the path if another path has passed the test.
-        match (result, finding) {
-            (Err(failure), Some(ComparisonResult::OtherPath(path)))
-                if failure.cause == FailureCause::ResponseTimeout =>
-            {
-                Err(self.explain_timeout(failure, WaitEnd::OtherPath(path)))
-            }
-            (result, _) => result,
+    /// Blames a timeout on its path if another path reaches the target. The retry could otherwise go to
+    /// a standby.
+    pub(super) async fn blame_broken_path(
+        &mut self,
+        failure: SendFailure,
+        mut finding: Option<ComparisonResult>,
+    ) -> SendFailure {
+        if failure.cause != FailureCause::ResponseTimeout {
+            return failure;
         }
+
+        // A short timeout expires before the comparison has ended. The request is lost on this path
+        // anyway, so it is then enough that another path passes its test first.
+        let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
+        let (target, via) = (self.attempt.index, self.attempt.path.node().cloned());
+        if finding.is_none() && tester.paths_to(target).len() > 1 {
+            let limit = self.timing().left.min(2 * self.usual_connect_time());
+            let begun = Instant::now();
+            let comparing = Box::pin(tester.compare(target, &via, &[], Stake::Steering));
+            finding = timeout(limit, comparing).await.ok();
+            self.waited += begun.elapsed();
+        }
+
+        let Some(ComparisonResult::OtherPath(path)) = finding else { return failure };
+        self.explain_timeout(failure, WaitEnd::OtherPath(path))
     }
 }
 

@@ -28,7 +28,11 @@ pub(super) async fn follow(
                 sender.wait(pause).await;
                 plan.resume(sender.timing(), sender)
             }
-            PlanStep::AwaitTarget(failure) => return sender.stop_for_now(failure),
+            // The future is boxed because few requests wait.
+            PlanStep::AwaitTarget(failure) => {
+                let target = Box::pin(sender.await_target(failure)).await?;
+                plan.after_wait(target, sender)
+            }
             PlanStep::Stop(reason, failure) => return sender.stop(reason, failure),
         };
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::{Method, request};
 use http_body::Body;
+use tradewind_model::rule::Balance;
 use tradewind_routing::plan::{BodyState, RequestKind, Retries, RetryRule};
 
 use crate::exchange::grpc;
@@ -58,7 +59,9 @@ pub(super) fn prepare<'r>(
 
     let settings = RetryRule {
         retry: &policy.retry,
+        has_default_attempts: policy.has_default_attempts,
         has_default_on: policy.has_default_retry_on,
+        has_fixed_order: policy.balance == Balance::First,
         grpc_statuses: if is_call { &policy.grpc_statuses } else { &[] },
         connect_timeout: policy.timeouts.connect,
         waits_for_target: !policy.forwarding.wait_for_target.is_zero(),

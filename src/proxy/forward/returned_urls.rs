@@ -92,7 +92,8 @@ fn repeated_url(status: StatusCode, sets_cookie: bool, request: &request::Parts)
 /// Returns the `Host` that this target received if the rule has `hostHeader: target`, and otherwise
 /// `None`.
 fn own_host(target: &TargetAddress, exchange: &Exchange) -> Option<String> {
-    let rule = &exchange.route.as_ref()?.payload;
+    // The recorder has the newer route if the request has waited for a target.
+    let rule = &exchange.recorder.route().or(exchange.route.as_ref())?.payload;
     if !rule.policy.forwarding.sends_target_host {
         return None;
     }

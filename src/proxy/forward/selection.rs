@@ -10,13 +10,14 @@ use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
+use tradewind_routing::balance::sticky::Visit;
 use tradewind_routing::balance::{Standing, pick};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
 use crate::forward::witness;
-use crate::routes::active::{ActiveRoute, ActiveRule, Upstreams};
+use crate::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
 use crate::routes::steering::RuleSteering;
 use crate::transport::failure::RequestFailure;
 
@@ -46,7 +47,7 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     let chosen =
         state.shortlist.choose_set(how, all, selector, now, &mut *exchange.worker.rng.borrow_mut());
 
-    exchange.chosen_set = chosen;
+    exchange.chosen_set.set(chosen);
     chosen.map(|set| set.number)
 }
 
@@ -65,7 +66,7 @@ pub(super) fn first_target(
         let cells = route.payload.cells();
         !upstream.is_down() && !cells.of(&upstream.known.cell).is_failing()
     };
-    if let Some(preferred) = exchange.preferred_target.filter(is_available) {
+    if let Some(preferred) = exchange.preferred_target.get().filter(is_available) {
         return Some(preferred);
     }
 
@@ -79,6 +80,66 @@ pub(super) fn first_target(
         return Some(chosen);
     };
     pick_target(route, exchange, &avoided, now).or(Some(chosen))
+}
+
+/// Chooses the replica for the first attempt of another node's request. Returns `None` if the target is
+/// down.
+pub(super) async fn first_replica(
+    exchange: &Exchange,
+    route: &ActiveRoute,
+    target: usize,
+    now: Moment,
+) -> Option<usize> {
+    let rule = &route.payload;
+    let replicas = &rule.upstreams[rule.upstreams.replicas_of(target)];
+
+    // If health checks select a role, wait for their first results until one replica has passed.
+    for unchecked in
+        replicas.iter().filter(|it| it.awaits_role()).filter_map(|it| it.check.as_ref())
+    {
+        if !replicas.iter().any(has_passed) {
+            Box::pin(unchecked.first_result()).await;
+        }
+    }
+
+    // Prefer the replica to which the client is bound.
+    let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag.get());
+    let index = bound
+        .filter(|index| is_in_service(rule, *index, now))
+        .or_else(|| pick_replica(route, exchange, target, &[], now))?;
+
+    // Divert the request if similar requests keep failing at this replica.
+    let replicas = rule.upstreams.replicas_of(index);
+    if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
+        return pick_replica(route, exchange, index, &avoided, now);
+    }
+
+    // Wait for the replica's first health check result, which the sending node cannot know to be
+    // missing. If the check fails, that node can then use a healthy target.
+    if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
+        && rule.upstreams.iter().any(has_passed)
+    {
+        Box::pin(check.first_result()).await;
+        return pick_replica(route, exchange, index, &[], exchange.worker.clock.now());
+    }
+
+    Some(index)
+}
+
+fn is_in_service(rule: &ActiveRule, index: usize, now: Moment) -> bool {
+    let cells = rule.cells();
+    let replica = rule.upstreams[index].candidate(&cells);
+    match replica.standing(now) {
+        Standing::Down => false,
+        _ if rule.policy.outlier.max_ejected <= 0.0 => true,
+        Standing::Ejected => !replica.fails_for_everybody(now),
+        Standing::HalfOpen => !replica.cell.hangs(now),
+        Standing::Ready | Standing::Unknown => true,
+    }
+}
+
+fn has_passed(target: &Upstream) -> bool {
+    target.check.as_ref().is_some_and(|check| check.has_passed())
 }
 
 /// Chooses a target by the rule's balancing policy. `tried` lists the targets that the request has
@@ -107,7 +168,7 @@ pub(super) fn pick_target(
             let steering = Steering {
                 levels: of_rule.and_then(|it| it.levels.as_ref()),
                 is_sticky: upstreams.sticky().is_some(),
-                set: exchange.chosen_set,
+                set: exchange.chosen_set.get(),
             };
             let candidate = |index: usize| Candidate {
                 has_load_bound: rule.policy.has_bounded_load,
@@ -239,11 +300,11 @@ fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -
 /// gone or out of service is replaced by another replica of the same name.
 #[inline]
 fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
-    let named = exchange.sticky.target?;
+    let named = exchange.sticky.get().target?;
     let rule = &route.payload;
     let keeps_client = |index: &usize| rule.keeps_client(*index, now);
 
-    let bound = rule.bound_target(named, exchange.sticky, exchange.replica_tag);
+    let bound = rule.bound_target(named, exchange.sticky.get(), exchange.replica_tag.get());
     let sibling = || pick_replica(route, exchange, named, &[], now).filter(keeps_client);
     bound.filter(keeps_client).or_else(sibling)
 }

@@ -9,14 +9,17 @@ use tokio::time::Instant;
 use tradewind_model::moment::Moment;
 use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{
-    NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery, SendFailure, StopReason,
+    FailureCause, NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery, SendFailure,
+    StopReason,
 };
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::failed_send::error_of_cause;
 use crate::forward::retry::RetryBody;
+use crate::forward::selection::no_target;
 use crate::forward::target_path::TargetPath;
+use crate::forward::target_wait::TargetWait;
 use crate::forward::{grpc_retry, retry};
 use crate::routes::active::Upstream;
 use crate::transport::failure::RequestFailure;
@@ -35,6 +38,8 @@ pub(super) struct Sender<'r> {
     pub(super) waited: Duration,
     /// When the request began to use its current path.
     pub(super) path_since: Instant,
+    /// Since when the attempt has been waiting for its target to accept a connection.
+    pub(super) unaccepted_since: Option<Instant>,
     /// The error of the last failed send, as a client would get it.
     pub(super) last_error: RequestFailure,
     /// The parent that could not connect to the target of this attempt.
@@ -44,10 +49,7 @@ pub(super) struct Sender<'r> {
     pub(super) proven_path: Option<Box<ForwardingPath>>,
     /// The delivery state of the last failed attempt.
     last_delivery: RequestDelivery,
-    /// Whether a target may have processed any failed attempt.
-    pub(super) was_delivered: bool,
-    /// Whether the plan has ended with `PlanStep::AwaitTarget`.
-    pub(super) awaits_target: bool,
+    pub(super) target_wait: TargetWait,
     held: Option<Box<HeldResponse<'r>>>,
 }
 
@@ -81,12 +83,12 @@ impl<'r> Sender<'r> {
             body,
             waited: Duration::ZERO,
             path_since: exchange.begun(),
+            unaccepted_since: None,
             last_error: RequestFailure::Internal,
             cut_off_parent: None,
             proven_path: None,
             last_delivery: RequestDelivery::Unsent,
-            was_delivered: false,
-            awaits_target: false,
+            target_wait: TargetWait::default(),
             held: None,
         }
     }
@@ -134,10 +136,8 @@ impl<'r> Sender<'r> {
         reason: StopReason,
         failure: SendFailure,
     ) -> Result<TargetResponse, GivenUp> {
-        self.exchange.recorder.not_retried(reason);
-        let Some(held) = self.held.take() else {
-            return Err(GivenUp { error: self.error_of(&failure), failure });
-        };
+        let given_up = self.give_up(reason, failure);
+        let Some(held) = self.held.take() else { return Err(given_up) };
 
         self.exchange.recorder.answers(held.attempt.index);
         self.attempt = held.attempt;
@@ -145,11 +145,12 @@ impl<'r> Sender<'r> {
         Ok(held.response)
     }
 
-    /// Ends the plan and lets the request wait for a target. If a response is held, it is returned
-    /// instead.
-    pub(super) fn stop_for_now(&mut self, failure: SendFailure) -> Result<TargetResponse, GivenUp> {
-        self.awaits_target = true;
-        self.stop(StopReason::NoOtherTarget, failure)
+    /// Records why the request gets no further attempt, and returns its error.
+    pub(super) fn give_up(&self, reason: StopReason, failure: SendFailure) -> GivenUp {
+        if failure.cause != FailureCause::NoTarget {
+            self.exchange.recorder.not_retried(reason);
+        }
+        GivenUp { error: self.error_of(&failure), failure }
     }
 
     /// Records a response, and returns a failure if the plan has to decide on a retry.
@@ -199,9 +200,15 @@ impl<'r> Sender<'r> {
     /// Counts the failure of the current attempt for its target and its relays.
     pub(super) fn end_attempt(&mut self, failure: &SendFailure) {
         self.last_delivery = failure.delivery;
-        self.was_delivered |= failure.delivery != RequestDelivery::Unsent;
         if failure.delivery == RequestDelivery::Answered {
             return;
+        }
+
+        match failure.cause {
+            // A gRPC client does not leave, but sets a deadline.
+            FailureCause::ResponseTimeout if failure.is_cut_short => self.note_departure(),
+            FailureCause::ConnectTimeout if !failure.is_cut_short => self.note_expired_connection(),
+            _ => {}
         }
 
         let error = self.error_of(failure);
@@ -249,6 +256,13 @@ impl<'r> Sender<'r> {
         node.map_or("no relay".to_owned(), |node| node.to_string())
     }
 
+    /// Records that the client has stopped waiting for the current attempt.
+    #[cold]
+    fn note_departure(&mut self) {
+        self.note_abandoned_connection();
+        self.attempt.note_departure(self.exchange);
+    }
+
     #[inline]
     fn has_fallback(&self) -> bool {
         self.attempt.target().endpoint.fallback.is_some() && self.scope != PlanScope::Target
@@ -261,6 +275,7 @@ impl<'r> Sender<'r> {
 
         self.leave_path();
         self.cut_off_parent = None;
+        self.unaccepted_since = None;
 
         let TargetAttempt { worker, route, progress, .. } = self.attempt;
         let now = worker.clock.now();
@@ -282,6 +297,20 @@ impl<'r> Sender<'r> {
     /// Returns the error for the client. The failure's cause takes precedence over `last_error`,
     /// because the plan may end an attempt with the failure of an earlier path.
     fn error_of(&self, failure: &SendFailure) -> RequestFailure {
-        error_of_cause(failure.cause).unwrap_or(self.last_error)
+        match (failure.cause, self.scope) {
+            (FailureCause::NoTarget, PlanScope::Rule) => no_target(self.attempt.route),
+            (FailureCause::NoTarget, _) => RequestFailure::NoTarget,
+            (cause, _) => error_of_cause(cause).unwrap_or(self.last_error),
+        }
+    }
+}
+
+impl Drop for Sender<'_> {
+    /// A sender is dropped in the middle of an attempt if its client disconnects.
+    #[inline]
+    fn drop(&mut self) {
+        if self.attempt.is_unanswered() {
+            self.note_departure();
+        }
     }
 }

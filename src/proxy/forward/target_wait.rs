@@ -15,10 +15,15 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_routing::plan::{PlanScope, SendFailure, StopReason};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::selection::{first_replica, first_target};
+use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::waiting::unless_evicted;
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::transport::body::BodyProgress;
@@ -27,9 +32,6 @@ use crate::transport::failure::RequestFailure;
 /// The maximum number of waiting requests per rule and node: a tenth of the default
 /// `--max-requests`.
 const MAX_WAITING: u16 = 10_000;
-/// How many times one request may wait for a target. A released request waits again if it still
-/// finds none.
-const MAX_WAITS: u16 = 64;
 const TEST_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between released requests. It is shortened if releasing all requests would exceed
 /// `MAX_RELEASE_TIME`.
@@ -40,11 +42,8 @@ const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct TargetWait {
     deadline: Option<Instant>,
-    count: u16,
-    /// When the last wait has ended.
-    pub(super) ended: Option<Instant>,
-    /// Whether a target may have processed the request before.
-    pub(super) was_delivered: bool,
+    /// The time from the request's start to the end of its last wait. It is no target's latency.
+    pub(super) unavailable: Duration,
 }
 
 /// The waiting requests of one rule at this thread.
@@ -62,80 +61,99 @@ thread_local! {
     static QUEUES: RefCell<BTreeMap<RuleId, WaitQueue>> = RefCell::default();
 }
 
-/// Whether a new request would have to wait, so that an attempt is pointless.
+/// Chooses the target for a request's first attempt, unless other requests are waiting for a target
+/// and have found none.
 #[inline]
-pub(super) fn is_certain(route: &ActiveRoute) -> bool {
-    !route.payload.policy.forwarding.wait_for_target.is_zero()
-        && QUEUES.with_borrow(|queues| queues.get(&route.id).is_some_and(|it| it.has_failed_test))
+pub(super) fn first_target_unless_waiting(
+    route: &Arc<ActiveRoute>,
+    exchange: &Exchange,
+    now: Moment,
+) -> Option<usize> {
+    let must_wait = !route.payload.policy.forwarding.wait_for_target.is_zero()
+        && QUEUES.with_borrow(|queues| queues.get(&route.id).is_some_and(|it| it.has_failed_test));
+    if must_wait { None } else { first_target(route, exchange, now) }
 }
 
 impl TargetWait {
-    /// Waits until a target is available, and updates the exchange with the rule's current targets.
-    /// Returns false if waiting is not allowed or times out.
-    pub(super) async fn until_target(
-        &mut self,
-        exchange: &mut Exchange,
-        progress: &BodyProgress,
-    ) -> bool {
-        let Some(route) = exchange.route.clone() else { return false };
-        let head_deadline = exchange.head_deadline(progress.moved());
-        let Some((_counted, deadline)) = self.begin(exchange, &route, progress) else {
-            return false;
-        };
+    /// Whether the request has waited for a target, and has then gone on.
+    pub(super) fn has_ended(&self) -> bool {
+        !self.unavailable.is_zero()
+    }
+}
 
-        let turn = async { join_queue(exchange, &route).await.or(Err(RequestFailure::NoTarget)) };
-        exchange.client.activity.has_awaited_target.set(true);
-        let Some(delay) = wait_until(deadline, exchange, progress, turn).await else {
-            return false;
+impl<'r> Sender<'r> {
+    /// Waits until a target seems available, and chooses one for the next attempt. The result is
+    /// `None` if the target has gone again meanwhile.
+    ///
+    /// # Errors
+    /// Gives up with `failure` if waiting is not allowed or times out.
+    pub(super) async fn await_target(
+        &mut self,
+        failure: SendFailure,
+    ) -> Result<Option<usize>, GivenUp> {
+        let is_relay = self.scope == PlanScope::Target;
+        let has_ended = match self.begin_wait() {
+            Some((_counted, deadline)) if is_relay => self.until_replica(deadline).await,
+            Some((_counted, deadline)) => self.until_target(deadline).await,
+            None => None,
         };
+        has_ended.ok_or_else(|| self.give_up(StopReason::NoOtherTarget, failure))?;
+
+        let exchange = self.exchange;
+        self.waited = exchange.begun().elapsed();
+        self.target_wait.unavailable = self.waited;
+
+        let TargetAttempt { route, index, .. } = self.attempt;
+        let now = exchange.worker.clock.now();
+        Ok(if is_relay {
+            first_replica(exchange, route, index, now).await
+        } else {
+            first_target_unless_waiting(route, exchange, now)
+        })
+    }
+
+    /// Waits in the rule's queue, and then switches to the rule's current targets.
+    async fn until_target(&mut self, deadline: Instant) -> Option<()> {
+        let exchange = self.exchange;
+        let TargetAttempt { worker, route, progress, .. } = self.attempt;
+        let head_deadline = exchange.head_deadline(progress.moved());
+
+        let turn = async { join_queue(exchange, route).await.or(Err(RequestFailure::NoTarget)) };
+        exchange.client.activity.has_awaited_target.set(true);
+        let delay = wait_until(deadline, exchange, progress, turn).await?;
         sleep(delay.min((head_deadline - Instant::now()) / 2)).await;
 
-        let Some(present) = with_present_targets(&exchange.worker, &route) else { return false };
-        exchange.start_over(present);
-        self.ended = Some(Instant::now());
-        true
+        let present = exchange.start_over(with_present_targets(worker, route)?)?;
+        self.attempt = TargetAttempt::placeholder(worker, present, 0, progress);
+        Some(())
     }
 
     /// Waits at a relay until a replica of the target is available.
     ///
     /// Requests normally wait at the client's node, but that node cannot resend a large upload.
-    pub(super) async fn until_replica(
-        &mut self,
-        exchange: &Exchange,
-        route: &Arc<ActiveRoute>,
-        target: usize,
-        progress: &BodyProgress,
-    ) -> bool {
-        let Some((_counted, deadline)) = self.begin(exchange, route, progress) else {
-            return false;
-        };
-
-        let tester = Tester::new(exchange, route, TestQuestion::Connects);
+    async fn until_replica(&self, deadline: Instant) -> Option<()> {
+        let TargetAttempt { route, index, progress, .. } = self.attempt;
+        let tester = Tester::new(self.exchange, route, TestQuestion::Connects);
         let available = async {
             loop {
                 // Jitter keeps the waiting requests from reaching the target all at once.
                 sleep(rand::random_range(TEST_INTERVAL..2 * TEST_INTERVAL)).await;
-                if tester.finds_replica(target).await {
+                if tester.finds_replica(index).await {
                     return Ok(());
                 }
             }
         };
-        wait_until(deadline, exchange, progress, available).await.is_some()
+        wait_until(deadline, self.exchange, progress, available).await
     }
 
     /// Registers another wait and returns its deadline, or `None` if the request may not wait.
-    fn begin<'r>(
-        &mut self,
-        exchange: &Exchange,
-        route: &'r ActiveRoute,
-        progress: &BodyProgress,
-    ) -> Option<(WaitingGuard<'r>, Instant)> {
-        let head_deadline = exchange.head_deadline(progress.moved());
-        let deadline =
-            *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(route)));
+    fn begin_wait(&mut self) -> Option<(WaitingGuard<'r>, Instant)> {
+        let TargetAttempt { route, progress, .. } = self.attempt;
+        let head_deadline = self.exchange.head_deadline(progress.moved());
+        let own_deadline = head_deadline.min(Instant::now() + limit(route));
+        let deadline = *self.target_wait.deadline.get_or_insert(own_deadline);
 
-        self.count += 1;
-        if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
+        if deadline <= Instant::now() || self.exchange.mirrored.is_some() {
             return None;
         }
         Some((WaitingGuard::below_limit(&route.payload.stats.waiting)?, deadline))

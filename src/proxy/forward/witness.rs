@@ -1,10 +1,10 @@
-//! Identifies the client and URL path for which a target returns errors, and tries such requests at
-//! other targets. `routing/balance/state/witnesses.rs` then decides whether the target is at fault.
+//! Identifies the client and URL path for which a target fails, and tries such requests at other
+//! targets. In `routing/balance`, `witnesses` and `stuck` then decide whether the target is at fault.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_routing::balance::{Witness, hash};
+use tradewind_routing::balance::{TargetCell, Witness, hash};
 
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRule;
@@ -20,34 +20,80 @@ pub(crate) fn of(exchange: &Exchange) -> Witness {
 /// Diverts a request away from `chosen` as a trial, and returns the targets to avoid.
 ///
 /// This happens when similar requests have long been failing at `chosen`. Only another target in
-/// `among` can show whether the request or the target is at fault.
+/// `among` can show whether the requests or the target are at fault.
+#[inline]
 pub(crate) fn avoided_for_trial(
     rule: &ActiveRule,
     exchange: &Exchange,
     chosen: usize,
     among: Range<usize>,
 ) -> Option<Vec<usize>> {
-    let ActiveRule { upstreams, stats, policy, .. } = rule;
+    let ActiveRule { stats, policy, .. } = rule;
     if !stats.doubts.load(Relaxed) || among.len() < 2 || policy.outlier.max_ejected <= 0.0 {
         return None;
     }
 
+    let avoided = after_errors(rule, exchange, chosen, among.clone())
+        .or_else(|| after_departures(rule, exchange, chosen, among))?;
+    exchange.recorder.is_comparison.set(true);
+    Some(avoided)
+}
+
+/// Diverts a request of the only client that gets errors from `chosen`.
+fn after_errors(
+    rule: &ActiveRule,
+    exchange: &Exchange,
+    chosen: usize,
+    among: Range<usize>,
+) -> Option<Vec<usize>> {
     let cells = rule.cells();
-    let cell = |index: usize| cells.of(&upstreams[index].known.cell);
     let request = of(exchange);
-    if !cell(chosen).claim_trial_elsewhere(request, &policy.outlier) {
+    let suspect = cells.of(&rule.upstreams[chosen].known.cell);
+    if !suspect.claim_trial_elsewhere(request, &rule.policy.outlier) {
         return None;
     }
-    exchange.recorder.is_comparison.set(true);
-
-    // Avoid only the targets that are unusable or have failed such requests. A standby is then
-    // tried only if no primary is left.
-    let is_useless = |index: &usize| {
-        let upstream = &upstreams[*index];
-        cell(*index).would_fail(request) || upstream.weight == 0 || upstream.is_down()
-    };
-    let useless: Vec<usize> = among.clone().filter(is_useless).collect();
 
     // If no target is left, avoid only `chosen`, because the others may have been repaired since.
-    Some(if useless.len() < among.len() { useless } else { vec![chosen] })
+    useless_targets(rule, among, |cell| cell.would_fail(request)).or(Some(vec![chosen]))
+}
+
+/// Diverts a read for a path on which clients have given up at `chosen`. A write could do harm at a
+/// standby, and a tunnel would stay there.
+fn after_departures(
+    rule: &ActiveRule,
+    exchange: &Exchange,
+    chosen: usize,
+    among: Range<usize>,
+) -> Option<Vec<usize>> {
+    let method = &exchange.parts.method;
+    let is_read =
+        method.is_safe() || rule.policy.retry_methods.iter().any(|it| it == method.as_str());
+    let cells = rule.cells();
+    let suspect = cells.own(&rule.upstreams[chosen].known.cell)?;
+
+    let now = exchange.worker.clock.now();
+    if !is_read
+        || exchange.upgrade.is_tunnel()
+        || !suspect.claim_diversion(exchange.parts.uri.path(), now)
+    {
+        return None;
+    }
+    useless_targets(rule, among, |cell| cell.has_departures() || cell.hangs(now))
+}
+
+/// Lists the targets that are unusable or would fail a trial, or returns `None` if that is all of them.
+/// A trial avoids only these, so that it goes to a standby only if no primary is left.
+fn useless_targets(
+    rule: &ActiveRule,
+    among: Range<usize>,
+    would_fail: impl Fn(&TargetCell) -> bool,
+) -> Option<Vec<usize>> {
+    let cells = rule.cells();
+    let is_useless = |index: &usize| {
+        let upstream = &rule.upstreams[*index];
+        would_fail(cells.of(&upstream.known.cell)) || upstream.weight == 0 || upstream.is_down()
+    };
+
+    let useless: Vec<usize> = among.clone().filter(is_useless).collect();
+    (useless.len() < among.len()).then_some(useless)
 }

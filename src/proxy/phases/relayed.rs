@@ -206,8 +206,8 @@ fn prepare(exchange: &mut Exchange, route: &Arc<ActiveRoute>) {
 
     let headers = &exchange.parts.headers;
     exchange.hash_key = relay_headers::number(headers, &relay_headers::KEY);
-    exchange.replica_tag =
-        ReplicaTag(relay_headers::number(headers, &relay_headers::REPLICA).unwrap_or(0));
+    let tag = relay_headers::number(headers, &relay_headers::REPLICA);
+    exchange.replica_tag.set(ReplicaTag(tag.unwrap_or(0)));
 }
 
 /// Sends a request to its target without the cache.

@@ -16,8 +16,7 @@ use crate::phases::auth::make_private;
 pub(crate) fn read_cookie(exchange: &mut Exchange) {
     let Some(route) = &exchange.route else { return };
     if route.payload.upstreams.sticky().is_some() {
-        (exchange.sticky, exchange.replica_tag) =
-            route.payload.visit(&exchange.parts.headers, exchange.recorder.begun_at());
+        exchange.read_sticky_cookies(route, exchange.recorder.begun_at());
     }
 }
 
@@ -34,10 +33,10 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     }
 
     let rule = &route.payload;
-    let visit = exchange.sticky;
+    let visit = exchange.sticky.get();
     let values = sticky.values.load();
     let clock = exchange.worker.clock;
-    let named_tag = exchange.replica_tag;
+    let named_tag = exchange.replica_tag.get();
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
 
     // Keep the visitor at their usual target if this one was only tried for a comparison, or has

@@ -154,8 +154,8 @@ pub struct RuleStats {
     pub(crate) budget: Budget,
     /// Requests in progress, if the rule limits them.
     pub(crate) in_flight: AtomicU32,
-    /// Whether any target may have errors that are not yet counted as its failures, because a
-    /// single client may have caused them.
+    /// Whether any target may have errors or departed clients that count as its failures only after
+    /// a success at another target.
     pub(crate) doubts: AtomicBool,
     /// Requests that wait for a target.
     pub(crate) waiting: AtomicU16,

@@ -30,6 +30,8 @@ pub struct RulePolicy {
     /// Whether `timeouts.connect` has its default value. The default is not a hard limit.
     pub(crate) has_default_connect: bool,
     pub(crate) retry: Retry,
+    /// Whether neither the rule nor one of its sites has `retry.attempts`.
+    pub(crate) has_default_attempts: bool,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub(crate) has_default_retry_on: bool,
     /// `retry.hedge`, if the rule or one of its sites has it.
@@ -98,6 +100,8 @@ impl RulePolicy {
             has_default_connect: rule.timeouts.connect == Timeouts::default().connect
                 && rule.given.as_ref().is_none_or(|given| given.timeouts.connect.is_none()),
             retry: rule.retry.clone(),
+            has_default_attempts: rule.retry.attempts == Retry::default().attempts
+                && rule.given.as_ref().is_none_or(|given| given.retry.attempts.is_none()),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
             hedge: extensions.hedge,
             retry_methods: extensions.retry_methods.clone(),
@@ -187,6 +191,7 @@ impl RulePolicy {
             timeouts: with_wait(given.timeouts.complete(), Some(&given), &first.forwarding),
             has_default_connect: given.timeouts.connect.is_none(),
             retry: given.retry.complete(),
+            has_default_attempts: given.retry.attempts.is_none(),
             has_default_retry_on: given.retry.on.is_empty(),
             hedge: settings.iter().find_map(|level| level.hedge),
             retry_methods: first_given(levels.iter().map(|level| &level.retry_methods)),

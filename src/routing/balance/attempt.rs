@@ -1,11 +1,12 @@
 //! The life cycle of one attempt at a target: its start, the response head and the outcome.
 //!
-//! This file counts the requests in progress. `samples` records their latency, `hangs` detects
-//! targets that stop answering, and `blame` records errors.
+//! This file counts the requests in progress. `samples` records their latency, `hangs` and `stuck`
+//! detect targets that stop answering, and `blame` records errors.
 
 mod blame;
 mod hangs;
 mod samples;
+mod stuck;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

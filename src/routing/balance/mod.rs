@@ -177,4 +177,4 @@ pub use self::state::prior;
 pub use self::state::readings::Readings;
 pub use self::state::rule_cells::RuleCells;
 pub use self::state::selector::{Selector, SetNumber};
-pub use self::state::witnesses::{Stake, Witness};
+pub use self::state::witnesses::{SECOND_CHANCE, Stake, Witness};

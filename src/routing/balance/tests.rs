@@ -25,6 +25,7 @@ mod names;
 mod returning;
 mod sets;
 mod speeds;
+mod stuck;
 mod waiting;
 
 const ABANDONED: RequestOutcome = RequestOutcome::Abandoned;

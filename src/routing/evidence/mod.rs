@@ -6,6 +6,7 @@
 //! |---|---|
 //! | Steer a free request, or give a connection no new requests | suspicion |
 //! | Repeat a GET on another path | suspicion, and a path that works |
+//! | Send unsent requests past an overloaded target | a wait that has cost clients |
 //! | Move bound requests, or open a standby | failures, or a wait and a comparison |
 //! | End open requests and tunnels | a timeout, or a long silence and a comparison |
 //!
@@ -14,9 +15,10 @@
 //! follows from them.
 
 mod finding;
+mod overload;
 mod patience;
 mod silence;
 
 pub use self::finding::ComparisonResult;
-pub use self::patience::Patience;
+pub use self::patience::{MAX_CONNECT_WAIT, Patience};
 pub use self::silence::{ConnectionSilence, MAX_SILENCE, Signs};

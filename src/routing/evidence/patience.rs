@@ -6,8 +6,8 @@ use tradewind_model::moment::Moment;
 
 use crate::balance::{Standing, TargetCell};
 
-/// How long a request waits for a silent target: as long as HAProxy's usual four tries of 5 s.
-const MAX_WAIT: Duration = Duration::from_secs(20);
+/// How long a request waits for a connection: as long as HAProxy's usual four tries of 5 s.
+pub const MAX_CONNECT_WAIT: Duration = Duration::from_secs(20);
 /// The longest outage during which requests keep waiting for a connection. After it, they fail
 /// quickly instead of piling up.
 const MAX_GAP: Duration = Duration::from_secs(60);
@@ -62,10 +62,10 @@ impl TargetCell {
         }
         self.address.last_unreached.store(now);
 
-        let max_silence = if is_call { MAX_GAP } else { MAX_WAIT };
+        let max_silence = if is_call { MAX_GAP } else { MAX_CONNECT_WAIT };
         if !self.has_worked(now) || begun.since(unreached.load()) >= MAX_GAP {
             Patience::Undeserved
-        } else if answered > begun && now.since(begun) < MAX_WAIT {
+        } else if answered > begun && now.since(begun) < MAX_CONNECT_WAIT {
             Patience::Busy
         } else if now.since(begun.max(answered)) < max_silence {
             Patience::Silent

@@ -25,6 +25,13 @@ pub trait Environment {
     /// What binds the request to this target.
     fn binding(&self, target: usize) -> Binding;
 
+    /// Whether a target is neither down nor ejected.
+    fn is_in_service(&self, target: usize) -> bool;
+
+    /// Whether two targets are likely to fail together, because they are in the same region or equally
+    /// far away.
+    fn shares_locality(&self, one: usize, other: usize) -> bool;
+
     /// Chooses a target by load balancing. Returns one of the `tried` targets only if no other is
     /// usable.
     fn pick_target(&self, tried: &[usize]) -> Option<usize>;

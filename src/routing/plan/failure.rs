@@ -101,12 +101,13 @@ pub enum FailureCause {
     /// The target's host name has no address at this node or at the relay.
     NameUnknown,
 
-    /// Another replica or an equally good target accepted a connection first. The field is its
-    /// index.
+    /// Another replica or target accepted a connection first. The field is its index.
     LostRace(usize),
     /// The address is forbidden, or the TLS handshake with it has failed.
     AddressUnusable,
 
+    /// No target is available, so nothing was sent.
+    NoTarget,
     /// Only relays reach the target, and none is left.
     NoPath,
     /// The target has closed the connection or the stream without a response.
@@ -157,6 +158,12 @@ impl SendFailure {
         SendFailure { grpc_status: Some(UNAVAILABLE), ..failure }
     }
 
+    /// The failure of a request for which no target could be chosen.
+    pub(super) fn no_target() -> SendFailure {
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        SendFailure::new(FailureCause::NoTarget, RequestDelivery::Unsent, status)
+    }
+
     /// Whether the request is unsent and complete, so that it can go elsewhere whatever its method.
     pub fn is_intact(&self) -> bool {
         self.delivery == RequestDelivery::Unsent && self.body == BodyState::Kept
@@ -196,7 +203,8 @@ impl FailureCause {
             | FailureCause::ConnectTimeout
             | FailureCause::NameUnknown => Blame::Path,
             FailureCause::LostRace(_) | FailureCause::AddressUnusable => Blame::Replica,
-            FailureCause::NoPath
+            FailureCause::NoTarget
+            | FailureCause::NoPath
             | FailureCause::Closed
             | FailureCause::BadResponse
             | FailureCause::ResponseTimeout

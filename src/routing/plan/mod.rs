@@ -14,7 +14,9 @@
 //! | connection | another connection on the same path | only if the target may have got the request | `paths`, `targets` |
 //! | path | another parent, relay or detour, or the direct path | no | `paths`, `relays` |
 //! | replica | another address of the same host name | no | `targets` |
+//! | target | another target, if the request is unsent | only if the rule sets `retry.attempts` | `further_targets` |
 //! | target | another target, or the same one after a pause | yes | `targets`, `retries` |
+//! | all targets | a wait for a target (`waitForTarget`), after which all may be tried again | no | `request_plan` |
 //!
 //! If a connection is slow to open, the proxy first tests the target against its alternatives
 //! ([`crate::evidence`]). The result sets the blame of the failure that it then reports.
@@ -23,12 +25,13 @@
 //!
 //! `tests/sequences.rs` checks these for every sequence of up to four failures.
 //!
-//! - A request is sent at most `retry.attempts` + [`MAX_FREE_SENDS`] times.
+//! - A request is sent at most `retry.attempts` + [`MAX_FREE_SENDS`] times, however often it waits.
 //! - A request that may have been delivered is repeated only if its method or its rule allows that.
 //! - A standby gets the request only after each primary has failed it.
 
 mod environment;
 mod failure;
+mod further_targets;
 mod paths;
 mod relays;
 mod request_plan;
@@ -43,6 +46,7 @@ pub use self::environment::{
     Binding, Environment, PlanTiming, PlanVerdict, RelayCandidate, TargetReach,
 };
 pub use self::failure::{Blame, BodyState, FailureCause, Pushback, RequestDelivery, SendFailure};
+pub use self::further_targets::{MAX_TARGETS, MAX_TARGETS_PER_LOCALITY};
 pub use self::relays::MAX_FAILED_RELAYS;
 pub use self::request_plan::Plan;
 pub use self::retries::{MAX_FREE_SENDS, RequestKind, Retries, RetryRule};

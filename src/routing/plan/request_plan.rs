@@ -2,7 +2,7 @@
 //! another attempt follows.
 
 use super::environment::{Environment, PlanTiming, PlanVerdict};
-use super::failure::SendFailure;
+use super::failure::{RequestDelivery, SendFailure};
 use super::paths::AttemptPaths;
 use super::retries::Retries;
 use super::step::{NextSend, PathStep, PlanStep, Purpose, StopReason};
@@ -15,22 +15,38 @@ pub struct Plan<'r> {
     retries: Retries<'r>,
     targets: TargetChoice,
     attempt: AttemptPaths,
-    /// The target of the attempt that begins after the current wait.
+    /// The target of the attempt that begins after the current pause.
     after_backoff: Option<usize>,
+    has_first_target: bool,
+    /// Whether a target may have processed any failed attempt.
+    was_delivered: bool,
+    /// Whether any failed attempt has received an error response.
+    was_answered: bool,
 }
 
 impl<'r> Plan<'r> {
-    /// The plan of a request whose first attempt goes to this target.
+    /// The plan of a request whose first attempt goes to `target`, or that has found no target.
     #[inline]
-    pub fn new(retries: Retries<'r>, scope: PlanScope, target: usize) -> Plan<'r> {
+    pub fn new(retries: Retries<'r>, scope: PlanScope, target: Option<usize>) -> Plan<'r> {
         let targets = TargetChoice::new(scope);
-        let attempt = AttemptPaths::new(target, targets.connection);
-        Plan { retries, targets, attempt, after_backoff: None }
+        Plan {
+            retries,
+            attempt: AttemptPaths::new(target.unwrap_or_default(), targets.connection),
+            targets,
+            after_backoff: None,
+            has_first_target: target.is_some(),
+            was_delivered: false,
+            was_answered: false,
+        }
     }
 
-    /// The first step, which is always a send.
+    /// The first step, which is a send if the request has a target.
     #[inline]
     pub fn first(&mut self, env: &impl Environment) -> PlanStep {
+        if !self.has_first_target {
+            return self.without_target();
+        }
+
         self.attempt.choose_first_path(env);
         self.send(Purpose::First)
     }
@@ -46,7 +62,7 @@ impl<'r> Plan<'r> {
         self.continue_attempt(step, time, env)
     }
 
-    /// The step after a wait.
+    /// The step after `PlanStep::Wait`.
     pub fn resume(&mut self, time: PlanTiming, env: &mut impl Environment) -> PlanStep {
         if let Some(target) = self.after_backoff.take() {
             return self.begin_attempt(target, env);
@@ -54,6 +70,27 @@ impl<'r> Plan<'r> {
 
         let step = self.attempt.next_relay(env);
         self.continue_attempt(step, time, env)
+    }
+
+    /// The step after `PlanStep::AwaitTarget`, with the target that was chosen when the wait ended.
+    ///
+    /// The rule may have other targets by now, so the plan forgets which ones it has tried. It keeps
+    /// counting the request's sends.
+    pub fn after_wait(&mut self, target: Option<usize>, env: &impl Environment) -> PlanStep {
+        let Some(target) = target else { return self.without_target() };
+
+        self.targets = TargetChoice::new(self.scope());
+        self.retries.renew(self.was_delivered);
+        self.begin_attempt(target, env)
+    }
+
+    fn without_target(&self) -> PlanStep {
+        // A client's request may wait even without `waitForTarget`, for a first health check.
+        if self.scope() == PlanScope::Rule || self.retries.rule.waits_for_target {
+            PlanStep::AwaitTarget(SendFailure::no_target())
+        } else {
+            PlanStep::Stop(StopReason::LeftToSender, SendFailure::no_target())
+        }
     }
 
     /// The step after a hedged attempt has failed on `path`. The hedged attempt had its own plan.
@@ -79,6 +116,8 @@ impl<'r> Plan<'r> {
             return PlanStep::Stop(StopReason::LeftToSender, failure);
         }
         env.record(PlanVerdict::AttemptFailed(failure));
+        self.was_delivered |= failure.delivery != RequestDelivery::Unsent;
+        self.was_answered |= failure.delivery == RequestDelivery::Answered;
 
         // Begin the next attempt, at once or after a pause. If there is none, wait for a target or
         // stop.
@@ -90,7 +129,8 @@ impl<'r> Plan<'r> {
                 self.after_backoff = Some(next.target);
                 PlanStep::Wait(next.pause)
             }
-            Err(_) if self.scope() == PlanScope::Rule && self.retries.waits_after(&failure) => {
+            // An earlier error response is better than a wait.
+            Err(_) if !self.was_answered && self.retries.waits_after(&failure) => {
                 PlanStep::AwaitTarget(failure)
             }
             Err(reason) => {

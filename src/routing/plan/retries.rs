@@ -28,8 +28,13 @@ const MAX_BACKOFF: Duration = Duration::from_millis(250);
 pub struct RetryRule<'r> {
     /// The rule's `retry.attempts`, `retry.on` and `retry.budget`.
     pub retry: &'r Retry,
+    /// Whether neither the rule nor one of its sites has `retry.attempts`. The default is not a hard
+    /// limit.
+    pub has_default_attempts: bool,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub has_default_on: bool,
+    /// Whether the rule has the policy `first`, whose requests skip no target.
+    pub has_fixed_order: bool,
     /// `retry.grpcStatuses` for a gRPC call, and empty for other requests.
     pub grpc_statuses: &'r [u16],
     /// The rule's `timeouts.connect`.
@@ -58,7 +63,11 @@ pub enum RequestKind {
 pub struct Retries<'r> {
     pub(super) rule: RetryRule<'r>,
     kind: RequestKind,
+    /// The retries that the request had at its start.
+    granted: u32,
     left: u32,
+    /// Whether a read may still get an attempt beyond `left`, to leave a failing locality.
+    has_spare: bool,
     sends: u32,
 }
 
@@ -66,13 +75,27 @@ impl<'r> Retries<'r> {
     /// Creates the counters for a new request, with all retries that the rule allows.
     #[inline]
     pub fn new(rule: RetryRule<'r>, kind: RequestKind) -> Retries<'r> {
-        Retries { rule, kind, left: rule.retry.attempts.saturating_sub(1), sends: 0 }
+        let granted = rule.retry.attempts.saturating_sub(1);
+        Retries {
+            rule,
+            kind,
+            granted,
+            left: granted,
+            has_spare: rule.has_default_attempts,
+            sends: 0,
+        }
     }
 
     /// Removes all retries, so that only sends that need no retry remain.
     #[must_use]
     pub fn used_up(self) -> Retries<'r> {
-        Retries { left: 0, ..self }
+        Retries { granted: 0, left: 0, has_spare: false, ..self }
+    }
+
+    /// Ignores the rule's `waitForTarget`, because another node applies it.
+    #[must_use]
+    pub fn without_waiting(self) -> Retries<'r> {
+        Retries { rule: RetryRule { waits_for_target: false, ..self.rule }, ..self }
     }
 
     /// Whether `retry.attempts` allows another attempt.
@@ -129,7 +152,43 @@ impl<'r> Retries<'r> {
                     | FailureCause::RefusedStream
                     | FailureCause::StaleConnection
             );
-        self.rule.waits_for_target && is_unavailable && failure.is_intact()
+        self.rule.waits_for_target && is_unavailable && failure.is_intact() && self.has_free_send()
+    }
+
+    /// Restores the retries after a wait for a target.
+    ///
+    /// A request that `was_delivered` before gets none. It may have crashed its target, and would do so
+    /// again after every restart.
+    pub(super) fn renew(&mut self, was_delivered: bool) {
+        self.left = if was_delivered { 0 } else { self.granted };
+        self.has_spare &= !was_delivered;
+    }
+
+    /// Takes the spare attempt, if the request has no other left and may use it after this failure.
+    pub(super) fn take_spare(&mut self, failure: &SendFailure) -> bool {
+        let is_due = !self.has_any()
+            && failure.delivery == RequestDelivery::PossiblyDelivered
+            && failure.body == BodyState::Kept
+            && self.is_retried_by_default(failure);
+        is_due && std::mem::take(&mut self.has_spare)
+    }
+
+    /// Whether the request may go on to further targets after this failure, without using a retry.
+    pub(super) fn allows_further_target(
+        &self,
+        failure: &SendFailure,
+        path: Option<ForwardingPath>,
+    ) -> bool {
+        // A passthrough hello counts as unsent even if its target has received it. It gets only the
+        // usual retry, and so does a request for which this node lacks resources.
+        let is_unavailable = !matches!(
+            failure.cause,
+            FailureCause::BadResponse | FailureCause::ResponseTimeout | FailureCause::Overloaded
+        );
+        self.rule.has_default_attempts
+            && is_unavailable
+            && failure.is_intact()
+            && self.is_retried_by_rule(failure, path)
     }
 
     /// Whether the attempt may go on with a send that uses no retry.

@@ -14,8 +14,8 @@ pub enum PlanStep {
     Send(NextSend),
     /// Wait this long, and then resume the plan.
     Wait(Duration),
-    /// Wait for a target to become available (`waitForTarget`). The request then gets a new plan,
-    /// because the rule may have other targets by then.
+    /// Wait for a target to become available (`waitForTarget`), and then call `Plan::after_wait`. If
+    /// the wait times out, give up with this failure.
     AwaitTarget(SendFailure),
     /// Give up with the failure of the last attempt.
     Stop(StopReason, SendFailure),

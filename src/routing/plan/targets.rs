@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::environment::{Binding, Environment, PlanTiming};
 use super::failure::{Blame, FailureCause, Pushback, SendFailure};
+use super::further_targets;
 use super::retries::Retries;
 use super::step::{ConnectionReuse, StopReason};
 use crate::path_health::ForwardingPath;
@@ -39,6 +40,8 @@ pub(super) struct TargetChoice {
     replica_failures: u8,
     /// How many targets were replaced because relays reported them as down.
     replaced: usize,
+    /// Whether the request has moved to one of the `further_targets`.
+    has_moved: bool,
 }
 
 pub(super) struct FailedAttempt {
@@ -55,8 +58,8 @@ pub(super) struct NextAttempt {
 
 /// Whether an attempt uses one of `retry.attempts`.
 ///
-/// The retry budget is separate. It is charged for every further attempt, unless `replacement`
-/// moves a request that was never sent.
+/// The retry budget is separate. It is charged for every further attempt, except that a
+/// `replacement` is free and all `further_targets` together cost one retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptCost {
     Free,
@@ -76,6 +79,7 @@ impl TargetChoice {
             cost: AttemptCost::Free,
             replica_failures: 0,
             replaced: 0,
+            has_moved: false,
         }
     }
 
@@ -100,11 +104,15 @@ impl TargetChoice {
             if self.cost == AttemptCost::RefundableRetry {
                 retries.refund();
             }
-            if retries.has_free_send()
-                && let Some(target) = self.replacement(failed, env)
-            {
-                self.cost = AttemptCost::Free;
-                return Ok(NextAttempt::at_once(target, AttemptCost::Free));
+            if retries.has_free_send() {
+                let target = match self.replacement(failed, env) {
+                    None => self.further_target(failed, retries, time, env)?,
+                    replacement => replacement,
+                };
+                if let Some(target) = target {
+                    self.cost = AttemptCost::Free;
+                    return Ok(NextAttempt::at_once(target, AttemptCost::Free));
+                }
             }
         }
 
@@ -145,6 +153,32 @@ impl TargetChoice {
             return Some(winner);
         }
         self.other_replica(failed, env)
+    }
+
+    /// Moves an unsent request to the next of the `further_targets`. Returns `None` if it should get
+    /// an ordinary retry instead, which may go to a target that is ejected or has already failed.
+    fn further_target(
+        &mut self,
+        failed: &FailedAttempt,
+        retries: &Retries<'_>,
+        time: PlanTiming,
+        env: &impl Environment,
+    ) -> Result<Option<usize>, StopReason> {
+        let FailedAttempt { target, path, failure } = failed;
+        if self.scope != PlanScope::Rule || !retries.allows_further_target(failure, *path) {
+            return Ok(None);
+        }
+
+        self.mark_tried(*target);
+        let further = further_targets::choose(&self.tried, retries, time, env);
+        match (further, self.has_moved) {
+            (None, true) => return Err(StopReason::NoAttemptsLeft),
+            (Some(_), false) => retries.spend_budget(failure, time.now)?,
+            _ => {}
+        }
+
+        self.has_moved |= further.is_some();
+        Ok(further)
     }
 
     /// Chooses another replica of the failed target's host name. If it gives up, all replicas are
@@ -268,12 +302,22 @@ impl TargetChoice {
     fn retry(
         &mut self,
         failed: &FailedAttempt,
-        retries: &Retries<'_>,
+        retries: &mut Retries<'_>,
         time: PlanTiming,
         env: &impl Environment,
     ) -> Result<NextAttempt, StopReason> {
         if self.scope != PlanScope::Rule {
             return Err(StopReason::LeftToSender);
+        }
+        if retries.take_spare(&failed.failure) {
+            self.mark_tried(failed.target);
+            let tried = &self.tried;
+            let other =
+                further_targets::choose_in_other_locality(failed.target, tried, retries, time, env);
+            return Ok(NextAttempt::at_once(
+                other.ok_or(StopReason::NoAttemptsLeft)?,
+                AttemptCost::Free,
+            ));
         }
         retries.check(&failed.failure, failed.path)?;
 

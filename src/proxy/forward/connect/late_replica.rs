@@ -14,12 +14,10 @@ use tradewind_routing::plan::Environment;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::forward::sender::Sender;
-use crate::upstream::happy_eyeballs::{self, STAGGER};
+use crate::upstream::happy_eyeballs;
 
 /// The maximum number of other replicas that one attempt races.
 const MAX_RACED_REPLICAS: usize = 8;
-/// The round trips needed to connect: one for TCP, and up to two for TLS.
-const ROUND_TRIPS: f64 = 3.0;
 /// The time after which TCP retransmits a SYN (RFC 6298, section 2.1).
 const SYN_RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -71,9 +69,9 @@ impl Sender<'_> {
     fn head_start(&self, limit: Instant) -> Option<Duration> {
         let exchange = self.exchange;
         let cell = &self.attempt.target().cell;
-        let usual = STAGGER + Duration::from_secs_f64(ROUND_TRIPS * cell.net_ms() / 1e3);
+        let usual = self.usual_connect_time();
 
-        let is_bound = exchange.hash_key.is_some() || exchange.replica_tag.0 > 0;
+        let is_bound = exchange.hash_key.is_some() || exchange.replica_tag.get().0 > 0;
         if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
             return Some(usual);
         }

@@ -36,7 +36,8 @@ pub(crate) enum WaitEnd {
     /// A fresh connection works, so only the request's connection is stuck.
     NewConnection,
     OtherPath(ForwardingPath),
-    /// The target with this index suits the request equally well, and has spare capacity.
+    /// The target with this index accepts connections. It suits the request equally well, or the
+    /// request's own target is overloaded.
     FasterTarget(usize),
     /// The target fails on all paths, while another one works.
     LostComparison,
@@ -109,11 +110,15 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> SendFailure {
         let reported = Instant::now();
+        self.unaccepted_since.get_or_insert(begun);
         if !failure.is_intact() || !self.may_outwait(reported + COMPARISON_TIME) {
             return failure;
         }
 
-        let end = self.outwait(TestQuestion::Connects, begun, reported, plan).await;
+        let end = tokio::select! {
+            end = self.outwait(TestQuestion::Connects, begun, reported, plan) => end,
+            end = self.until_overflow(begun, plan) => end,
+        };
         self.waited += reported.elapsed();
         self.explain_timeout(failure, end)
     }

@@ -11,7 +11,7 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use crate::tests::bed::{
-    Bed, Origin, eventually, field, ok, read_until, status, vast, with_runtime,
+    Bed, Origin, closed_port, eventually, field, ok, read_until, status, vast, with_runtime,
 };
 use crate::tests::downstream::http2::connect;
 use crate::tests::upstream::targets::{Origin2, call};
@@ -154,5 +154,24 @@ fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
             }
         });
         assert_eq!(ejected(&bed), expected, "status {code}");
+    }
+}
+
+#[test]
+fn write_leaves_region_whose_targets_refuse() {
+    for (retry, expected) in [("{}", 200), ("{ attempts: 2 }", 502)] {
+        let elsewhere = Origin::start(ok);
+        let dead = [(); 8].map(|()| format!("{{ url: 'http://{}', region: fra }}", closed_port()));
+        let text = format!(
+            "{{ id: a, data: {{ targets: [{}, {{ url: 'http://{}', region: ams }}], retry: {retry}, \
+             balance: {{ regions: [{{ use: [[fra], [ams]] }}] }} }} }}",
+            dead.join(", "),
+            elsewhere.address
+        );
+        let bed = Bed::start(rules_from_yaml_or_json(&text).unwrap().remove(0).rule);
+
+        let response = send(&bed, "POST /", "host: a\r\ncontent-length: 0");
+
+        assert_eq!(status(&response), expected, "{retry}");
     }
 }

@@ -25,17 +25,17 @@ use crate::balance::state::witnesses::Stake;
 
 /// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
 /// garbage collector.
-const LASTING_HANG: Duration = Duration::from_secs(5);
+pub(super) const LASTING_HANG: Duration = Duration::from_secs(5);
 /// The shortest hang that needs no comparison, even if the rule has a shorter timeout. A shorter
 /// hang may be a gap in the network.
 const ENDLESS_HANG: Duration = Duration::from_secs(60);
-/// The wait after which an abandoned request no longer confirms a hang, because it may have been a
-/// long poll.
+/// The wait after which an abandoned request may have been a long poll. It then confirms a hang only
+/// with the further evidence that `stuck` describes.
 const LONG_POLL_MS: f64 = 20_000.0;
 /// A response is expected within this multiple of the slowest known response for its path.
 const LONGEST_MARGIN: f64 = 1.5;
 /// The minimum time between two comparisons, in which one target is tested against the others.
-const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
+pub(super) const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
 /// How long a target stays suspect after failing a test that another target passed.
 const COMPARISON_TTL_MS: f64 = 10_000.0;
 
@@ -96,11 +96,13 @@ impl TargetCell {
 
         // Before an ejection moves bound requests, test the target against the others, because slow
         // requests can look like a hang. Further requests confirm the hang in the meantime.
-        let has_evidence = self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
+        let is_stuck = cells.of(self).is_stuck(now);
+        let has_evidence =
+            is_stuck || self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
         if !has_evidence && stake() == Stake::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
-        if !self.silences(place).any(|silence| silence.is_confirmed(now)) {
+        if !is_stuck && !self.silences(place).any(|silence| silence.is_confirmed(now)) {
             return None;
         }
 
@@ -224,6 +226,10 @@ impl TargetCell {
     /// This is recorded as a failure. Sticky visitors who give up before the rule's timeout would
     /// otherwise never leave the target.
     pub(super) fn confirms_hang(&self, attempt: &Attempt, rule: &Selector, now: Moment) -> bool {
+        if attempt.is_left_after_long_wait(now) && rule.cells().of(self).is_stuck(now) {
+            return true;
+        }
+
         let is_known = |since| since < attempt.begun && now.since(since) >= LASTING_HANG;
         let is_hopeless = |late: f64| attempt.took_ms(now) >= late;
         let is_late = rule.profile().hopeless_after(self.net_ms()).is_some_and(is_hopeless)
@@ -243,27 +249,30 @@ impl TargetCell {
 
     /// Returns when a working target would have answered, judging by earlier requests for the same
     /// path.
-    ///
-    /// An unknown path may be a long poll, and yields `None`. If many different paths are
-    /// unanswered, the times of its directory are used instead.
     fn expected_by(
         &self,
         attempt: &Attempt,
         place: Option<&Place>,
         rule: &Selector,
     ) -> Option<Moment> {
-        let path = attempt.path?;
-        let longest_ms = |key| rule.history().path_times.longest_ms(key, attempt.begun);
-        let of_directory = || {
-            if self.silences(place).any(RequestSilence::has_many_paths) {
-                longest_ms(path.directory)
-            } else {
-                None
-            }
-        };
-
-        let slowest_ms = longest_ms(path.whole).or_else(of_directory)?;
+        let (_, slowest_ms) = self.slowest_response(attempt.path?, place, rule, attempt.begun)?;
         Some(attempt.after(LONGEST_MARGIN * slowest_ms))
+    }
+
+    /// Returns the key under which a path is known, and the time of its slowest response.
+    ///
+    /// An unknown path may be a long poll, and yields `None`. If many different paths are
+    /// unanswered, the times of its directory are used instead.
+    pub(super) fn slowest_response(
+        &self,
+        path: PathKeys,
+        place: Option<&Place>,
+        rule: &Selector,
+        at: Moment,
+    ) -> Option<(u32, f64)> {
+        let of_key = |key| Some((key, rule.history().path_times.longest_ms(key, at)?));
+        let has_many_paths = || self.silences(place).any(RequestSilence::has_many_paths);
+        of_key(path.whole).or_else(|| of_key(path.directory).filter(|_| has_many_paths()))
     }
 
     /// When the attempt becomes overdue, which means that it has taken longer than nearly all

@@ -23,6 +23,7 @@ use super::ejection::EjectionState;
 use super::prior::Prior;
 use super::readings::Readings;
 use super::witnesses::{Stake, Witness};
+use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
 use crate::balance::estimate::place::{PlaceLocation, SetNumber};
@@ -108,6 +109,13 @@ impl TargetCell {
     /// places, even if a load balancer next to the node hides their distances.
     pub fn set_region(&self, region: u32) {
         self.address.region.store(region, Relaxed);
+    }
+
+    /// Whether both targets are in the same region or, if they have none, about equally far away.
+    pub fn shares_locality(&self, other: &TargetCell) -> bool {
+        let [one, other] = [self, other].map(|cell| cell.location(None));
+        let (near, far) = (one.net.min(other.net), one.net.max(other.net));
+        one.region == other.region && (one.region != 0 || is_nearby(far.into(), near.into()))
     }
 
     pub(crate) fn location(&self, set: Option<SetNumber>) -> PlaceLocation {

@@ -18,7 +18,7 @@ use crate::balance::estimate::shared::SharedMoment;
 
 /// If this many different clients receive errors without any success, the fault is assumed to
 /// affect all clients.
-const MANY_CLIENTS: u32 = 4;
+pub(super) const MANY_CLIENTS: u32 = 4;
 /// After this many errors of one client, another target is tried. A target that fails for its only
 /// client, such as a gateway, would otherwise never be ejected.
 const MIN_DOUBTED: u32 = 15;
@@ -28,6 +28,10 @@ const MAX_PATHS: u32 = 64;
 /// How long one client's errors must continue before `MIN_DOUBTED` different paths suffice to
 /// assume that every path fails. A shorter burst may be the calls of a single web page.
 const LASTING_ERROR_TIME: Duration = Duration::from_secs(5);
+
+/// How long a suspect target may still take to answer after an alternative has worked. A fault that
+/// affected both may have just ended.
+pub const SECOND_CHANCE: Duration = Duration::from_secs(1);
 
 /// The value of `Witnesses::last` if there was no error response since the last success.
 const NOBODY: u64 = 0;
@@ -87,7 +91,7 @@ impl Witness {
         self.0 as u32
     }
 
-    fn client(self) -> u64 {
+    pub(crate) fn client(self) -> u64 {
         self.0 >> 32
     }
 }

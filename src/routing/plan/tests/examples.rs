@@ -86,7 +86,7 @@ fn relays_that_lack_a_new_rule_are_asked_again_for_three_seconds() {
 
 #[test]
 fn a_target_that_all_relays_report_as_down_is_replaced_without_a_retry() {
-    let rule = Rule::new(Setup { attempts: 1, ..RELAYED });
+    let rule = Rule::new(Setup { attempts: Some(1), ..RELAYED });
     let request = &mut rule.request();
     assert_eq!(after(request, FailureCause::CheckFails, Unsent), (0, relay(1)));
     assert_eq!(after(request, FailureCause::CheckFails, Unsent), (1, relay(0)));
@@ -109,7 +109,7 @@ fn a_target_is_not_blamed_while_a_path_to_it_is_untried() {
 
 #[test]
 fn a_fetch_asks_two_parents_and_then_the_target() {
-    let rule = Rule::new(Setup { parents: 3, attempts: 1, ..PLAIN });
+    let rule = Rule::new(Setup { parents: 3, attempts: Some(1), ..PLAIN });
     let request = &mut rule.request();
 
     assert_eq!(after(request, FailureCause::RelayBroken, PossiblyDelivered), (0, Parent(1)));
@@ -131,7 +131,7 @@ fn a_plan_says_why_it_stops() {
         ),
         (Setup { kind: RequestKind::Write, ..PLAIN }, status(Pushback::None)),
         (on_503, status(Pushback::Forbidden)),
-        (Setup { attempts: 1, ..PLAIN }, closed),
+        (Setup { attempts: Some(1), ..PLAIN }, closed),
         (
             Setup { body: BodyState::Lost, ..on_503 },
             (FailureCause::StaleConnection, PossiblyDelivered),
@@ -225,9 +225,33 @@ fn only_an_unsent_request_waits_for_a_target_and_only_after_the_standby() {
     assert!(waits(Setup { retries_per_second: 0, ..waiting }, &[refused]), "it needs no budget");
     assert!(!waits(waiting, &[refused]), "the standby is left");
     assert!(!waits(waiting, &[(FailureCause::StaleConnection, PossiblyDelivered)]));
-    assert!(
-        !waits(Setup { scope: PlanScope::Target, ..waiting }, &[refused]),
-        "the other node waits"
-    );
+    assert!(waits(Setup { scope: PlanScope::Target, ..waiting }, &[refused]), "a relay waits too");
     assert!(!waits(PLAIN, &[refused, refused]));
+}
+
+#[test]
+fn waiting_request_is_bounded_by_its_sends() {
+    let rule = Rule::new(Setup { waits_for_target: true, ..PLAIN });
+    let mut request = rule.request();
+
+    while let PlanStep::Send(_) = request.step {
+        request.fail(FailureCause::ConnectRefused, Unsent);
+        request.end_wait();
+    }
+
+    let sends = request.node.sends.len() as u32;
+    assert!((MAX_FREE_SENDS..=MAX_FREE_SENDS + 2).contains(&sends), "{sends}");
+}
+
+#[test]
+fn delivered_request_gets_no_retry_after_waiting() {
+    let rule = Rule::new(Setup { waits_for_target: true, ..PLAIN });
+    let mut request = rule.request();
+    request.fail(FailureCause::Closed, PossiblyDelivered);
+    request.fail(FailureCause::ConnectRefused, Unsent);
+    request.end_wait();
+
+    request.fail(FailureCause::Closed, PossiblyDelivered);
+
+    assert!(matches!(request.step, PlanStep::Stop(StopReason::NoAttemptsLeft, _)));
 }

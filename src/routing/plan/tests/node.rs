@@ -30,7 +30,12 @@ pub(super) struct Setup {
     pub(super) relays: u8,
     pub(super) detours: u8,
     pub(super) parents: u64,
-    pub(super) attempts: u32,
+    /// `retry.attempts`, if the rule sets it.
+    pub(super) attempts: Option<u32>,
+    /// The locality of each replica. Those beyond the end of the list are in locality 0.
+    pub(super) localities: &'static [u8],
+    /// The replicas that are ejected.
+    pub(super) ejected: &'static [usize],
     /// `retry.on`; empty for the default.
     pub(super) on: &'static [RetryOn],
     pub(super) retries_per_second: u32,
@@ -50,7 +55,9 @@ pub(super) const PLAIN: Setup = Setup {
     detours: 0,
     parents: 0,
     waits_for_target: false,
-    attempts: 2,
+    attempts: None,
+    localities: &[],
+    ejected: &[],
     on: &[],
     retries_per_second: u32::MAX,
     kind: RequestKind::Read,
@@ -58,6 +65,12 @@ pub(super) const PLAIN: Setup = Setup {
     binding: Binding::Free,
     scope: PlanScope::Rule,
 };
+
+impl Setup {
+    pub(super) fn attempts(&self) -> u32 {
+        self.attempts.unwrap_or(Retry::default().attempts)
+    }
+}
 
 /// The state of a rule, which outlives its requests.
 pub(super) struct Rule {
@@ -80,6 +93,8 @@ pub(super) struct Node<'r> {
     pub(super) failures: Vec<SendFailure>,
     pub(super) verdicts: Vec<PlanVerdict>,
     pub(super) waited: Duration,
+    /// How many sends the request had when its last wait for a target ended.
+    pub(super) sends_before_wait: usize,
     /// What a comparison says about the next failure.
     pub(super) proven_path: Option<ForwardingPath>,
     pub(super) blame: Option<Blame>,
@@ -88,7 +103,7 @@ pub(super) struct Node<'r> {
     paths: Vec<PathHealth>,
 }
 
-/// A request with its next step, which is never a wait.
+/// A request with its next step, which is never a pause.
 #[derive(Clone)]
 pub(super) struct Request<'r> {
     pub(super) plan: Plan<'r>,
@@ -120,7 +135,7 @@ impl Rule {
         }
 
         let retry = Retry {
-            attempts: setup.attempts,
+            attempts: setup.attempts(),
             on: if setup.on.is_empty() { Retry::default().on } else { setup.on.to_vec() },
             budget: RetryBudget {
                 min_per_second: setup.retries_per_second,
@@ -161,7 +176,9 @@ impl Rule {
     pub(super) fn request(&self) -> Request<'_> {
         let settings = RetryRule {
             retry: &self.retry,
+            has_default_attempts: self.setup.attempts.is_none(),
             has_default_on: self.setup.on.is_empty(),
+            has_fixed_order: false,
             grpc_statuses: &[],
             connect_timeout: CONNECT_TIMEOUT,
             waits_for_target: self.setup.waits_for_target,
@@ -173,13 +190,15 @@ impl Rule {
             failures: Vec::new(),
             verdicts: Vec::new(),
             waited: Duration::ZERO,
+            sends_before_wait: 0,
             proven_path: None,
             blame: None,
             unreachable: Vec::new(),
             down: Vec::new(),
             paths: vec![PathHealth::default(); self.cells.len()],
         };
-        let mut plan = Plan::new(Retries::new(settings, self.setup.kind), self.setup.scope, 0);
+        let mut plan =
+            Plan::new(Retries::new(settings, self.setup.kind), self.setup.scope, Some(0));
         let step = plan.first(&node);
         Request { plan, node, step }
     }
@@ -198,6 +217,17 @@ impl Request<'_> {
         while let PlanStep::Wait(pause) = self.step {
             self.node.waited += pause;
             self.step = self.plan.resume(self.node.timing(), &mut self.node);
+        }
+    }
+
+    /// Ends a wait for a target, if that is the next step. The node first finds no target, and then
+    /// the first one.
+    pub(super) fn end_wait(&mut self) {
+        if matches!(self.step, PlanStep::AwaitTarget(_)) {
+            assert!(matches!(self.plan.after_wait(None, &self.node), PlanStep::AwaitTarget(_)));
+            self.node.down.clear();
+            self.node.sends_before_wait = self.node.sends.len();
+            self.step = self.plan.after_wait(Some(0), &self.node);
         }
     }
 
@@ -344,6 +374,15 @@ impl Environment for Node<'_> {
             Binding::Cookie if target > 0 => Binding::Free,
             binding => binding,
         }
+    }
+
+    fn is_in_service(&self, target: usize) -> bool {
+        !self.down.contains(&target) && !self.rule.setup.ejected.contains(&target)
+    }
+
+    fn shares_locality(&self, one: usize, other: usize) -> bool {
+        let locality = |target: usize| self.rule.setup.localities.get(target).unwrap_or(&0);
+        locality(one) == locality(other)
     }
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {

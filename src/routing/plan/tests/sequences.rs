@@ -18,7 +18,8 @@ const EVERYTHING: &[RetryOn] =
 const TARGETS: [&[(u8, usize)]; 3] = [&[(0, 1)], &[(0, 1), (1, 1), (0, 1)], &[(0, 2), (1, 1)]];
 
 /// `retry.attempts` and `retry.on`.
-const POLICIES: [(u32, &[RetryOn]); 3] = [(1, &[]), (2, &[]), (3, EVERYTHING)];
+const POLICIES: [(Option<u32>, &[RetryOn]); 3] =
+    [(Some(1), &[]), (None, &[]), (Some(3), EVERYTHING)];
 
 /// GETs, PUTs and POSTs. A POST in `retry.methods` is a read.
 const REQUESTS: [(RequestKind, BodyState, Binding); 6] = [
@@ -72,8 +73,25 @@ fn relays_and_hedged_attempts_keep_the_invariants() {
 }
 
 #[test]
+fn waiting_requests_keep_the_invariants() {
+    let waiting = Setup { waits_for_target: true, ..PLAIN };
+    enumerate(waiting);
+    enumerate(Setup { scope: PlanScope::Target, ..waiting });
+    enumerate(Setup { reach: TargetReach::Relays, relays: 1, ..waiting });
+}
+
+#[test]
+fn requests_in_several_localities_keep_the_invariants() {
+    let targets = &[(0, 1), (0, 1), (0, 1), (0, 2), (1, 1), (1, 1), (1, 1)];
+    for (kind, body, binding) in REQUESTS {
+        let setup = Setup { targets, localities: &[1, 1, 1, 2, 2], kind, body, binding, ..PLAIN };
+        explore(&Rule::new(setup).request());
+    }
+}
+
+#[test]
 fn the_largest_rules_reach_the_limit_of_sends_and_end_there() {
-    let large = Setup { targets: &[(0, 40); 10], attempts: 10, on: EVERYTHING, ..PLAIN };
+    let large = Setup { targets: &[(0, 40); 10], attempts: Some(10), on: EVERYTHING, ..PLAIN };
     let relayed = Setup { reach: TargetReach::Relays, relays: 16, detours: 3, parents: 2, ..large };
     for setup in [large, relayed] {
         let rule = Rule::new(setup);
@@ -101,6 +119,7 @@ fn explore(request: &Request<'_>) {
     for (choice, (cause, delivery)) in request.possible_failures().into_iter().enumerate() {
         let mut request = request.clone();
         request.fail(cause, delivery);
+        request.end_wait();
         check_step(&request);
 
         if request.node.sends.len() < DEPTH {
@@ -118,6 +137,7 @@ fn sends_until_stop(mut request: Request<'_>, choice: usize) -> usize {
         let possible = request.possible_failures();
         let (cause, delivery) = possible[choice % possible.len()];
         request.fail(cause, delivery);
+        request.end_wait();
         check_step(&request);
     }
     request.node.sends.len()
@@ -138,7 +158,7 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
     let last = node.sends.last()?;
     let failure = node.failures.last()?;
 
-    if node.sends.len() >= (setup.attempts + MAX_FREE_SENDS) as usize {
+    if node.sends.len() >= (setup.attempts() + MAX_FREE_SENDS) as usize {
         return Some("too many sends");
     }
     if failure.delivery == RequestDelivery::InTransit {
@@ -150,8 +170,16 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
     if failure.delivery != RequestDelivery::Unsent && setup.kind == RequestKind::Write {
         return Some("a possibly delivered POST is repeated");
     }
-    if failure.delivery != RequestDelivery::Unsent && setup.attempts == 1 && setup.parents == 0 {
+    if failure.delivery != RequestDelivery::Unsent && setup.attempts() == 1 && setup.parents == 0 {
         return Some("a possibly delivered request is repeated without a retry");
+    }
+
+    if node.sends_before_wait == node.sends.len() {
+        let was_answered = node.failures.iter().any(|it| it.delivery == RequestDelivery::Answered);
+        return was_answered.then_some("a request waits although it has a response");
+    }
+    if deliveries(request) > setup.attempts() + 1 + u32::from(!setup.localities.is_empty()) {
+        return Some("too many attempts may have been delivered");
     }
 
     if next.target == last.target {
@@ -161,8 +189,16 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
     if setup.scope == PlanScope::Attempt || setup.scope == PlanScope::Target && !stays_at_name {
         return Some("a request leaves the scope of its plan");
     }
-    let is_stale =
-        failure.cause == FailureCause::StaleConnection && last.path == Some(ForwardingPath::Direct);
+    // A stale connection is replaced at the same target, unless the request has no free send left or
+    // leaves a locality in which another target has failed too.
+    let is_neighbour =
+        |it: &NextSend| it.target != last.target && node.shares_locality(it.target, last.target);
+    let leaves_locality =
+        !node.shares_locality(last.target, next.target) && node.sends.iter().any(is_neighbour);
+    let is_stale = failure.cause == FailureCause::StaleConnection
+        && last.path == Some(ForwardingPath::Direct)
+        && node.sends.len() < MAX_FREE_SENDS as usize
+        && !leaves_locality;
     if is_stale && node.binding(last.target) != Binding::Free {
         return Some("a stale connection moves a bound request");
     }
@@ -170,6 +206,13 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
         return Some("a standby is used while a primary can be tried");
     }
     None
+}
+
+/// The attempts that a target may have processed, including the next one. Replacing a broken
+/// connection adds one to `retry.attempts`, and so does leaving a failing locality.
+fn deliveries(request: &Request<'_>) -> u32 {
+    let is_delivered = |verdict: &&PlanVerdict| matches!(verdict, PlanVerdict::AttemptFailed(it) if it.delivery != RequestDelivery::Unsent);
+    request.node.verdicts.iter().filter(is_delivered).count() as u32 + 1
 }
 
 /// Whether a primary has had no send. One that has only refused connections must have done so at each

@@ -22,6 +22,7 @@ use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::{DecayingCount, Float, SharedMoment, ms_between};
 use crate::balance::estimate::slowness::Slowness;
 use crate::balance::estimate::{MIN_MS, TTL};
+use crate::balance::state::departures::Departures;
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
 
@@ -44,6 +45,11 @@ pub(crate) struct AddressState {
     pub(crate) unreached_since: SharedMoment,
     /// When a connection last took too long to open.
     pub(crate) last_unreached: SharedMoment,
+    /// The clients that have given up while the target was late to accept their connections.
+    pub(crate) unaccepted: Departures,
+    pub(crate) overloaded_until: SharedMoment,
+    /// How many connections in a row have opened promptly during the overload.
+    pub(crate) prompt_connections: AtomicU32,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,

@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 use crate::balance::estimate::errors::RecentErrors;
 use crate::balance::estimate::shared::SharedMoment;
 use crate::balance::estimate::silence::{RequestSilence, UnansweredCount};
+use crate::balance::state::departures::Departures;
 use crate::balance::state::ejection::{Ejection, EjectionState};
 
 #[derive(Debug, Default)]
@@ -48,6 +49,12 @@ pub(crate) struct PassiveHealth {
     /// When the target's last comparison with other targets began.
     pub(crate) compared: SharedMoment,
     pub(crate) lost_comparison: SharedMoment,
+    /// For one rule: the clients that have left during a hang, although their paths used to be fast.
+    pub(crate) departures: Departures,
+    /// When a request for one of those paths was last sent to another target as a trial.
+    pub(crate) diverted: SharedMoment,
+    /// When another target first served one of those paths.
+    pub(crate) served_elsewhere: SharedMoment,
     /// For a host name: when the current run of failures began.
     pub(super) failing_since: SharedMoment,
     /// For a host name: how many replicas have failed in the current run of failures.

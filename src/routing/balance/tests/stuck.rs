@@ -1,0 +1,136 @@
+//! A primary passes its tests but answers no request, and its clients leave after 30 s.
+
+use std::collections::VecDeque;
+
+use super::names::{POLICIES, Service};
+use super::*;
+use crate::balance::{Stake, Witness};
+
+const PAGES: &[&str] = &["/", "/cart", "/search", "/help"];
+const PRIMARY: usize = 0;
+const STANDBY: usize = 1;
+
+/// Visitors of a rule with a primary and a standby, and the proxy's part in diverting them.
+struct Site {
+    service: Service,
+    paths: &'static [&'static str],
+    clients: u64,
+    interval: Duration,
+    requests: usize,
+    /// The unanswered requests, with the time at which their clients leave.
+    waiting: VecDeque<(Moment, TargetCell, Attempt, Witness, &'static str)>,
+}
+
+impl Site {
+    /// Starts after 60 prompt responses.
+    fn new(balance: &Balance, paths: &'static [&'static str], per_second: f64) -> Site {
+        let mut site = Site {
+            service: Service::new(balance, &[1, 1], &[0, 1]),
+            paths,
+            clients: 100,
+            interval: Duration::from_secs_f64(1.0 / per_second),
+            requests: 0,
+            waiting: VecDeque::new(),
+        };
+        (0..60).for_each(|_| assert_eq!(site.request(&[]), PRIMARY));
+        site
+    }
+
+    /// Runs while the targets in `silent` answer nothing. Returns the seconds until the primary is
+    /// ejected, if that happens before the rule's timeout.
+    fn seconds_until_ejection(&mut self, silent: &[usize]) -> Option<u64> {
+        let begun = self.service.now;
+        while self.service.now.since(begun) < Duration::from_secs(59) {
+            self.request(silent);
+            if !self.service.keeps_client(PRIMARY) {
+                return Some(self.service.now.since(begun).as_secs());
+            }
+        }
+        None
+    }
+
+    fn request(&mut self, silent: &[usize]) -> usize {
+        self.service.now = self.service.now + self.interval;
+        self.requests += 1;
+        let path = self.paths[self.requests % self.paths.len()];
+        let client = Witness::new(self.requests as u64 % self.clients + 1, 0);
+        let picked = self.service.pick(self.requests as u64, &[]).unwrap();
+
+        let Service { selector, outlier, now, replicas, .. } = &self.service;
+        let cell_of = |index: usize| seen_by(selector, &replicas[index].cell);
+        let index = if cell_of(picked).claim_diversion(path, *now) { STANDBY } else { picked };
+        let cell = cell_of(index);
+        let mut attempt = cell.begin(selector, None, *now);
+        let timeout = Duration::from_secs(60);
+        cell.ask_for(&mut attempt, path, selector, outlier, timeout, || Stake::Moving);
+
+        if silent.contains(&index) {
+            self.waiting.push_back((*now + Duration::from_secs(30), cell, attempt, client, path));
+        } else {
+            cell_of(1 - index).note_success_elsewhere(&attempt, path, *now);
+            cell.end(attempt, *now + ms(10.0), SUCCESS, selector, outlier, 0.5);
+        }
+
+        let due = self.waiting.partition_point(|(until, ..)| until <= now);
+        for (_, cell, attempt, client, path) in self.waiting.drain(..due) {
+            cell.note_departure(&attempt, (client, path), selector, *now);
+            cell.end(attempt, *now, ABANDONED, selector, outlier, 0.5);
+        }
+        index
+    }
+}
+
+#[test]
+fn stuck_primary_is_ejected_soon_after_clients_leave() {
+    for balance in &POLICIES {
+        for (per_second, most_seconds) in [(20.0, 33), (0.5, 45)] {
+            let mut site = Site::new(balance, PAGES, per_second);
+
+            let seconds = site.seconds_until_ejection(&[PRIMARY]);
+
+            let is_soon = seconds.is_some_and(|it| (30..=most_seconds).contains(&it));
+            assert!(is_soon, "{balance:?}, {per_second}/s: {seconds:?}");
+        }
+    }
+}
+
+#[test]
+fn primary_stays_if_standby_is_stuck_too() {
+    let mut site = Site::new(&Balance::Latency, PAGES, 5.0);
+
+    assert_eq!(site.seconds_until_ejection(&[PRIMARY, STANDBY]), None);
+}
+
+#[test]
+fn primary_stays_if_rule_has_one_path() {
+    let mut site = Site::new(&Balance::Latency, &["/graphql"], 5.0);
+
+    assert_eq!(site.seconds_until_ejection(&[PRIMARY]), None);
+}
+
+#[test]
+fn primary_stays_if_few_clients_leave() {
+    let mut site = Site { clients: 3, ..Site::new(&Balance::Latency, PAGES, 5.0) };
+
+    assert_eq!(site.seconds_until_ejection(&[PRIMARY]), None);
+}
+
+#[test]
+fn primary_stays_if_paths_were_never_fast() {
+    let paths = &["/events", "/poll"];
+    let mut site = Site { paths, ..Site::new(&Balance::Latency, PAGES, 5.0) };
+
+    assert_eq!(site.seconds_until_ejection(&[PRIMARY]), None);
+}
+
+#[test]
+fn primary_stays_if_it_answers_just_after_standby() {
+    let mut site = Site::new(&Balance::Latency, PAGES, 20.0);
+    while site.request(&[PRIMARY]) == PRIMARY {}
+
+    let during_second_chance = [(); 15].map(|()| site.request(&[PRIMARY]));
+    let afterwards = [(); 100].map(|()| site.request(&[]));
+
+    assert_eq!(during_second_chance, [PRIMARY; 15]);
+    assert_eq!(afterwards, [PRIMARY; 100]);
+}

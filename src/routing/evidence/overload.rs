@@ -1,0 +1,151 @@
+//! Tells a target that is overloaded for good from one that is working off a burst.
+//!
+//! Both accept connections late while they answer other requests. A target is **overloaded** once
+//! waiting for it has cost clients: a request has waited as long as the node allows, or many clients
+//! have given up. Requests then wait for its connections only briefly.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_model::moment::Moment;
+
+use super::MAX_CONNECT_WAIT;
+use crate::balance::state::departures::{Departure, are_of_many_clients};
+use crate::balance::{TargetCell, Witness};
+
+/// How many prompt connections in a row end an overload. A busy node would otherwise prolong it
+/// forever, with each lost packet.
+const PROMPT_CONNECTIONS: u32 = 64;
+
+impl TargetCell {
+    /// Whether the target is overloaded. That ends when its connections are prompt again, or when it
+    /// stops answering altogether and so needs an ejection instead.
+    pub fn is_overloaded(&self, now: Moment) -> bool {
+        now < self.address.overloaded_until.load()
+            && now.since(self.address.health.answered.load()) < MAX_CONNECT_WAIT
+    }
+
+    /// Records that a request has waited for a connection as long as the node allows. The connection
+    /// has been `late_since` that moment.
+    pub fn note_expired_connection(&self, late_since: Moment, now: Moment) {
+        if self.address.health.answered.load() > late_since {
+            self.begin_overload(now);
+        }
+    }
+
+    /// Records that a client has given up on a connection that has been `late_since` that moment.
+    pub fn note_abandoned_connection(&self, client: Witness, late_since: Moment, now: Moment) {
+        if self.address.health.answered.load() <= late_since {
+            return;
+        }
+
+        let unaccepted = &self.address.unaccepted;
+        unaccepted.add(Departure { client: client.client(), path: 0, known_as: 0, at: now });
+        if are_of_many_clients(&unaccepted.after(now - MAX_CONNECT_WAIT)) {
+            self.begin_overload(now);
+        }
+    }
+
+    /// Records that a connection takes longer than usual, which prolongs an overload.
+    pub fn note_late_connection(&self, now: Moment) {
+        if self.is_overloaded(now) {
+            self.begin_overload(now);
+        }
+    }
+
+    /// Records that a connection has opened in the usual time.
+    pub fn note_prompt_connection(&self, now: Moment) {
+        if self.is_overloaded(now)
+            && self.address.prompt_connections.fetch_add(1, Relaxed) + 1 >= PROMPT_CONNECTIONS
+        {
+            self.address.overloaded_until.store(now);
+        }
+    }
+
+    fn begin_overload(&self, now: Moment) {
+        self.address.overloaded_until.store(now + MAX_CONNECT_WAIT);
+        self.address.prompt_connections.store(0, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Moment {
+        Moment::START + Duration::from_secs(seconds)
+    }
+
+    /// A target that has become overloaded at 100 s.
+    fn overloaded() -> TargetCell {
+        let cell = TargetCell::new(None);
+        cell.health().answer(at(99));
+        cell.note_expired_connection(at(83), at(100));
+        assert!(cell.is_overloaded(at(100)));
+        cell
+    }
+
+    #[test]
+    fn overload_needs_four_different_clients_within_twenty_seconds() {
+        for (departures, expected) in [
+            (&[(1, 100), (2, 101), (3, 102), (4, 103)], true),
+            (&[(1, 100), (2, 101), (3, 102), (3, 103)], false),
+            (&[(1, 80), (2, 101), (3, 102), (4, 103)], false),
+        ] {
+            let cell = TargetCell::new(None);
+            for &(client, second) in departures {
+                cell.health().answer(at(second));
+                cell.note_abandoned_connection(Witness::new(client, 0), at(second - 5), at(second));
+            }
+
+            assert_eq!(cell.is_overloaded(at(103)), expected, "{departures:?}");
+        }
+    }
+
+    #[test]
+    fn silent_target_is_not_overloaded() {
+        let cell = TargetCell::new(None);
+        cell.health().answer(at(90));
+
+        cell.note_expired_connection(at(93), at(100));
+        for client in 1..10 {
+            cell.note_abandoned_connection(Witness::new(client, 0), at(93), at(100));
+        }
+
+        assert!(!cell.is_overloaded(at(100)));
+    }
+
+    #[test]
+    fn overload_lasts_while_connections_are_late() {
+        let cell = overloaded();
+        for second in (110..200).step_by(10) {
+            cell.health().answer(at(second));
+            (0..10).for_each(|_| cell.note_prompt_connection(at(second)));
+            cell.note_late_connection(at(second));
+        }
+        cell.health().answer(at(205));
+
+        assert!(cell.is_overloaded(at(209)));
+        assert!(!cell.is_overloaded(at(210)));
+    }
+
+    #[test]
+    fn prompt_connections_end_overload() {
+        let cell = overloaded();
+
+        (0..PROMPT_CONNECTIONS).for_each(|_| cell.note_prompt_connection(at(101)));
+        cell.note_late_connection(at(102));
+
+        assert!(!cell.is_overloaded(at(102)));
+    }
+
+    #[test]
+    fn overload_ends_when_target_stops_answering() {
+        let cell = overloaded();
+
+        (101..=120).for_each(|second| cell.note_late_connection(at(second)));
+
+        assert!(!cell.is_overloaded(at(120)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Moves a request that its target has not received to further targets, without using a retry.
+//!
+//! This applies only if the rule has the default `retry.attempts`. The targets of a locality often
+//! fail together, so a single retry would rarely get the request out of a region that is down.
+
+use super::environment::{Environment, PlanTiming};
+use super::retries::Retries;
+use crate::evidence::MAX_CONNECT_WAIT;
+
+/// The most targets that a request tries. A host name counts once.
+pub const MAX_TARGETS: usize = 6;
+/// How many targets of one locality are tried or tested before those of other localities.
+pub const MAX_TARGETS_PER_LOCALITY: usize = 2;
+
+/// Chooses the next target after those in `tried` have failed, or returns `None` if a limit is
+/// reached or no other target is in service.
+pub(super) fn choose(
+    tried: &[usize],
+    retries: &Retries<'_>,
+    time: PlanTiming,
+    env: &impl Environment,
+) -> Option<usize> {
+    let names = host_names(tried, env);
+    if names.len() >= MAX_TARGETS || !has_time(retries, time) {
+        return None;
+    }
+
+    let pick = |avoided: &[usize]| {
+        env.pick_target(avoided).filter(|it| !avoided.contains(it) && env.is_in_service(*it))
+    };
+    let is_in_failing_locality = |target: &usize| has_failing_locality(*target, &names, env);
+
+    let next = pick(tried)?;
+    if retries.rule.has_fixed_order || !is_in_failing_locality(&next) {
+        return Some(next);
+    }
+
+    // Prefer another locality, unless that would put a standby into use.
+    let mut avoided = tried.to_vec();
+    avoided.extend((0..env.target_count()).filter(is_in_failing_locality));
+    let elsewhere = pick(&avoided).filter(|it| env.level(*it).rank() == env.level(next).rank());
+    elsewhere.or(Some(next))
+}
+
+/// Like `choose`, for a read whose connection to `failed` has broken during its retry. It gets one more
+/// attempt only to leave a locality that seems to be going down, because servers keep accepting
+/// connections for a moment while they stop.
+pub(super) fn choose_in_other_locality(
+    failed: usize,
+    tried: &[usize],
+    retries: &Retries<'_>,
+    time: PlanTiming,
+    env: &impl Environment,
+) -> Option<usize> {
+    if !has_failing_locality(failed, &host_names(tried, env), env) {
+        return None;
+    }
+    choose(tried, retries, time, env).filter(|next| !env.shares_locality(failed, *next))
+}
+
+/// Lists one replica for each host name among the `targets`.
+fn host_names(targets: &[usize], env: &impl Environment) -> Vec<usize> {
+    let mut names = targets.to_vec();
+    names.sort_unstable();
+    names.dedup_by_key(|target| env.replicas_of(*target).start);
+    names
+}
+
+fn has_failing_locality(target: usize, failed: &[usize], env: &impl Environment) -> bool {
+    let beside = failed.iter().filter(|other| env.shares_locality(**other, target));
+    beside.count() >= MAX_TARGETS_PER_LOCALITY
+}
+
+/// Whether another connect timeout fits into the time that a request may spend on connecting.
+fn has_time(retries: &Retries<'_>, time: PlanTiming) -> bool {
+    let timeout = retries.rule.connect_timeout;
+    let limit = MAX_CONNECT_WAIT.max(timeout.saturating_mul(retries.rule.retry.attempts));
+    !time.left.is_zero() && time.waited.saturating_add(timeout) <= limit
+}
