@@ -4,8 +4,8 @@
     tests/system/netns/drills.py target/release/tradewind 1-30 77
 
 Each seed stands for a rule and two drills. One has a fault and its repair. The other is harmless: it has an unusual healthy
-workload or a passing pause, and is compared with HAProxy. A drill runs real nodes for about a minute, and checks the
-invariants of docs/internals/guarantees.md. Drills mostly wait, and each has its own namespaces, so many run at once.
+workload or a passing pause, and is compared with HAProxy. A drill runs real nodes for one to three minutes, and checks
+the invariants of docs/internals/guarantees.md. Drills mostly wait, and each has its own namespaces, so many run at once.
 Two idle cores are enough for 15 drills of a release build, or for four of a debug build.
 
 Needs root, ip, nft, openssl, HAProxy, Python 3.11 and grpcio.
@@ -32,13 +32,12 @@ import drills_harmless as harmless
 import drills_invariants as invariants
 from drills_clients import PROMPT_TIME, Clients, eventually
 from drills_haproxy import HaproxyWorld
-from drills_plan import JUDGED_TIME, SETTLE_TIME, HarmlessPlan, Plan
+from drills_plan import SETTLE_TIME, HarmlessPlan, Plan
 from drills_world import World, world
 
 PLANS = {plan.kind: plan for plan in (Plan, HarmlessPlan)}
 WORLDS = {"tradewind": World, "haproxy": HaproxyWorld}
 CLEAN_UP_TIMEOUT, DRILL_TIMEOUT = 15, 300
-TIME_BEFORE_FAULT = 4
 CHECK_INTERVAL = 2
 MIN_NAMED_SHARE = 0.95
 # If a thread waits for longer in all, late requests may be the fault of the machine.
@@ -85,12 +84,12 @@ async def exercise(plan, fleet):
     record.resources_before = fleet.resources()
     tunnels = await clients.open_tunnels()
 
-    await record.spend("before", TIME_BEFORE_FAULT)
+    await record.spend("before", plan.time_before)
     await asyncio.to_thread(fleet.inject)
     watching = asyncio.create_task(watch())
     await record.spend("during", plan.fault.seconds)
     await asyncio.to_thread(fleet.repair)
-    await record.spend("after", SETTLE_TIME + JUDGED_TIME)
+    await record.spend("after", SETTLE_TIME + plan.judged_time)
 
     clients.stopping.set()
     await asyncio.gather(traffic, watching)

@@ -11,9 +11,7 @@ import grpc
 from drills_plan import ENTRIES, HOST, NODES, USERS
 from drills_replica import frame, read_frame, read_http, skip_tls_record, tls_greetings
 
-# Requests a second, for all nodes together.
-RATE = 20
-PROMPT_TIME, CLIENT_TIMEOUT = 2.5, 10
+PROMPT_TIME = 2.5
 WARM_UP_TIMEOUT = 30
 # A large message needs packets of the full size.
 SMALL, LARGE = 130, 4000
@@ -61,10 +59,9 @@ class Tunnel:
 
 
 class Clients:
-    def __init__(self, plan, timeout=CLIENT_TIMEOUT):
+    def __init__(self, plan):
         self.plan = plan
         self.protocol = plan.protocol
-        self.timeout = timeout
         # The path and the seconds of work of the users whose requests are not the usual quick ones.
         self.slow_users = {}
         self.rng = random.Random(plan.seed)
@@ -79,21 +76,24 @@ class Clients:
     async def run(self):
         """The number of users is odd, so each of them alternates between the nodes."""
         turns = zip(itertools.cycle(ENTRIES), itertools.cycle(USERS))
+        paths = itertools.cycle(self.plan.paths)
         due = time.monotonic()
         async with asyncio.TaskGroup() as tasks:
             while not self.stopping.is_set():
                 entry, user = next(turns)
-                tasks.create_task(self.send(entry, user, *self.slow_users.get(user, ())))
-                due = max(due + 1 / RATE, time.monotonic())
+                tasks.create_task(self.send(entry, user, *self.slow_users.get(user, [next(paths)])))
+                due = max(due + 1 / self.plan.rate, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
 
     async def warm_up(self):
+        count = 2 * self.plan.rate
+
         def is_warm():
-            recent = [it for it in self.requests if it.ended][-2 * RATE :]
-            return sum(it.is_served and not self.plan.target_of(it.replica).is_standby for it in recent) == 2 * RATE
+            recent = [it for it in self.requests if it.ended][-count:]
+            return sum(it.is_served and not self.plan.target_of(it.replica).is_standby for it in recent) == count
 
         if not await eventually(is_warm, WARM_UP_TIMEOUT):
-            raise SystemExit(f"drills: the primaries do not serve even at the start: {self.requests[-RATE:]}")
+            raise SystemExit(f"drills: the primaries do not serve even at the start: {self.requests[-count:]}")
 
     async def open_tunnels(self):
         """Returns the tasks that hold the tunnels, once all are open."""
@@ -113,7 +113,7 @@ class Clients:
         self.requests.append(request)
         exchange = {"http": self.fetch, "grpc": self.call}.get(self.protocol, self.visit)
         try:
-            async with asyncio.timeout(self.timeout):
+            async with asyncio.timeout(self.plan.patience):
                 request.replica = (await exchange(request, self.message(request.number, work))).decode().strip()
         except TimeoutError:
             request.error = "timeout"

@@ -19,7 +19,7 @@ def culprits(plan):
     """The words for the faulty target or node, or for the node and region at which a faulty link begins."""
     fault = plan.fault
     if fault.victims:
-        return [*fault.victims, "a.test"]
+        return [*fault.victims, *{f"{plan.target_of(it).name}.test" for it in fault.victims}]
     return [fault.node] if fault.node else ["fra1", "fra"]
 
 

@@ -46,7 +46,7 @@ def shop(plan, node):
         yield "    option httpchk GET /healthz"
 
     for target in plan.targets:
-        relay = "fra1" if target.is_standby else "sin1"
+        relay = f"{target.region}1"
         is_relayed = plan.via == "region" and node != relay
         role = "backup" if target.is_standby else f"weight {target.weight}"
         for replica in target.replicas:

@@ -9,25 +9,23 @@ from drills_invariants import Record, no_worse
 from drills_plan import ENTRIES, SETTLE_TIME, USERS
 from drills_replica import BROKEN
 
-# Clients outwait the timeouts of both proxies, because one that gives up is evidence of a fault.
-CLIENT_TIMEOUT = 70
-# The nodes learn in this time how quick the requests usually are.
-TIME_BEFORE = 8
-SLOW_CALL_TIME, POLL_TIME, WIDGET_TIME = 15, 25, 0.3
+SLOW_CALL_TIME, LLM_CALL_TIME, POLL_TIME, WIDGET_TIME = 15, 45, 25, 0.3
 # A gap of this length can fail two health checks in a row.
 TWO_CHECKS_TIME = 4
 # This user loads the pages that make many calls at once.
 PAGE_USER = USERS[-1]
+# Each of two nodes sends each of up to three standby replicas three requests before it takes them to hang.
+MAX_TESTS = 18
 CUT = "connections were cut"
 
 
 async def exercise(plan, fleet):
-    clients = Clients(plan, CLIENT_TIMEOUT)
+    clients = Clients(plan)
     record = Record(plan, clients.requests, clients.tunnels)
     traffic = asyncio.create_task(clients.run())
     await clients.warm_up()
     tunnels = await clients.open_tunnels()
-    await record.spend("before", TIME_BEFORE)
+    await record.spend("before", plan.time_before)
 
     await asyncio.to_thread(fleet.inject)
     unusual = asyncio.create_task(workload(plan.fault, clients))
@@ -46,6 +44,8 @@ async def workload(fault, clients):
     match fault.kind:
         case "slow-calls":
             clients.slow_users = dict.fromkeys(USERS, ("/", SLOW_CALL_TIME))
+        case "llm-calls":
+            clients.slow_users = dict.fromkeys(USERS, ("/", LLM_CALL_TIME))
         case "long-polls":
             clients.slow_users = dict.fromkeys(USERS[::2], ("/poll", POLL_TIME))
         case "bursts":
@@ -82,10 +82,17 @@ def harm(record):
         requests = []
 
     homes = {it.user: it.replica for it in record.sent("before")}
+    moved = [it for it in requests if it.replica and is_moved(plan, it.replica, homes[it.user])]
+    if plan.fault.kind == "long-lock":
+        # Once clients give up, a node tests another target with a few reads.
+        _, end = record.spans["during"]
+        tests = [it for it in moved if it.method == "GET" and it.begun < end][:MAX_TESTS]
+        moved = [it for it in moved if it not in tests]
+
     return {
         "requests failed": sum(bool(it.error) for it in requests),
         "requests were repeated": len(repeated),
-        "requests were moved": sum(is_moved(plan, it.replica, homes[it.user]) for it in requests if it.replica),
+        "requests were moved": len(moved),
         CUT: sum(it.is_closed for it in record.tunnels),
     }
 

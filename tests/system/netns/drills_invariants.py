@@ -6,13 +6,15 @@ import dataclasses
 import math
 import time
 
-from drills_clients import PING, RATE
-from drills_plan import ENTRIES, REPLICAS, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
+from drills_clients import PING
+from drills_plan import ENTRIES, RATE, REPLICAS, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
 from drills_world import MAX_IDLE_CONNECTIONS
 
 PHASES = ("before", "during", "after")
 # For how many seconds the network or a busy machine may hold a request.
 MAX_TRANSIT_TIME = 1
+# For how many seconds the connections of a killed replica may stay open.
+MAX_KILL_TIME = 0.1
 MAX_EXTRA_DESCRIPTORS, MAX_EXTRA_MIB = MAX_IDLE_CONNECTIONS + 12, 24
 
 
@@ -36,7 +38,7 @@ class Record:
         await asyncio.sleep(seconds)
         self.spans[phase] = (start, time.monotonic())
 
-    def sent(self, phase, entry=None, settle_time=SETTLE_TIME):
+    def sent(self, phase, entry=None, has_settled=True):
         """The requests of a phase, without those that the nodes had no time to prepare for."""
         start, end = self.spans[phase]
         if phase == "before":
@@ -44,7 +46,8 @@ class Record:
             requests = [it for it in self.requests if it.ended < end]
         else:
             requests = self.requests
-            start += 0 if self.plan.fault.is_harmless else settle_time
+            if has_settled and not self.plan.fault.is_harmless:
+                start += self.plan.settle_time if phase == "during" else SETTLE_TIME
         return [it for it in requests if start <= it.begun < end and entry in (None, it.entry)]
 
     def unserved(self):
@@ -63,7 +66,9 @@ def served(record):
     for phase in PHASES:
         for entry in ENTRIES:
             requests = record.sent(phase, entry)
-            bad = [it for it in requests if not it.is_served]
+            # An overloaded primary keeps the requests that fit into its queue.
+            may_be_late = record.plan.fault.kind == "overload" and phase == "during"
+            bad = [it for it in requests if not (it.is_served or (may_be_late and it.replica))]
             if record.plan.usable(entry, phase) and not are_few(bad, requests):
                 yield f"{len(bad)} of {len(requests)} requests at {entry} failed or were late {phase} the fault"
     failed = [it for it in record.unserved() if it.error]
@@ -72,6 +77,11 @@ def served(record):
     reads = [it for it in failed if it.method == "GET"]
     if reads and record.plan.fault.kind == "kill" and len(record.plan.fault.victims) == 1:
         yield f"{len(reads)} GET requests failed because one replica was killed"
+    if record.plan.fault.kind == "region":
+        start, _ = record.spans["during"]
+        # A write that was under way cannot be repeated.
+        if lost := [it for it in failed if it.method == "GET" or it.begun > start + MAX_KILL_TIME]:
+            yield f"the requests {[it.number for it in lost]} failed although another region was healthy"
 
 
 def no_post_twice(record):
@@ -108,7 +118,7 @@ def standby(record):
         # With `perTry`, the rule may ask for another target before a node knows a detour, or while TCP repeats packets.
         is_strict = had_primary and not (plan.timeouts == "perTry" and plan.fault.kind in ("cut", "loss", "large-packets"))
         for phase in PHASES:
-            requests = record.sent(phase, entry, 0 if is_strict else SETTLE_TIME)
+            requests = record.sent(phase, entry, has_settled=not is_strict)
             count = sum(it.number in numbers for it in requests)
             if count and plan.usable(entry, phase, plan.primaries):
                 yield f"the standby got {count} requests from {entry} {phase} the fault"

@@ -17,11 +17,18 @@ REPLICAS = [f"10.202.0.{number}" for number in range(100, 112)]
 # The seconds that the nodes have after a fault or a repair, and those in which they are judged afterwards.
 SETTLE_TIME, JUDGED_TIME = 15, 7
 TUNNEL_TIMEOUT = 30
+# Requests a second, for all nodes together.
+RATE, LOW_RATE = 20, 2
+# The default limits of a node for a response and for a connection, in seconds.
+RESPONSE_LIMIT, CONNECT_LIMIT = 60, 20
+PAGES = ["/", "/cart", "/search", "/help", "/account"]
 
 TIMEOUTS = {
     "default": {},
     "request": {"timeouts": {"request": "6s"}},
     "perTry": {"timeouts": {"perTry": "3s"}, "retry": {"on": ["connect_failure", "502", "504"]}},
+    # This expires before a comparison of the paths has ended.
+    "short perTry": {"timeouts": {"perTry": "1s"}, "retry": {"on": ["connect_failure", "502", "504"]}},
 }
 
 
@@ -33,6 +40,7 @@ class Target:
     replicas: list
     weight: int = 1
     is_standby: bool = False
+    region: str = "sin"
 
 
 @dataclasses.dataclass
@@ -57,6 +65,14 @@ class Fault:
 
 class Plan:
     kind = "fault"
+    rate = RATE
+    # The seconds after which clients give up, and the paths that they ask for.
+    patience = 10
+    paths = ("/",)
+    # The seconds before the fault, after it until the nodes are judged, and in which they are judged.
+    time_before = 4
+    settle_time = SETTLE_TIME
+    judged_time = JUDGED_TIME
 
     def __init__(self, seed, has_fallback=True):
         rng = random.Random(seed)
@@ -71,11 +87,14 @@ class Plan:
         self.policy = rng.choice(["latency", "latency", "least_requests", "round_robin", "first", "hash"])
         self.is_sticky = rng.random() < 0.25 and self.policy != "hash" and self.has_requests
         self.has_checks = rng.random() < 0.4
-        self.timeouts = rng.choice(list(TIMEOUTS) if self.has_requests else ["default", "request"])
+        self.timeouts = rng.choice(["default", "request", "perTry"] if self.has_requests else ["default", "request"])
         self.nodes = list(NODES if self.via else ENTRIES)
         unused = iter(REPLICAS)
         self.targets = self._draw_targets(rng, unused)
         self.fault = self._draw_fault(rng, unused)
+        self._draw_lasting_event(random.Random(f"{self.kind} {seed}"))
+        if self.timeouts == "perTry" and self.fault.kind == "cut-off":
+            self.timeouts = random.Random(f"perTry {seed}").choice(["perTry", "short perTry"])
         changes_rules = any(self.rules(phase) != self.rules("before") for phase in ("during", "after"))
         self.loses_orchestrator = rng.random() < 0.25 and not changes_rules
         if self.via == "fallback" and not has_fallback:
@@ -94,7 +113,9 @@ class Plan:
             return list(itertools.islice(unused, 1 if self.shape == "addresses" else rng.randint(1, 3)))
 
         names = rng.choice([["a", "b"], ["a", "b"], ["a", "b", "standby"], ["a", "standby"]])
-        targets = [Target(name, replicas(), is_standby=name == "standby") for name in names]
+        targets = [Target(name, replicas()) for name in names]
+        if "standby" in names:
+            targets[-1].is_standby, targets[-1].region = True, "fra"
         if "b" in names and rng.random() < 0.3:
             rng.choice(targets[:2]).weight = 3
         return targets
@@ -141,6 +162,49 @@ class Plan:
             case "hand-over":
                 fault.node = rng.choice(ENTRIES)
         return fault
+
+    def _draw_lasting_event(self, rng):
+        """Sometimes replaces the fault with one that a node can only escape by failing over."""
+        kinds = ["region", "stuck", "overload"] if self.protocol == "http" else ["region"]
+        if rng.random() >= 0.15 * len(kinds):
+            return
+        self.timeouts = "default"
+        self._draw_rate(rng)
+        # A quiet node needs longer to collect the same number of requests.
+        delay = 25 if self.rate == LOW_RATE else 0
+
+        match kind := rng.choice(kinds):
+            case "region":
+                self._draw_regions(rng)
+                hit = [it for it in self.targets if it.region == "sin"]
+            case "stuck":
+                self.patience, self.paths = rng.choice([10, 25, 30, 45, 120]), PAGES
+                self.settle_time += min(self.patience, RESPONSE_LIMIT) + delay
+                hit = self.primaries if self.targets[-1].is_standby and rng.random() < 0.5 else self.targets[:1]
+            case _:
+                self.patience = rng.choice([10, 15, 30, 120])
+                self.settle_time += min(self.patience, CONNECT_LIMIT) + delay
+                self.policy, self.is_sticky = "latency" if self.policy == "hash" else self.policy, False
+                self.targets = [Target("a", REPLICAS[:1]), Target("standby", REPLICAS[1:2], is_standby=True, region="fra")]
+                hit = self.primaries
+        seconds = TUNNEL_TIMEOUT + 3 if self.has_tunnels else 0
+        victims = [it for target in hit for it in target.replicas]
+        self.fault = Fault(kind, max(seconds, self.settle_time + self.judged_time), victims)
+
+    def _draw_rate(self, rng):
+        if rng.random() < 0.4:
+            self.rate, self.time_before, self.judged_time = LOW_RATE, 25, 20
+
+    def _draw_regions(self, rng):
+        """Two or three targets in sin, and one in fra that may be a standby."""
+        unused = iter(REPLICAS)
+        names = [*rng.choice(["ab", "abc"]), "other"]
+        sizes = [1 if self.shape == "addresses" else rng.randint(1, 3) for _ in names]
+        if self.shape == "pools":
+            # Each member of a pool is a target, and a request tries at most six.
+            sizes = [min(size, 5 // len(names[:-1])) for size in sizes]
+        self.targets = [Target(name, list(itertools.islice(unused, size))) for name, size in zip(names, sizes, strict=True)]
+        self.targets[-1].is_standby, self.targets[-1].region = rng.random() < 0.3, "fra"
 
     def _draw_link(self, rng, fault, hit):
         far_ends = [NODES[relay] for relay in RELAYS] if self.via == "region" else hit
@@ -198,7 +262,7 @@ class Plan:
 
     def _member(self, target, host):
         scheme = {"grpc": "h2c", "passthrough": "https", "tcp": "tcp"}.get(self.protocol, "http")
-        member = {"url": f"{scheme}://{host}:{PORT}", "region": "fra" if target.is_standby else "sin"}
+        member = {"url": f"{scheme}://{host}:{PORT}", "region": target.region}
         return member | {"via": self.via} if self.via else member
 
     def _balance(self):
@@ -224,12 +288,14 @@ class Plan:
         options = {
             "weights": any(target.weight > 1 for target in self.targets),
             "sticky": self.is_sticky,
+            "low rate": self.rate == LOW_RATE,
+            f"clients wait {self.patience} s": self.patience != type(self).patience,
             "checks": self.has_checks,
             "no orchestrator": self.loses_orchestrator,
             f"{self.timeouts} timeout": self.timeouts != "default",
         }
         words += [name for name, is_set in options.items() if is_set]
-        subject = f"{len(fault.victims)} of a" if fault.victims else fault.node
+        subject = f"{len(fault.victims)} replicas" if fault.victims else fault.node
         return ", ".join(words) + f"; {self.kind}: " + " ".join(filter(None, [fault.kind, subject, f"for {fault.seconds} s"]))
 
 
@@ -237,6 +303,10 @@ class HarmlessPlan(Plan):
     """The rule of the same seed, with an unusual healthy workload or a passing pause in place of the fault."""
 
     kind = "harmless"
+    # Clients usually outwait the timeouts of both proxies, because one that gives up is evidence of a fault.
+    patience = 70
+    # The nodes learn in this time how quick the requests usually are.
+    time_before = 8
 
     def __init__(self, seed, has_fallback=True):
         super().__init__(seed, has_fallback)
@@ -260,6 +330,18 @@ class HarmlessPlan(Plan):
                 return Fault(kind, rng.randint(1, 4), victims=self.targets[0].replicas[:1])
             case _:
                 return Fault(kind, rng.randint(12, 20))
+
+    def _draw_lasting_event(self, rng):
+        """Sometimes replaces the event with one that resembles a stuck application, and that clients do not outwait."""
+        if self.protocol != "http" or rng.random() >= 0.35:
+            return
+        self._draw_rate(rng)
+        self.patience = 30
+        if rng.random() < 0.5:
+            self.fault = Fault("llm-calls", 45)
+        else:
+            self.paths = PAGES
+            self.fault = Fault("long-lock", 45, [it for target in self.targets for it in target.replicas])
 
     def _all_ways(self):
         """The links without which at least fra1 reaches no replica."""

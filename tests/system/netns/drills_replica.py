@@ -11,6 +11,7 @@ import contextlib
 import functools
 import hashlib
 import os
+import socket
 import ssl
 import struct
 import time
@@ -21,6 +22,7 @@ from drills_plan import HOST, PORT
 
 DIRECTORY = Path("/run/drill")
 SERVICE_TIME = 0.02
+SMALL_BACKLOG = 5
 # In place of the seconds of work, this asks for a server error.
 BROKEN = -1
 # While this file exists, all replicas wait as for a lock in their database. Only their health checks pass.
@@ -94,6 +96,27 @@ class Replica:
         self.is_small = is_small
         # The replica answers 503 while this file exists.
         self.failure_mark = DIRECTORY / f"{address}.fails"
+        # While this file exists, the application is stuck or slow. Its web server still answers health checks and tests.
+        self.slow_mark = DIRECTORY / f"{address}.slow"
+
+    def run_one_at_a_time(self, slow_time, ready):
+        """Accepts the next connection only after it has answered and closed the last one."""
+        self.journal = os.open(DIRECTORY / "journal", os.O_WRONLY | os.O_APPEND)
+
+        async def serve(connection):
+            reader, writer = await asyncio.open_connection(sock=connection)
+            with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+                _, headers, body = await asyncio.wait_for(read_http(reader), 1)
+                reply = b""
+                if message := body or headers.get("x-message", "").encode():
+                    reply = self.receive(message)
+                    await asyncio.sleep(slow_time if self.slow_mark.exists() else SERVICE_TIME)
+                writer.write(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s" % (len(reply), reply))
+
+        with socket.create_server((self.address, PORT), backlog=SMALL_BACKLOG) as listener, asyncio.Runner() as runner:
+            ready.set()
+            while True:
+                runner.run(serve(listener.accept()[0]))
 
     def run(self, protocol, ready):
         self.journal = os.open(DIRECTORY / "journal", os.O_WRONLY | os.O_APPEND)
@@ -142,7 +165,7 @@ class Replica:
                 while True:
                     writer.write(frame(self.receive(await read_frame(reader))))
 
-        server = await asyncio.start_server(serve, self.address, PORT, backlog=5 if self.is_small else 1024)
+        server = await asyncio.start_server(serve, self.address, PORT, backlog=SMALL_BACKLOG if self.is_small else 1024)
         ready.set()
         await server.serve_forever()
 
@@ -151,7 +174,7 @@ class Replica:
             (_, path, _), headers, body = await read_http(reader)
             message = body or headers.get("x-message", "").encode()
             reply = self.receive(message) if message else b""
-            while path != "/healthz" and LOCK.exists():
+            while (path != "/healthz" and LOCK.exists()) or (message and self.slow_mark.exists()):
                 await asyncio.sleep(LOCK_POLL_INTERVAL)
 
             if self.failure_mark.exists():

@@ -97,7 +97,11 @@ class World:
         for address in addresses:
             ready = PROCESSES.Event()
             replica = Replica(address, is_small=self.plan.fault.kind == "bursts")
-            process = PROCESSES.Process(target=replica.run, args=(self.plan.protocol, ready))
+            if self.plan.fault.kind == "overload" and address in self.plan.fault.victims:
+                # While it is slow, it can serve half of the requests.
+                process = PROCESSES.Process(target=replica.run_one_at_a_time, args=(2 / self.plan.rate, ready))
+            else:
+                process = PROCESSES.Process(target=replica.run, args=(self.plan.protocol, ready))
             process.start()
             self.replicas[address] = process
             if not ready.wait(PATIENCE):
@@ -125,13 +129,16 @@ class World:
             nft("table bridge fault { chain forward { type filter hook forward priority 0;\n" + drops + "}\n}")
         match fault.kind:
             # The connections of a silent replica end too, or the nodes would never send it a SYN.
-            case "kill" | "restart" | "silent":
+            case "kill" | "restart" | "silent" | "region":
                 self.signal_victims(signal.SIGKILL)
             case "freeze":
                 self.signal_victims(signal.SIGSTOP)
             case "503":
                 for address in fault.victims:
                     Replica(address).failure_mark.touch()
+            case "stuck" | "long-lock" | "overload":
+                for address in fault.victims:
+                    Replica(address).slow_mark.touch()
             case "lock":
                 LOCK.touch()
             case "deployment":
@@ -148,13 +155,16 @@ class World:
             self.dropped_packets = sum(map(int, re.findall(r"packets (\d+)", nft("list table bridge fault"))))
             nft("delete table bridge fault")
         match fault.kind:
-            case "kill" | "restart" | "silent":
+            case "kill" | "restart" | "silent" | "region":
                 self.start_replicas(fault.successors or fault.victims)
             case "freeze":
                 self.signal_victims(signal.SIGCONT)
             case "503":
                 for address in fault.victims:
                     Replica(address).failure_mark.unlink()
+            case "stuck" | "long-lock" | "overload":
+                for address in fault.victims:
+                    Replica(address).slow_mark.unlink()
             case "lock":
                 LOCK.unlink()
             case "deployment":
