@@ -9,7 +9,9 @@ use rand::RngExt;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
-use tradewind_routing::balance::{Attempt, Ejected, HangStep, Stake, TargetCell, Witness};
+use tradewind_routing::balance::{
+    Attempt, Ejected, HangStep, RequestTraits, Stake, TargetCell, Witness,
+};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};
@@ -78,12 +80,11 @@ impl AttemptObservation {
         cell.respond(attempt, now, &rule.stats.selector);
     }
 
-    /// Records that the client has stopped waiting for the response. `request` is the client and its
-    /// URL path.
+    /// Records that the client has stopped waiting for the response.
     pub(crate) fn note_departure(
         &mut self,
         rule: &ActiveRule,
-        request: (Witness, &str),
+        request: (Witness, RequestTraits<'_>),
         now: Moment,
     ) {
         let (cell, attempt) = self.at_cell(rule);
@@ -92,18 +93,13 @@ impl AttemptObservation {
         }
     }
 
-    /// Tells the rule's other targets that this one has served `path`, in case their clients have given
-    /// up on it.
-    #[inline]
-    pub(crate) fn note_success(&self, rule: &ActiveRule, path: &str, now: Moment) {
-        if !rule.stats.doubts.load(Relaxed) {
-            return;
-        }
-
+    /// Tells the rule's other targets that this one has served a request, in case their clients have
+    /// given up on similar ones.
+    pub(crate) fn note_success(&self, rule: &ActiveRule, request: RequestTraits<'_>, now: Moment) {
         let cells = rule.cells();
         let others = rule.upstreams.iter().enumerate().filter(|(index, _)| *index != self.index);
         for cell in others.filter_map(|(_, upstream)| cells.own(&upstream.known.cell)) {
-            cell.note_success_elsewhere(&self.attempt, path, now);
+            cell.note_success_elsewhere(&self.attempt, request, now);
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Context;
 use std::time::Duration;
 
@@ -280,7 +281,7 @@ impl<'r> TargetAttempt<'r> {
     /// Records that the client has stopped waiting for the response.
     pub(super) fn note_departure(&mut self, exchange: &Exchange) {
         if let Some(observation) = &mut self.observation {
-            let request = (witness::of(exchange), exchange.parts.uri.path());
+            let request = (witness::of(exchange), witness::traits_of(exchange));
             observation.note_departure(&self.route.payload, request, self.worker.clock.now());
         }
     }
@@ -338,8 +339,12 @@ impl<'r> TargetAttempt<'r> {
         observation.witnessed(witness::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
             RequestOutcome::Good => {
-                if head.status().is_success() {
-                    observation.note_success(&self.route.payload, exchange.parts.uri.path(), at);
+                let rule = &self.route.payload;
+                if rule.stats.doubts.load(Relaxed)
+                    && head.status().is_success()
+                    && !witness::replaces_session(exchange, *head.body())
+                {
+                    observation.note_success(rule, witness::traits_of(exchange), at);
                 }
                 self.accept_head(at);
             }

@@ -110,7 +110,7 @@ impl Sender<'_> {
             self.body.take_back_if_call(lease, plan.retries());
             RequestDelivery::PossiblyDelivered
         } else {
-            self.body.take_back(lease, false);
+            self.body.take_back(lease, true);
             RequestDelivery::Unsent
         };
 

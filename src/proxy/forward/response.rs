@@ -3,7 +3,7 @@
 //! The head is validated and loses its hop-by-hop fields. The body is streamed, or becomes a tunnel
 //! if both sides have agreed on an upgrade.
 
-use http::header::{HeaderName, SEC_WEBSOCKET_ACCEPT};
+use http::header::{HeaderName, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
@@ -17,7 +17,7 @@ use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::target_path::TargetPath;
-use crate::forward::{grpc_retry, retry, returned_urls};
+use crate::forward::{grpc_retry, retry, returned_urls, witness};
 use crate::transport::body::BodyTimeouts;
 use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
@@ -63,6 +63,9 @@ pub(crate) fn for_client(
     }
 
     grpc_retry::state_attempts(exchange, &mut parts.headers);
+    if witness::replaces_session(exchange, presence) {
+        parts.headers.remove(SET_COOKIE);
+    }
 
     // Map URLs and apply error pages, except for a cache fetch. The cache stores what the target
     // has sent, and calls `adapt` for each client.

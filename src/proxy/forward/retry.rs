@@ -102,8 +102,8 @@ impl RetryBody {
     }
 
     /// Recovers the body from a failed HTTP/2 exchange, unless too much was sent to replay it.
-    pub(super) fn take_back(&mut self, lease: &mut Lease, is_above_goaway: bool) {
-        self.unsent = lease.http2().and_then(|stream| stream.take_body(is_above_goaway));
+    pub(super) fn take_back(&mut self, lease: &mut Lease, is_unread: bool) {
+        self.unsent = lease.http2().and_then(|stream| stream.take_body(is_unread));
     }
 
     /// Recovers the body of a possibly processed request, but only for a gRPC call with retries

@@ -42,7 +42,7 @@ const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct TargetWait {
     deadline: Option<Instant>,
-    /// The time from the request's start to the end of its last wait. It is no target's latency.
+    /// The time from the request's start to the end of its last wait. It does not count as latency.
     pub(super) unavailable: Duration,
 }
 

@@ -4,10 +4,11 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_routing::balance::{TargetCell, Witness, hash};
+use tradewind_routing::balance::{RequestTraits, TargetCell, Witness, hash};
 
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRule;
+use crate::transport::header_presence::HeaderPresence;
 
 /// Identifies the client and path of a request. The client is identified by its hash key, or else
 /// by its address.
@@ -15,6 +16,21 @@ pub(crate) fn of(exchange: &Exchange) -> Witness {
     let address = || hash::quick(exchange.client_text().as_bytes()).into();
     let path = hash::quick(exchange.parts.uri.path().as_bytes());
     Witness::new(exchange.hash_key.unwrap_or_else(address), path)
+}
+
+pub(super) fn traits_of(exchange: &Exchange) -> RequestTraits<'_> {
+    let has_session = exchange.presence.cookie || exchange.presence.authorization;
+    RequestTraits { path: exchange.parts.uri.path(), has_session }
+}
+
+/// Whether a read was diverted as a trial, and its `response` would replace the client's cookies. The
+/// target then probably lacks the session, and has only sent a sign-in page.
+#[inline]
+pub(super) fn replaces_session(exchange: &Exchange, response: HeaderPresence) -> bool {
+    response.set_cookie
+        && exchange.presence.cookie
+        && exchange.recorder.is_comparison.get()
+        && exchange.parts.method.is_safe()
 }
 
 /// Diverts a request away from `chosen` as a trial, and returns the targets to avoid.
@@ -74,11 +90,13 @@ fn after_departures(
     let now = exchange.worker.clock.now();
     if !is_read
         || exchange.upgrade.is_tunnel()
-        || !suspect.claim_diversion(exchange.parts.uri.path(), now)
+        || !suspect.claim_diversion(traits_of(exchange), now)
     {
         return None;
     }
-    useless_targets(rule, among, |cell| cell.has_departures() || cell.hangs(now))
+    useless_targets(rule, among, |cell| {
+        cell.has_departures() || cell.hangs(now) || cell.ignores_latest_request(now)
+    })
 }
 
 /// Lists the targets that are unusable or would fail a trial, or returns `None` if that is all of them.

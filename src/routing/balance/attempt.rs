@@ -16,6 +16,7 @@ use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 pub use self::hangs::HangStep;
+pub use self::stuck::RequestTraits;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
 use super::estimate::history::{SampleIndex, Time};
 use super::estimate::path_times::PathKeys;

@@ -166,7 +166,7 @@ pub mod sticky;
 #[cfg(test)]
 mod tests;
 
-pub use self::attempt::{Attempt, HangStep, remaining_work};
+pub use self::attempt::{Attempt, HangStep, RequestTraits, remaining_work};
 pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};

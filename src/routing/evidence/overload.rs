@@ -39,7 +39,7 @@ impl TargetCell {
         }
 
         let unaccepted = &self.address.unaccepted;
-        unaccepted.add(Departure { client: client.client(), path: 0, known_as: 0, at: now });
+        unaccepted.add(Departure { client: client.client(), path: 0, kind: (0, false), at: now });
         if are_of_many_clients(&unaccepted.after(now - MAX_CONNECT_WAIT)) {
             self.begin_overload(now);
         }

@@ -173,7 +173,7 @@ impl<'r> Retries<'r> {
         is_due && std::mem::take(&mut self.has_spare)
     }
 
-    /// Whether the request may go on to further targets after this failure, without using a retry.
+    /// Whether the request may try further targets after this failure, without using a retry.
     pub(super) fn allows_further_target(
         &self,
         failure: &SendFailure,

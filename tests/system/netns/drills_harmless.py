@@ -14,8 +14,8 @@ SLOW_CALL_TIME, LLM_CALL_TIME, POLL_TIME, WIDGET_TIME = 15, 45, 25, 0.3
 TWO_CHECKS_TIME = 4
 # This user loads the pages that make many calls at once.
 PAGE_USER = USERS[-1]
-# Each of two nodes sends each of up to three standby replicas three requests before it takes them to hang.
-MAX_TESTS = 18
+# Each of two nodes sends one read to each of up to six other replicas.
+MAX_TESTS = 12
 CUT = "connections were cut"
 
 

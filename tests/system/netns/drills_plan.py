@@ -181,6 +181,9 @@ class Plan:
                 self.patience, self.paths = rng.choice([10, 25, 30, 45, 120]), PAGES
                 self.settle_time += min(self.patience, RESPONSE_LIMIT) + delay
                 hit = self.primaries if self.targets[-1].is_standby and rng.random() < 0.5 else self.targets[:1]
+                if self.policy == "first":
+                    # Such a rule meets its stuck targets one after another.
+                    self.settle_time += 10 * (sum(len(it.replicas) if self.shape == "pools" else 1 for it in hit) - 1)
             case _:
                 self.patience = rng.choice([10, 15, 30, 120])
                 self.settle_time += min(self.patience, CONNECT_LIMIT) + delay

@@ -461,3 +461,18 @@ fn what_a_client_gives_up_ends_at_the_relay() {
     drop(client);
     eventually("the relay stops waiting", || relay.metrics.in_flight.get() == 0);
 }
+
+#[test]
+fn large_upload_moves_on_if_relay_cannot_connect() {
+    let origin = Origin::start(echo);
+    let mut rule = only_from_sin(&[closed_port(), closed_port(), origin.address]);
+    rule.balance = Balance::First;
+    let relay = relay(rule.clone(), &Arc::default());
+    let bed = first(rule, &[address(&relay)]);
+    let body = "0123456789".repeat(30_000);
+
+    let answer = post(&bed, &body);
+
+    assert_eq!(status(&answer), 200);
+    assert!(answer.ends_with(&body));
+}

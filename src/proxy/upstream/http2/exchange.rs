@@ -247,9 +247,10 @@ impl Http2Exchange {
     }
 
     /// Recovers the complete body of a failed request. Returns `None` if there was no body, or if
-    /// the sent part was too large to keep. More is kept for a stream that `is_above_goaway`.
-    pub(crate) fn take_body(&mut self, is_above_goaway: bool) -> Option<RequestBody> {
-        self.upload.take()?.take_back(is_above_goaway)
+    /// the sent part was too large to keep. More is kept if the peer has declared that it `is_unread`,
+    /// by a GOAWAY or in the report of a relay.
+    pub(crate) fn take_body(&mut self, is_unread: bool) -> Option<RequestBody> {
+        self.upload.take()?.take_back(is_unread)
     }
 
     pub(crate) fn poll_frame(

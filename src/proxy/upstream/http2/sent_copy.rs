@@ -1,7 +1,7 @@
 //! The copy of a request body's sent part, from which a failed request is sent again.
 //!
-//! The beginning of every body is kept. More is kept only while a GOAWAY may still report the
-//! stream as unprocessed, and it is charged to the node's budget for buffered bodies.
+//! The beginning of every body is kept. More is kept only while a GOAWAY or a relay may still report
+//! the stream as unprocessed, and it is charged to the node's budget for buffered bodies.
 
 use std::sync::Arc;
 
@@ -58,11 +58,11 @@ impl SentCopy {
         self.excess.as_mut().is_some_and(|it| it.grow_for_long(length + PIECE_OVERHEAD, false))
     }
 
-    /// Returns the sent part. A large one is returned only if its stream `is_above_goaway`.
-    pub(super) fn into_replay(self, is_above_goaway: bool) -> Option<Replay> {
+    /// Returns the sent part. A large one is returned only if its stream `is_unread`.
+    pub(super) fn into_replay(self, is_unread: bool) -> Option<Replay> {
         match self.excess {
             None => Some(self.replay),
-            Some(excess) if is_above_goaway => Some(self.replay.holding(excess)),
+            Some(excess) if is_unread => Some(self.replay.holding(excess)),
             Some(_) => None,
         }
     }

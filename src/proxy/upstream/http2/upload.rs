@@ -93,11 +93,11 @@ impl Http2Upload {
 
     /// Cancels the upload and returns the complete body for a retry. Returns `None` if the sent
     /// part was too large to keep.
-    pub(super) fn take_back(&self, is_above_goaway: bool) -> Option<RequestBody> {
+    pub(super) fn take_back(&self, is_unread: bool) -> Option<RequestBody> {
         let sent = self.sent.take();
         let body = self.body.take();
         self.cancel();
-        Some(body?.repeated(sent?.into_replay(is_above_goaway)?))
+        Some(body?.repeated(sent?.into_replay(is_unread)?))
     }
 
     /// Waits until the body is sent, times out or is evicted.

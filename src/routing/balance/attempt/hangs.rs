@@ -28,7 +28,7 @@ use crate::balance::state::witnesses::Stake;
 pub(super) const LASTING_HANG: Duration = Duration::from_secs(5);
 /// The shortest hang that needs no comparison, even if the rule has a shorter timeout. A shorter
 /// hang may be a gap in the network.
-const ENDLESS_HANG: Duration = Duration::from_secs(60);
+pub(super) const ENDLESS_HANG: Duration = Duration::from_secs(60);
 /// The wait after which an abandoned request may have been a long poll. It then confirms a hang only
 /// with the further evidence that `stuck` describes.
 const LONG_POLL_MS: f64 = 20_000.0;
@@ -76,6 +76,8 @@ impl TargetCell {
         for silence in self.silences(place) {
             silence.add_path(path.whole);
         }
+        let cells = selector.cells();
+        cells.of(self).give_last_chance(attempt, path, selector);
         if now.since(since) < LASTING_HANG || self.address.is_exploration(now) {
             return None;
         }
@@ -87,7 +89,6 @@ impl TargetCell {
         }
 
         // Stop if the target is already out of service, or the rule ejects no targets.
-        let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
         if !is_in_service || outlier.max_ejected <= 0.0 {
@@ -96,7 +97,8 @@ impl TargetCell {
 
         // Before an ejection moves bound requests, test the target against the others, because slow
         // requests can look like a hang. Further requests confirm the hang in the meantime.
-        let is_stuck = cells.of(self).is_stuck(now);
+        let is_stuck =
+            cells.of(self).check_stuck(selector, now) || self.is_stuck_too(attempt, path, selector);
         let has_evidence =
             is_stuck || self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
         if !has_evidence && stake() == Stake::Moving {
@@ -226,7 +228,7 @@ impl TargetCell {
     /// This is recorded as a failure. Sticky visitors who give up before the rule's timeout would
     /// otherwise never leave the target.
     pub(super) fn confirms_hang(&self, attempt: &Attempt, rule: &Selector, now: Moment) -> bool {
-        if attempt.is_left_after_long_wait(now) && rule.cells().of(self).is_stuck(now) {
+        if attempt.is_left_after_long_wait(now) && rule.cells().of(self).check_stuck(rule, now) {
             return true;
         }
 

@@ -20,8 +20,9 @@ pub(crate) struct Departure {
     pub(crate) client: u64,
     /// A hash of the requested path.
     pub(crate) path: u32,
-    /// The key under which the path's usual response time is known: `path`, or its directory.
-    pub(crate) known_as: u32,
+    /// The key under which the path's usual response time is known (`path`, or its directory), and
+    /// whether the request had a session.
+    pub(crate) kind: (u32, bool),
     /// The moment that decides whether the departure still counts.
     pub(crate) at: Moment,
 }

@@ -57,6 +57,8 @@ pub(crate) struct RuleTrafficState {
     saved: Float,
     /// When the distances of the targets were checked last.
     pub(crate) surveyed: SharedMoment,
+    /// When a target was last found to be stuck.
+    pub(crate) found_stuck: SharedMoment,
     cells: SharedRuleCells,
     pub(crate) hedge: HedgeState,
     pub(super) membership: Membership,

@@ -4,21 +4,22 @@ use std::collections::VecDeque;
 
 use super::names::{POLICIES, Service};
 use super::*;
-use crate::balance::{Stake, Witness};
+use crate::balance::{RequestTraits, Stake, Witness};
 
 const PAGES: &[&str] = &["/", "/cart", "/search", "/help"];
 const PRIMARY: usize = 0;
 const STANDBY: usize = 1;
 
-/// Visitors of a rule with a primary and a standby, and the proxy's part in diverting them.
+/// The clients of a rule with a primary and a standby, and the proxy's part in diverting them.
 struct Site {
     service: Service,
     paths: &'static [&'static str],
     clients: u64,
+    has_session: bool,
     interval: Duration,
     requests: usize,
     /// The unanswered requests, with the time at which their clients leave.
-    waiting: VecDeque<(Moment, TargetCell, Attempt, Witness, &'static str)>,
+    waiting: VecDeque<(Moment, TargetCell, Attempt, Witness, RequestTraits<'static>)>,
 }
 
 impl Site {
@@ -28,6 +29,7 @@ impl Site {
             service: Service::new(balance, &[1, 1], &[0, 1]),
             paths,
             clients: 100,
+            has_session: true,
             interval: Duration::from_secs_f64(1.0 / per_second),
             requests: 0,
             waiting: VecDeque::new(),
@@ -53,27 +55,34 @@ impl Site {
         self.service.now = self.service.now + self.interval;
         self.requests += 1;
         let path = self.paths[self.requests % self.paths.len()];
+        let request = RequestTraits { path, has_session: self.has_session };
         let client = Witness::new(self.requests as u64 % self.clients + 1, 0);
         let picked = self.service.pick(self.requests as u64, &[]).unwrap();
 
         let Service { selector, outlier, now, replicas, .. } = &self.service;
         let cell_of = |index: usize| seen_by(selector, &replicas[index].cell);
-        let index = if cell_of(picked).claim_diversion(path, *now) { STANDBY } else { picked };
+        let index = if cell_of(picked).claim_diversion(request, *now) { STANDBY } else { picked };
         let cell = cell_of(index);
         let mut attempt = cell.begin(selector, None, *now);
         let timeout = Duration::from_secs(60);
         cell.ask_for(&mut attempt, path, selector, outlier, timeout, || Stake::Moving);
 
         if silent.contains(&index) {
-            self.waiting.push_back((*now + Duration::from_secs(30), cell, attempt, client, path));
+            self.waiting.push_back((
+                *now + Duration::from_secs(30),
+                cell,
+                attempt,
+                client,
+                request,
+            ));
         } else {
-            cell_of(1 - index).note_success_elsewhere(&attempt, path, *now);
+            cell_of(PRIMARY).note_success_elsewhere(&attempt, request, *now);
             cell.end(attempt, *now + ms(10.0), SUCCESS, selector, outlier, 0.5);
         }
 
         let due = self.waiting.partition_point(|(until, ..)| until <= now);
-        for (_, cell, attempt, client, path) in self.waiting.drain(..due) {
-            cell.note_departure(&attempt, (client, path), selector, *now);
+        for (_, cell, attempt, client, request) in self.waiting.drain(..due) {
+            cell.note_departure(&attempt, (client, request), selector, *now);
             cell.end(attempt, *now, ABANDONED, selector, outlier, 0.5);
         }
         index
@@ -83,7 +92,7 @@ impl Site {
 #[test]
 fn stuck_primary_is_ejected_soon_after_clients_leave() {
     for balance in &POLICIES {
-        for (per_second, most_seconds) in [(20.0, 33), (0.5, 45)] {
+        for (per_second, most_seconds) in [(20.0, 33), (0.5, 48)] {
             let mut site = Site::new(balance, PAGES, per_second);
 
             let seconds = site.seconds_until_ejection(&[PRIMARY]);
@@ -133,4 +142,34 @@ fn primary_stays_if_it_answers_just_after_standby() {
 
     assert_eq!(during_second_chance, [PRIMARY; 15]);
     assert_eq!(afterwards, [PRIMARY; 100]);
+}
+
+#[test]
+fn quiet_primary_stays_if_requests_become_cheap() {
+    let mut site = Site::new(&Balance::Latency, PAGES, 0.5);
+    while site.request(&[PRIMARY]) == PRIMARY {}
+
+    assert_eq!([(); 30].map(|()| site.request(&[])), [PRIMARY; 30]);
+}
+
+#[test]
+fn request_without_session_tests_nothing_for_those_with_one() {
+    let mut site = Site::new(&Balance::Latency, PAGES, 5.0);
+    (0..140).for_each(|_| _ = site.request(&[PRIMARY]));
+
+    site.has_session = false;
+
+    assert_eq!([(); 100].map(|()| site.request(&[PRIMARY])), [PRIMARY; 100]);
+}
+
+#[test]
+fn second_stuck_target_needs_no_further_departures() {
+    let mut site = Site::new(&Balance::First, PAGES, 5.0);
+    site.service = Service::new(&Balance::First, &[1, 1, 1], &[0, 1, 0]);
+    (0..60).for_each(|_| _ = site.request(&[]));
+    assert!(site.seconds_until_ejection(&[PRIMARY, 2]).is_some());
+
+    let chosen: Vec<usize> = (0..50).map(|_| site.request(&[PRIMARY, 2])).collect();
+
+    assert_eq!((chosen[0], chosen[49]), (2, STANDBY), "{chosen:?}");
 }

@@ -55,6 +55,8 @@ pub(crate) struct PassiveHealth {
     pub(crate) diverted: SharedMoment,
     /// When another target first served one of those paths.
     pub(crate) served_elsewhere: SharedMoment,
+    /// When the first request after `served_elsewhere` should have been answered.
+    pub(crate) stuck_from: SharedMoment,
     /// For a host name: when the current run of failures began.
     pub(super) failing_since: SharedMoment,
     /// For a host name: how many replicas have failed in the current run of failures.
