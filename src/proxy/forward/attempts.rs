@@ -88,13 +88,12 @@ async fn follow_plan(
         let first = plan.first(&sender);
         plan_loop::follow(&mut plan, &mut sender, first).await
     };
-    *has_waited = sender.target_wait.has_ended();
+    *has_waited = sender.target_wait.has_ended;
 
     match result {
         Ok(response) => {
             if !sender.attempt.is_from_parents_cache() {
-                let unavailable = sender.target_wait.unavailable;
-                exchange.recorder.target_responded(response.at, sender.waited, unavailable);
+                exchange.recorder.target_responded(response.at, sender.waited, sender.unavailable);
             }
             response::for_client(&mut sender.attempt, response, exchange)
         }

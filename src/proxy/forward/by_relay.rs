@@ -47,13 +47,14 @@ impl Sender<'_> {
         let (result, finding) = self.transmit_beside_other_paths(connection, plan).await;
         let result = match result.map(|response| self.read_relay_response(response, plan)) {
             Ok(Err(reported)) if reported.cause == FailureCause::ConnectTimeout => {
-                Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
+                Err(Box::pin(self.outwait_report(reported, finding, begun, plan)).await)
             }
             // The relay has the same timeouts, and may report one just before it expires here.
-            Ok(Err(failure)) | Err(failure) => {
+            Ok(Err(failure)) | Err(failure) if failure.cause == FailureCause::ResponseTimeout => {
                 Err(Box::pin(self.blame_broken_path(failure, finding)).await)
             }
-            Ok(response) => response,
+            Ok(result) => result,
+            Err(failure) => Err(failure),
         };
 
         watch.end(&result);

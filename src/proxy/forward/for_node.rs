@@ -87,7 +87,7 @@ pub(crate) async fn send(
 
     let first = plan.first(&sender);
     let result = plan_loop::follow(&mut plan, &mut sender, first).await;
-    let waited = sender.waited.saturating_sub(sender.target_wait.unavailable);
+    let waited = sender.waited.saturating_sub(sender.unavailable);
 
     match result {
         Ok(answered) => {

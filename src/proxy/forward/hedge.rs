@@ -99,7 +99,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
         let first = plan.first(sender);
         let result = plan_loop::follow(plan, sender, first).await;
-        if plan.tried().is_empty() && !sender.target_wait.has_ended() {
+        if plan.tried().is_empty() && !sender.target_wait.has_ended {
             earn(&sender.attempt, &result, begun.elapsed());
         }
         return result;

@@ -61,8 +61,10 @@ impl Sender<'_> {
         let watch = PathWatch::begin(&self.attempt, None);
         let (result, finding) = self.transmit_beside_other_paths(connection, plan).await;
         let result = match result {
-            Err(failure) => Err(Box::pin(self.blame_broken_path(failure, finding)).await),
-            response => response,
+            Err(failure) if failure.cause == FailureCause::ResponseTimeout => {
+                Err(Box::pin(self.blame_broken_path(failure, finding)).await)
+            }
+            result => result,
         };
         watch.end(&result);
         result
@@ -100,15 +102,11 @@ impl Sender<'_> {
 
     /// Blames a timeout on its path if another path reaches the target. The retry could otherwise go to
     /// a standby.
-    pub(super) async fn blame_broken_path(
+    pub(crate) async fn blame_broken_path(
         &mut self,
         failure: SendFailure,
         mut finding: Option<ComparisonResult>,
     ) -> SendFailure {
-        if failure.cause != FailureCause::ResponseTimeout {
-            return failure;
-        }
-
         // A short timeout expires before the comparison has ended. The request is lost on this path
         // anyway, so it is then enough that another path passes its test first.
         let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use tradewind_model::moment::Moment;
 use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{
-    FailureCause, NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery, SendFailure,
-    StopReason,
+    Blame, FailureCause, NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery,
+    SendFailure, StopReason,
 };
 
 use crate::exchange::Exchange;
@@ -36,6 +36,9 @@ pub(super) struct Sender<'r> {
     pub(super) body: RetryBody,
     /// The time spent waiting for targets and relays.
     pub(super) waited: Duration,
+    /// The part of `waited` in which no target was available or an overloaded one accepted nothing.
+    /// It does not count as the latency of the target that responds.
+    pub(super) unavailable: Duration,
     /// When the request began to use its current path.
     pub(super) path_since: Instant,
     /// Since when the attempt has been waiting for its target to accept a connection.
@@ -82,6 +85,7 @@ impl<'r> Sender<'r> {
             attempt,
             body,
             waited: Duration::ZERO,
+            unavailable: Duration::ZERO,
             path_since: exchange.begun(),
             unaccepted_since: None,
             last_error: RequestFailure::Internal,
@@ -207,7 +211,11 @@ impl<'r> Sender<'r> {
         match failure.cause {
             // A gRPC client does not leave, but sets a deadline.
             FailureCause::ResponseTimeout if failure.is_cut_short => self.note_departure(),
-            FailureCause::ConnectTimeout if !failure.is_cut_short => self.note_expired_connection(),
+            FailureCause::ConnectTimeout
+                if !failure.is_cut_short && failure.blame != Blame::Path =>
+            {
+                self.note_expired_connection();
+            }
             _ => {}
         }
 
@@ -275,10 +283,16 @@ impl<'r> Sender<'r> {
 
         self.leave_path();
         self.cut_off_parent = None;
-        self.unaccepted_since = None;
 
         let TargetAttempt { worker, route, progress, .. } = self.attempt;
         let now = worker.clock.now();
+        if self.unaccepted_since.take().is_some()
+            && self.scope == PlanScope::Rule
+            && self.attempt.target().cell.is_overloaded(now)
+        {
+            self.unavailable = self.waited;
+        }
+
         self.attempt = TargetAttempt::begin(worker, route, target, progress, now);
         self.announce_attempt(plan, now);
     }

@@ -42,8 +42,8 @@ const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct TargetWait {
     deadline: Option<Instant>,
-    /// The time from the request's start to the end of its last wait. It does not count as latency.
-    pub(super) unavailable: Duration,
+    /// Whether the request has waited for a target, and has then gone on.
+    pub(super) has_ended: bool,
 }
 
 /// The waiting requests of one rule at this thread.
@@ -74,13 +74,6 @@ pub(super) fn first_target_unless_waiting(
     if must_wait { None } else { first_target(route, exchange, now) }
 }
 
-impl TargetWait {
-    /// Whether the request has waited for a target, and has then gone on.
-    pub(super) fn has_ended(&self) -> bool {
-        !self.unavailable.is_zero()
-    }
-}
-
 impl<'r> Sender<'r> {
     /// Waits until a target seems available, and chooses one for the next attempt. The result is
     /// `None` if the target has gone again meanwhile.
@@ -91,6 +84,7 @@ impl<'r> Sender<'r> {
         &mut self,
         failure: SendFailure,
     ) -> Result<Option<usize>, GivenUp> {
+        self.unaccepted_since = None;
         let is_relay = self.scope == PlanScope::Target;
         let has_ended = match self.begin_wait() {
             Some((_counted, deadline)) if is_relay => self.until_replica(deadline).await,
@@ -101,7 +95,8 @@ impl<'r> Sender<'r> {
 
         let exchange = self.exchange;
         self.waited = exchange.begun().elapsed();
-        self.target_wait.unavailable = self.waited;
+        self.unavailable = self.waited;
+        self.target_wait.has_ended = true;
 
         let TargetAttempt { route, index, .. } = self.attempt;
         let now = exchange.worker.clock.now();

@@ -16,6 +16,7 @@ use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 pub use self::hangs::HangStep;
+pub(crate) use self::hangs::LASTING_HANG;
 pub use self::stuck::RequestTraits;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
 use super::estimate::history::{SampleIndex, Time};

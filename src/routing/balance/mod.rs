@@ -166,6 +166,7 @@ pub mod sticky;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::attempt::LASTING_HANG;
 pub use self::attempt::{Attempt, HangStep, RequestTraits, remaining_work};
 pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};

@@ -10,7 +10,7 @@ use tradewind_model::moment::Moment;
 
 use super::MAX_CONNECT_WAIT;
 use crate::balance::state::departures::{Departure, are_of_many_clients};
-use crate::balance::{TargetCell, Witness};
+use crate::balance::{LASTING_HANG, TargetCell, Witness};
 
 /// How many prompt connections in a row end an overload. A busy node would otherwise prolong it
 /// forever, with each lost packet.
@@ -21,20 +21,20 @@ impl TargetCell {
     /// stops answering altogether and so needs an ejection instead.
     pub fn is_overloaded(&self, now: Moment) -> bool {
         now < self.address.overloaded_until.load()
-            && now.since(self.address.health.answered.load()) < MAX_CONNECT_WAIT
+            && now.since(self.last_sign_of_life()) < MAX_CONNECT_WAIT
     }
 
     /// Records that a request has waited for a connection as long as the node allows. The connection
     /// has been `late_since` that moment.
     pub fn note_expired_connection(&self, late_since: Moment, now: Moment) {
-        if self.address.health.answered.load() > late_since {
+        if self.has_answered_others(late_since, now) {
             self.begin_overload(now);
         }
     }
 
     /// Records that a client has given up on a connection that has been `late_since` that moment.
     pub fn note_abandoned_connection(&self, client: Witness, late_since: Moment, now: Moment) {
-        if self.address.health.answered.load() <= late_since {
+        if !self.has_answered_others(late_since, now) {
             return;
         }
 
@@ -47,6 +47,9 @@ impl TargetCell {
 
     /// Records that a connection takes longer than usual, which prolongs an overload.
     pub fn note_late_connection(&self, now: Moment) {
+        if now.since(self.last_sign_of_life()) >= LASTING_HANG {
+            self.address.seen_silent.store(now);
+        }
         if self.is_overloaded(now) {
             self.begin_overload(now);
         }
@@ -59,6 +62,24 @@ impl TargetCell {
         {
             self.address.overloaded_until.store(now);
         }
+    }
+
+    /// Records that the target has accepted a test connection.
+    pub fn note_accepted_test(&self, now: Moment) {
+        self.address.accepted_test.store(now);
+    }
+
+    /// When the target last answered a request or accepted a test. A quiet node may get only tests
+    /// through, because other nodes take the free places in the queue.
+    fn last_sign_of_life(&self) -> Moment {
+        self.address.health.answered.load().max(self.address.accepted_test.load())
+    }
+
+    /// Whether the target has served other requests while a connection was late. The first answers
+    /// after a network outage do not count, because the waiting connections just need a moment longer.
+    fn has_answered_others(&self, late_since: Moment, now: Moment) -> bool {
+        self.last_sign_of_life() > late_since
+            && now.since(self.address.seen_silent.load()) >= LASTING_HANG
     }
 
     fn begin_overload(&self, now: Moment) {
@@ -114,6 +135,28 @@ mod tests {
         }
 
         assert!(!cell.is_overloaded(at(100)));
+    }
+
+    #[test]
+    fn accepted_test_shows_that_overload_continues() {
+        let cell = overloaded();
+        (101..=120).for_each(|second| cell.note_late_connection(at(second)));
+
+        cell.note_accepted_test(at(123));
+
+        assert!(cell.is_overloaded(at(123)));
+    }
+
+    #[test]
+    fn end_of_outage_is_not_an_overload() {
+        let cell = TargetCell::new(None);
+        cell.health().answer(at(80));
+        (81..100).for_each(|second| cell.note_late_connection(at(second)));
+        cell.health().answer(at(100));
+
+        cell.note_expired_connection(at(84), at(101));
+
+        assert!(!cell.is_overloaded(at(101)));
     }
 
     #[test]

@@ -20,15 +20,25 @@ pub(super) fn choose(
     time: PlanTiming,
     env: &impl Environment,
 ) -> Option<usize> {
-    let names = host_names(tried, env);
-    if names.len() >= MAX_TARGETS || !has_time(retries, time) {
+    choose_away_from(&host_names(tried, env), tried, retries, time, env)
+}
+
+/// Chooses an untried target, preferably outside the localities in which several have `failed`.
+fn choose_away_from(
+    failed: &[usize],
+    tried: &[usize],
+    retries: &Retries<'_>,
+    time: PlanTiming,
+    env: &impl Environment,
+) -> Option<usize> {
+    if host_names(tried, env).len() >= MAX_TARGETS || !has_time(retries, time) {
         return None;
     }
 
     let pick = |avoided: &[usize]| {
         env.pick_target(avoided).filter(|it| !avoided.contains(it) && env.is_in_service(*it))
     };
-    let is_in_failing_locality = |target: &usize| has_failing_locality(*target, &names, env);
+    let is_in_failing_locality = |target: &usize| has_failing_locality(*target, failed, env);
 
     let next = pick(tried)?;
     if retries.rule.has_fixed_order || !is_in_failing_locality(&next) {
@@ -44,7 +54,7 @@ pub(super) fn choose(
 
 /// Like `choose`, for a read whose connection to `failed` has broken during its retry. It gets one more
 /// attempt only to leave a locality that seems to be going down, because servers keep accepting
-/// connections for a moment while they stop.
+/// connections for a moment while they stop. Each replica counts here.
 pub(super) fn choose_in_other_locality(
     failed: usize,
     tried: &[usize],
@@ -52,10 +62,11 @@ pub(super) fn choose_in_other_locality(
     time: PlanTiming,
     env: &impl Environment,
 ) -> Option<usize> {
-    if !has_failing_locality(failed, &host_names(tried, env), env) {
+    if !has_failing_locality(failed, tried, env) {
         return None;
     }
-    choose(tried, retries, time, env).filter(|next| !env.shares_locality(failed, *next))
+    choose_away_from(tried, tried, retries, time, env)
+        .filter(|next| !env.shares_locality(failed, *next))
 }
 
 /// Lists one replica for each host name among the `targets`.

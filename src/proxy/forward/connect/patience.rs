@@ -102,17 +102,22 @@ impl Sender<'_> {
     }
 
     /// Handles a connect timeout that a relay has reported. As with a local timeout, the request
-    /// waits until tests show which path or target works.
+    /// waits until tests show which path or target works. `finding` is the result of an earlier
+    /// comparison of the paths.
     pub(crate) async fn outwait_report(
         &mut self,
         failure: SendFailure,
+        finding: Option<ComparisonResult>,
         begun: Instant,
         plan: &Plan<'_>,
     ) -> SendFailure {
         let reported = Instant::now();
         self.unaccepted_since.get_or_insert(begun);
-        if !failure.is_intact() || !self.may_outwait(reported + COMPARISON_TIME) {
+        if !failure.is_intact() || !self.attempt.route.payload.policy.has_default_connect {
             return failure;
+        }
+        if !self.may_outwait(reported + COMPARISON_TIME) {
+            return self.blame_broken_path(failure, finding).await;
         }
 
         let end = tokio::select! {
@@ -193,7 +198,12 @@ impl Sender<'_> {
         let clock = self.attempt.worker.clock;
         let compared = clock.now();
         let via = self.attempt.path.node().cloned();
-        match tester.compare(target, &via, &alternatives, Stake::Steering).await {
+        let result = tester.compare(target, &via, &alternatives, Stake::Steering).await;
+        if matches!(result, ComparisonResult::SuspectPasses | ComparisonResult::OtherPath(_)) {
+            self.attempt.target().cell.note_accepted_test(clock.now());
+        }
+
+        match result {
             ComparisonResult::SuspectPasses => Some(WaitEnd::NewConnection),
             ComparisonResult::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
             ComparisonResult::OtherTarget(other) if self.patience(begun) == Patience::Busy => {

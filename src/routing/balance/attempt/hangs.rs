@@ -25,7 +25,7 @@ use crate::balance::state::witnesses::Stake;
 
 /// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
 /// garbage collector.
-pub(super) const LASTING_HANG: Duration = Duration::from_secs(5);
+pub(crate) const LASTING_HANG: Duration = Duration::from_secs(5);
 /// The shortest hang that needs no comparison, even if the rule has a shorter timeout. A shorter
 /// hang may be a gap in the network.
 pub(super) const ENDLESS_HANG: Duration = Duration::from_secs(60);
@@ -108,7 +108,11 @@ impl TargetCell {
             return None;
         }
 
-        // Record the confirmed hang as a timeout.
+        // Record the confirmed hang as a timeout. At a stuck target, the clients that have left count
+        // as earlier failures.
+        let departures = if is_stuck { cells.of(self).departures().len() as u32 } else { 0 };
+        let consecutive = outlier.consecutive.saturating_sub(departures);
+        let outlier = &Outlier { consecutive, ..*outlier };
         let outcome = RequestOutcome::Failed(AttemptFault::TimedOut);
         let ejected = self
             .record_outcome(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });

@@ -12,7 +12,6 @@
 //! Targets often share a database. For a minute after one is found stuck, a lasting hang is therefore
 //! enough for the rule's other targets that have been silent since.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
@@ -76,7 +75,7 @@ impl TargetCell {
     /// Whether a request should go to another target, to test whether it works there.
     /// Returns `true` at most once every few seconds.
     pub fn claim_diversion(&self, request: RequestTraits<'_>, now: Moment) -> bool {
-        self.unconfirmed_departures(request).is_some()
+        self.awaits_success_for(request)
             && self.health().diverted.claim(COMPARISON_INTERVAL_MS, now)
     }
 
@@ -87,11 +86,8 @@ impl TargetCell {
         request: RequestTraits<'_>,
         now: Moment,
     ) {
-        if now.since(success.sent) < LASTING_HANG
-            && let Some(count) = self.unconfirmed_departures(request)
-        {
+        if now.since(success.sent) < LASTING_HANG && self.awaits_success_for(request) {
             self.health().served_elsewhere.store(now);
-            self.health().ejection.failures_in_a_row.fetch_add(count, Relaxed);
         }
     }
 
@@ -135,21 +131,21 @@ impl TargetCell {
         (ms < millis(LASTING_HANG)).then(|| (key, Duration::from_secs_f64(ms / 1e3)))
     }
 
-    /// The number of departures, if they are convincing and a success for `request` at another target
-    /// would confirm them.
-    fn unconfirmed_departures(&self, request: RequestTraits<'_>) -> Option<u32> {
+    /// Whether the departures are convincing, and a success for `request` at another target would
+    /// confirm them.
+    fn awaits_success_for(&self, request: RequestTraits<'_>) -> bool {
         let departures = self.departures();
-        let first = departures.first().filter(|_| !self.was_served_elsewhere())?;
+        let Some(first) = departures.first() else { return false };
 
         let keys = PathKeys::of(request.path);
         let kinds = [keys.whole, keys.directory].map(|key| (key, request.has_session));
-        let is_convincing = are_of_many_clients(&departures)
+        !self.was_served_elsewhere()
+            && are_of_many_clients(&departures)
             && departures.iter().any(|it| it.path != first.path)
-            && departures.iter().any(|it| kinds.contains(&it.kind));
-        is_convincing.then_some(departures.len() as u32)
+            && departures.iter().any(|it| kinds.contains(&it.kind))
     }
 
-    fn departures(&self) -> Vec<Departure> {
+    pub(super) fn departures(&self) -> Vec<Departure> {
         self.health().departures.after(self.address.health.answered.load())
     }
 

@@ -47,6 +47,10 @@ pub(crate) struct AddressState {
     pub(crate) last_unreached: SharedMoment,
     /// The clients that have given up while the target was late to accept their connections.
     pub(crate) unaccepted: Departures,
+    /// When a late connection last found that the target had not answered for a while.
+    pub(crate) seen_silent: SharedMoment,
+    /// When the target last accepted a test connection while a request's connection was late.
+    pub(crate) accepted_test: SharedMoment,
     pub(crate) overloaded_until: SharedMoment,
     /// How many connections in a row have opened promptly during the overload.
     pub(crate) prompt_connections: AtomicU32,
