@@ -5269,8 +5269,9 @@ components:
       properties:
         attempts:
           description: >-
-            Attempts in all; 1 turns retries off, absent means 2. The repeat of a request
-            that broke with a kept connection counts, unless nothing of it was sent.
+            The total number of attempts; 1 turns retries off. The default is 2, and also
+            lets a request that no target has received try up to six targets. Retrying a
+            request after a reused connection broke counts as an attempt, unless nothing was sent.
           maximum: 10
           minimum: 1
           type: integer

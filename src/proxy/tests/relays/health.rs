@@ -110,7 +110,6 @@ fn failure_and_recovery_are_known_without_a_request_of_a_client() {
     IS_HEALTHY.store(false, Relaxed);
     node.wait_until_down(&[true, false]);
     assert_eq!(relayed(&relay), 0, "polls are not counted as requests");
-    // This body is too large to be sent a second time.
     let body = "x".repeat(1 << 20);
     assert!(post(&node.bed, &body).ends_with(&body));
     assert_eq!(relayed(&relay), 1);

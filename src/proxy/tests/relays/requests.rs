@@ -469,7 +469,7 @@ fn large_upload_moves_on_if_relay_cannot_connect() {
     rule.balance = Balance::First;
     let relay = relay(rule.clone(), &Arc::default());
     let bed = first(rule, &[address(&relay)]);
-    let body = "0123456789".repeat(30_000);
+    let body = "0123456789".repeat(7_000);
 
     let answer = post(&bed, &body);
 

@@ -107,7 +107,7 @@ fn read_gets_third_delivery_only_to_leave_failing_locality() {
         (Setup { localities: &[], ..read }, &[0, 1]),
         (Setup { localities: &[1, 2, 3], ..read }, &[0, 1]),
         (Setup { attempts: Some(2), ..read }, &[0, 1]),
-        (Setup { targets: &[(0, 2), (0, 1), (0, 1)], ..read }, &[0, 1, 3]),
+        (Setup { targets: &[(0, 2), (0, 1), (0, 1)], ..read }, &[0, 1, 2, 3]),
         (REGIONS, &[0]),
     ] {
         let rule = Rule::new(setup);
