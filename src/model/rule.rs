@@ -1,34 +1,38 @@
 //! A parsed and validated rule, with every default filled in.
 //!
-//! The `wire` module converts between these types and YAML, JSON and protobuf. It establishes the
+//! The crate `rules` converts between these types and YAML, JSON and protobuf. It establishes the
 //! invariants that are stated on the fields, so later code does not check them again.
 
 pub mod balance;
 pub mod condition;
-pub mod extensions;
+mod filter;
 pub mod given;
+mod health;
 pub mod outline;
 pub mod passthrough;
 pub mod pool;
 pub mod ports;
 pub mod rate_limit;
+mod retry;
 pub mod rollout;
 pub mod target;
 pub mod target_trust;
 pub mod template;
 
-use std::any::Any;
 use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::balance::{Balance, BalanceOptions, HashKey};
 use self::balance::{RegionPreference, Sticky};
 use self::condition::FurtherConditions;
+pub use self::filter::{
+    ConditionalFilter, Filter, FilterSettings, HeaderEdits, HeaderText, PathRewrite, Rewrite, same,
+};
 use self::given::Given;
+pub use self::health::{ActiveHealth, CheckOptions, Health, Outlier, Probe};
 use self::pool::{Home, Pool, UsedPools};
-pub use self::target::{NAME_OF_HOST, Scheme, Target, TargetAddress};
+pub use self::retry::{Retry, RetryBudget, RetryOn};
+pub use self::target::{NAME_OF_HOST, Scheme, Target, TargetAddress, VIA_FALLBACK};
 pub use self::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::ids::RuleId;
 use crate::readiness::Drain;
@@ -46,8 +50,9 @@ pub struct Rule {
     /// The match conditions, of which a request must meet at least one. Invariant: never empty. A
     /// rule for all requests has one empty alternative.
     pub alternatives: Vec<Alternative>,
-    /// The rule's filters. One entry may hold the `RuleExtensions` (fields that were added later)
-    /// instead of a filter. Invariant: at most one unconditional filter of each kind.
+    /// The port names in `match.ports`. `RulePorts::of` supplies the default if there are none.
+    pub ports: Vec<String>,
+    /// The rule's filters. Invariant: at most one unconditional filter of each kind.
     pub filters: Vec<Filter>,
     /// How matching requests are answered.
     pub action: Action,
@@ -55,6 +60,10 @@ pub struct Rule {
     pub balance: Balance,
     /// Region preferences and the sticky cookie. `None` if the rule sets only a balancing policy.
     pub balance_options: Option<Box<BalanceOptions>>,
+    /// Whether the hash policy diverts requests from overloaded targets (`balance.boundedLoad`).
+    pub has_bounded_load: bool,
+    /// The settings `hostHeader`, `waitForTarget` and `connections`.
+    pub forwarding: Forwarding,
     /// Deadlines of a request under this rule.
     pub timeouts: Timeouts,
     /// When a failed attempt is retried.
@@ -67,6 +76,8 @@ pub struct Rule {
     pub buffering: Buffering,
     /// The nodes at which the rule applies.
     pub nodes: NodeSelector,
+    /// Whether the rule's failures raise no notifications (`notify: false`).
+    pub is_muted: bool,
     /// The region whose nodes prefer this rule to rules with another `home`.
     pub home: Option<Home>,
     /// The pools that the rule uses. Invariant: set only with `Action::Forward`.
@@ -136,161 +147,6 @@ pub enum PathMatch {
     Regex(String),
 }
 
-/// A change to the request or the response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Filter {
-    /// Edits to the headers that the target sees.
-    RequestHeaders(HeaderEdits),
-    /// Edits to the headers that the client sees.
-    ResponseHeaders(HeaderEdits),
-    /// Rewrites the host or path that the target sees.
-    Rewrite(Rewrite),
-    /// Any other filter. Its module in `rules/filters/` defines the type of its settings.
-    Other(Arc<dyn FilterSettings>),
-    /// A filter that applies only to some requests.
-    Conditional(Box<ConditionalFilter>),
-}
-
-/// A filter for the requests that meet one of its conditions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConditionalFilter {
-    /// The conditions, of which a request must meet at least one. Invariant: never empty.
-    pub when: Vec<Alternative>,
-    /// The filter to apply. Invariant: not `Filter::Conditional`.
-    pub filter: Filter,
-}
-
-/// The type-erased settings of a filter. `Filter::settings` downcasts them.
-pub trait FilterSettings: Any + Debug + Send + Sync {
-    /// Whether `other` has the same type and value. Implementations call `same`.
-    fn equals(&self, other: &dyn FilterSettings) -> bool;
-
-    /// The match conditions within the settings, so that the memory of their regexes can be
-    /// counted.
-    fn conditions(&self) -> Vec<&Alternative> {
-        Vec::new()
-    }
-
-    /// The parts of all templates within the settings.
-    #[cfg_attr(not(doc), doc(hidden))]
-    fn template_parts(&self) -> &[TemplatePart] {
-        &[]
-    }
-
-    /// Whether the filter protects targets by refusing requests. A node that does not know the
-    /// filter would let those requests through.
-    fn protects(&self) -> bool {
-        false
-    }
-
-    /// Whether the filter keeps state, so that rules with equal settings cannot share one instance.
-    fn remembers(&self) -> bool {
-        false
-    }
-}
-
-/// Whether both settings are of one type and equal.
-pub fn same<T: Any + PartialEq>(one: &T, other: &dyn FilterSettings) -> bool {
-    (other as &dyn Any).downcast_ref() == Some(one)
-}
-
-impl FilterSettings for Redirect {
-    fn equals(&self, other: &dyn FilterSettings) -> bool {
-        same(self, other)
-    }
-}
-
-impl PartialEq for dyn FilterSettings {
-    fn eq(&self, other: &dyn FilterSettings) -> bool {
-        self.equals(other)
-    }
-}
-
-impl Eq for dyn FilterSettings {}
-
-impl Filter {
-    /// Returns the settings of a `Filter::Other`, if they have the type `T`.
-    pub fn settings<T: Any>(&self) -> Option<&T> {
-        let Filter::Other(settings) = self else { return None };
-        (&**settings as &dyn Any).downcast_ref()
-    }
-
-    /// Unwraps a conditional filter into the inner filter and its conditions. Any other filter is
-    /// returned with no conditions.
-    pub fn parts(&self) -> (&Filter, &[Alternative]) {
-        match self {
-            Filter::Conditional(conditional) => (&conditional.filter, &conditional.when),
-            other => (other, &[]),
-        }
-    }
-
-    /// Whether the filter protects targets by refusing requests.
-    pub fn protects(&self) -> bool {
-        matches!(self, Filter::Other(settings) if settings.protects())
-    }
-
-    /// Whether the filter keeps state, so that rules with equal settings cannot share one instance.
-    pub fn remembers(&self) -> bool {
-        matches!(self.parts().0, Filter::Other(settings) if settings.remembers())
-    }
-
-    /// The conditions in the filter's `when` and in its settings.
-    fn conditions(&self) -> impl Iterator<Item = &Alternative> {
-        let (filter, when) = self.parts();
-        let own = match filter {
-            Filter::Other(settings) => settings.conditions(),
-            _ => Vec::new(),
-        };
-        when.iter().chain(own)
-    }
-}
-
-/// Header edits: removed first, then set, then added.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HeaderEdits {
-    /// Headers to set, replacing any existing values.
-    pub set: Vec<(String, HeaderText)>,
-    /// Headers to append to any existing values.
-    pub add: Vec<(String, HeaderText)>,
-    /// The names of headers to remove.
-    pub remove: Vec<String>,
-    /// Whether to add the usual security headers to a response that lacks them.
-    pub security: bool,
-}
-
-/// What an edit writes into a header.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HeaderText {
-    /// A constant value.
-    Fixed(String),
-    /// A template that is expanded for each request.
-    Template(Vec<TemplatePart>),
-}
-
-/// What the target sees in place of the received host and path.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rewrite {
-    /// New Host, with optional port.
-    pub host: Option<String>,
-    /// New path; the query stays.
-    pub path: Option<PathRewrite>,
-    /// Whether a rewritten prefix is mapped back in responses: in relative paths, and in the paths
-    /// of cookies.
-    pub map_paths: bool,
-    /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
-    /// or `path`.
-    pub templates: Option<Box<UrlTemplates>>,
-}
-
-/// A new path.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PathRewrite {
-    /// Replaces the whole path.
-    Whole(String),
-    /// Replaces the matched prefix. Invariant: every alternative has a prefix path.
-    Prefix(String),
-}
-
 /// What a rule does with the requests that it matches.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
@@ -323,6 +179,9 @@ pub struct Redirect {
     pub host: Option<String>,
     /// The new port, which takes precedence over any port in the host.
     pub port: Option<u16>,
+    /// Whether the request's port is kept even if the scheme or host changes. Invariant: set only
+    /// without `port`.
+    pub keeps_port: bool,
     /// The new path. `None` keeps the request's path and query. Invariant: `Prefix` only if every
     /// alternative has a prefix path.
     pub path: Option<PathRewrite>,
@@ -331,6 +190,12 @@ pub struct Redirect {
     /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
     /// or `path`.
     pub templates: Option<Box<UrlTemplates>>,
+}
+
+impl FilterSettings for Redirect {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
 }
 
 /// A fixed response.
@@ -342,6 +207,31 @@ pub struct Respond {
     pub headers: Vec<(String, String)>,
     /// The response body.
     pub body: String,
+}
+
+/// Options for how requests are forwarded to a rule's targets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Forwarding {
+    /// Whether each target receives its own name as `Host` (`hostHeader: target`).
+    pub sends_target_host: bool,
+    /// How long a request waits for an available target (`waitForTarget`). Zero if unset.
+    pub wait_for_target: Duration,
+    /// Whether connections to targets are reused (`connections.reuse`).
+    pub reuses_connections: bool,
+    /// Whether TCP, passthrough and WebSocket connections are closed when their target fails its
+    /// health check or is removed (`connections.closeWithTarget`).
+    pub closes_with_target: bool,
+}
+
+impl Default for Forwarding {
+    fn default() -> Self {
+        Forwarding {
+            sends_target_host: false,
+            wait_for_target: Duration::ZERO,
+            reuses_connections: true,
+            closes_with_target: false,
+        }
+    }
 }
 
 /// The timeouts of one request. `Timeouts::NO_LIMIT` disables a timeout.
@@ -378,112 +268,6 @@ impl Default for Timeouts {
             idle: Duration::from_secs(300),
             total: None,
         }
-    }
-}
-
-/// The retry policy of a rule.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Retry {
-    /// The maximum number of attempts, including the first. 1 disables retries.
-    pub attempts: u32,
-    /// The failures that are retried.
-    pub on: Vec<RetryOn>,
-    /// The limit on the extra load from retries.
-    pub budget: RetryBudget,
-}
-
-impl Default for Retry {
-    fn default() -> Self {
-        Retry { attempts: 2, on: vec![RetryOn::ConnectFailure], budget: RetryBudget::default() }
-    }
-}
-
-/// A kind of failure that can be retried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryOn {
-    /// Connecting failed, so nothing was sent.
-    ConnectFailure,
-    /// HTTP/2 REFUSED_STREAM: nothing was processed.
-    RefusedStream,
-    /// The target responded with this status.
-    Status(u16),
-}
-
-/// Limits the retries of a rule to a share of its requests.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RetryBudget {
-    /// The allowed retries as a share of the requests in `window`, from 0.0 to 1.0.
-    pub ratio: f64,
-    /// The retries per second that are allowed regardless of `ratio`.
-    pub min_per_second: u32,
-    /// The period over which requests and retries are counted.
-    pub window: Duration,
-}
-
-impl Default for RetryBudget {
-    fn default() -> Self {
-        RetryBudget { ratio: 0.2, min_per_second: 10, window: Duration::from_secs(10) }
-    }
-}
-
-/// How a node detects unhealthy targets.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Health {
-    /// The active health check, if any.
-    pub active: Option<ActiveHealth>,
-    /// The ejection of targets whose real requests fail.
-    pub outlier: Outlier,
-}
-
-/// The settings of an active health check.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ActiveHealth {
-    /// The kind of probe to send.
-    pub probe: Probe,
-    /// The time between two probes.
-    pub interval: Duration,
-    /// The time after which an unanswered probe fails.
-    pub timeout: Duration,
-    /// The `Host` of the probes. `None` uses the host of the rule's requests.
-    pub host: Option<String>,
-}
-
-/// The kind of probe that an active health check sends.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Probe {
-    /// A GET of this path, which by default passes with a status from 200 to 399.
-    Http(String),
-    /// A `grpc.health.v1` check of this service, which passes with `SERVING`. An empty name checks
-    /// the whole server.
-    Grpc(String),
-    /// A TCP connection, which the target must accept.
-    Tcp,
-}
-
-impl std::fmt::Display for Probe {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Probe::Http(path) => f.write_str(path),
-            Probe::Grpc(service) => write!(f, "grpc:{service}"),
-            Probe::Tcp => f.write_str("tcp"),
-        }
-    }
-}
-
-/// The settings for ejecting targets whose real requests fail.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Outlier {
-    /// The number of consecutive failures that eject a target.
-    pub consecutive: u32,
-    /// The longest ejection. The back-off starts at one second.
-    pub eject_for: Duration,
-    /// The share of targets that may be ejected at once, from 0.0 to 1.0.
-    pub max_ejected: f64,
-}
-
-impl Default for Outlier {
-    fn default() -> Self {
-        Outlier { consecutive: 5, eject_for: Duration::from_secs(30), max_ejected: 0.5 }
     }
 }
 
@@ -547,6 +331,31 @@ impl NodeSelector {
 }
 
 impl Rule {
+    /// Creates a rule that matches all requests, and has the default for every setting.
+    pub fn new(action: Action) -> Rule {
+        Rule {
+            hosts: Vec::new(),
+            alternatives: vec![Alternative::default()],
+            ports: Vec::new(),
+            filters: Vec::new(),
+            action,
+            balance: Balance::default(),
+            balance_options: None,
+            has_bounded_load: false,
+            forwarding: Forwarding::default(),
+            timeouts: Timeouts::default(),
+            retry: Retry::default(),
+            health: Health::default(),
+            limits: Limits::default(),
+            buffering: Buffering::default(),
+            nodes: NodeSelector::default(),
+            is_muted: false,
+            home: None,
+            pools: None,
+            given: None,
+        }
+    }
+
     /// All conditions of the rule, including those in its filters.
     pub fn conditions(&self) -> impl Iterator<Item = &Alternative> {
         self.alternatives.iter().chain(self.filters.iter().flat_map(Filter::conditions))

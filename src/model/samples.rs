@@ -165,33 +165,9 @@ pub fn address(port: u16) -> TargetAddress {
 /// A rule with one target per weight, from port 8080 on.
 pub fn forwarding(weights: &[u32]) -> Rule {
     let targets = (8_080..).zip(weights).map(|(port, weight)| Target {
-        address: address(port),
-        server_name: None,
         weight: *weight,
         region: "fra".to_owned(),
-        latency_hint: None,
-        group: None,
-        http1_only: false,
-        idle_timeout: None,
-        priority: 0,
-        leaving: false,
+        ..Target::new(address(port))
     });
-
-    Rule {
-        hosts: Vec::new(),
-        alternatives: Vec::new(),
-        filters: Vec::new(),
-        action: Action::Forward(targets.collect()),
-        balance: Default::default(),
-        balance_options: None,
-        timeouts: Default::default(),
-        retry: Default::default(),
-        health: Default::default(),
-        limits: Default::default(),
-        buffering: Default::default(),
-        nodes: Default::default(),
-        home: None,
-        pools: None,
-        given: None,
-    }
+    Rule { alternatives: Vec::new(), ..Rule::new(Action::Forward(targets.collect())) }
 }

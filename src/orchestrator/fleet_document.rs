@@ -101,7 +101,7 @@ fn selected_traffic(
     }
 
     let (rules, total) = selected_rules(shared, traffic, ledger, selection, now);
-    let mut overview = Overview::new(traffic, &rules, now);
+    let mut overview = Overview::of_rules(traffic, &rules, now);
     if selection.is_of_targets() && selection.rule.is_empty() {
         shared.records.targets.complete(
             &mut overview,

@@ -1,6 +1,7 @@
 //! The crate `tradewind` exports the released paths and no others. Programs that use only these paths
 //! can embed an orchestrator and choose targets.
 
+mod rules;
 mod signatures;
 
 use std::collections::BTreeSet;

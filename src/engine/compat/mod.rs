@@ -10,6 +10,7 @@ mod next_command;
 pub mod problem;
 pub mod problems;
 pub mod rollout;
+pub mod rules;
 pub mod traffic;
 
 #[cfg(test)]

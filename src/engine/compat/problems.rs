@@ -1,12 +1,13 @@
 //! Released wrappers that convert the engine's `Finding`s into `Problem`s.
 
+use tradewind_model::compat::rule::Rule;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::certificate::{FleetCertificate, ManagedName, Upload};
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::expiry::Expiry;
-use tradewind_model::rule::Rule;
 
 use super::problem::Problem;
+use super::rules::{Rules, current_rules};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_problems;
 use crate::fleet::node_state::Observation;
@@ -22,7 +23,7 @@ use crate::protection::older_jwt;
 use crate::protection::older_nodes::{self, Held};
 use crate::refusals::changes::Versions;
 use crate::traffic::fleet_traffic::FleetTraffic;
-use crate::traffic::overview::{Overview, Rules};
+use crate::traffic::overview::Overview;
 
 /// Returns a problem for each sync source that is failing or silent.
 pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Problem> {
@@ -46,7 +47,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
 
 /// The problems of the rules with traffic.
 pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Problem> {
-    Problem::list(level_problems::level_problems(overview, rules))
+    Problem::list(level_problems::level_problems(overview, &current_rules(rules)))
 }
 
 /// Reports the `holders` of credentials that a former cluster key has certified.
@@ -146,7 +147,13 @@ pub fn relay_problems_of_rule(
     rule: &Rule,
     now: Moment,
 ) -> Vec<Problem> {
-    Problem::list(relay_problems::relay_problems_of_rule(traffic, regions, id, rule, now))
+    Problem::list(relay_problems::relay_problems_of_rule(
+        traffic,
+        regions,
+        id,
+        &rule.current(),
+        now,
+    ))
 }
 
 /// Everything that is wrong with nodes, in no particular order.
@@ -256,7 +263,7 @@ pub fn traffic_problems(
     Problem::list(traffic_problems::traffic_problems(
         overview,
         traffic,
-        rules,
+        &current_rules(rules),
         &Versions::new(),
         now,
     ))

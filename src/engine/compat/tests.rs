@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::compat::rule::Rule;
+use tradewind_model::compat::rule_parts::{Action, Target};
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::Hello;
@@ -17,6 +19,7 @@ use super::formats::check_formats;
 use super::problem::Problem;
 use super::problems::traffic_problems;
 use super::rollout::{decide, judge, slower, worse};
+use super::rules::Rules;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep};
@@ -25,7 +28,7 @@ use crate::rollout::comparison::Verdict;
 use crate::rollout::decision::{Decision, Situation};
 use crate::rollout::figures::{Groups, RolloutTraffic};
 use crate::traffic::fleet_traffic::FleetTraffic;
-use crate::traffic::overview::{Overview, Rules};
+use crate::traffic::overview::Overview;
 
 #[test]
 fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
@@ -46,7 +49,7 @@ fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
 
 #[test]
 fn summaries_without_outcomes_show_a_failing_rule() {
-    let rules = Rules::from([(id("shop"), (version(1), Arc::new(forwarding(&[1]))))]);
+    let rules = Rules::from([(id("shop"), (version(1), Arc::new(released_rule())))]);
     let mut traffic = FleetTraffic::default();
     for second in 0..40 {
         let requests = Requests { answered: 10, failed: if second < 30 { 0 } else { 10 } };
@@ -68,6 +71,26 @@ fn summaries_without_outcomes_show_a_failing_rule() {
     assert_eq!((problems[0].kind, problems[0].since), ("rule_fails", Some(s(30))));
     assert_eq!(traffic.failing_since(&id("shop")), Some(s(30)));
     assert_eq!(traffic.latest_rules(s(40))[&id("shop")], Requests { answered: 20, failed: 20 });
+}
+
+fn released_rule() -> Rule {
+    Rule {
+        hosts: Vec::new(),
+        alternatives: Vec::new(),
+        filters: Vec::new(),
+        action: Action::Forward(vec![Target::from_current(&forwarding(&[1]).targets()[0])]),
+        balance: Default::default(),
+        balance_options: None,
+        timeouts: Default::default(),
+        retry: Default::default(),
+        health: Default::default(),
+        limits: Default::default(),
+        buffering: Default::default(),
+        nodes: Default::default(),
+        home: None,
+        pools: None,
+        given: None,
+    }
 }
 
 /// The sums of five nodes with 100 requests each. The first ones use the new version, with these failures.

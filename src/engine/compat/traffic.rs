@@ -70,7 +70,7 @@ impl FleetTraffic {
     /// The sums over the last whole seconds, at most `WINDOW`, and the time that they cover.
     pub fn recent(&self, now: Moment) -> (Sums, Duration) {
         let Overview { covered, requests, latencies, regions, rules, .. } =
-            Overview::new(self, &Rules::new(), now);
+            Overview::of_rules(self, &Rules::new(), now);
         let flows = rules.keys().flat_map(|id| self.recent_flows(id, now)).collect();
         (Sums { requests, latencies, regions, rules, flows }, covered)
     }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::traffic::TargetCondition;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target::{Target, TargetAddress};
 
 use super::target_problems::{TargetFault, TargetFaultKind, TargetFaults};
@@ -84,9 +83,7 @@ fn users<'a>(
 
     // Add each rule to the users of its faulty targets.
     for (id, (version, rule)) in rules {
-        let is_stranded = LazyCell::new(|| {
-            !RuleExtensions::of(rule).is_muted && !rule.targets().iter().any(works)
-        });
+        let is_stranded = LazyCell::new(|| !rule.is_muted && !rule.targets().iter().any(works));
         for (index, target) in rule.targets().iter().enumerate() {
             let Some(users) = by_target.get_mut(&target.address) else { continue };
             users.rules.push(id);

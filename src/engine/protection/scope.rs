@@ -37,7 +37,8 @@ pub struct ServedHosts {
 
 impl Scope {
     /// The scope of a rule or a site.
-    pub fn of(rule: &Rule) -> Scope {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_rule(rule: &Rule) -> Scope {
         if Passthrough::of(rule).is_some_and(|it| it.carried == Carried::Tcp) {
             return Scope::of_plain_tcp(rule.nodes.clone());
         }

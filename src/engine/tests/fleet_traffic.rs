@@ -53,7 +53,7 @@ fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
             at(second),
         );
     }
-    let sums = Overview::new(&traffic, &Rules::new(), at(130));
+    let sums = Overview::of_rules(&traffic, &Rules::new(), at(130));
     let covered = sums.covered;
     assert_eq!(covered, WINDOW);
     assert_eq!(sums.requests, Requests { answered: 400, failed: 30 });
@@ -63,7 +63,7 @@ fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
     assert_eq!(traffic.recent_flows(&RuleId::parse("shop").unwrap(), at(130)).len(), 2);
     let troubled = traffic.nodes(at(130)).filter(|(_, node)| !node.troubled.is_empty());
     assert_eq!(troubled.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
-    assert_eq!(Overview::new(&traffic, &Rules::new(), at(145)).requests.answered, 0);
+    assert_eq!(Overview::of_rules(&traffic, &Rules::new(), at(145)).requests.answered, 0);
     assert_eq!(traffic.nodes(at(145)).count(), 0, "they are silent");
 }
 

@@ -6,7 +6,6 @@ use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::{Action, Filter};
@@ -45,7 +44,7 @@ fn at(seconds: u64) -> Moment {
 }
 
 fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
-    let overview = Overview::new(traffic, rules, at(now));
+    let overview = Overview::of_rules(traffic, rules, at(now));
     let problems = traffic_problems(&overview, traffic, rules, &Versions::new(), at(now));
     let reduced = Overview::for_problems(traffic, rules, at(now));
     assert_eq!(problems, traffic_problems(&reduced, traffic, rules, &Versions::new(), at(now)));
@@ -85,7 +84,7 @@ fn a_target_that_only_some_nodes_reach_is_not_blamed() {
         traffic.add_summary(&fra, "fra", &second(0, 0, TargetCondition::Used), None, at(now));
         traffic.add_summary(&iad, "iad", &second(0, 2, TargetCondition::Ejected), None, at(now));
     }
-    let overview = Overview::new(&traffic, &rules, at(20));
+    let overview = Overview::of_rules(&traffic, &rules, at(20));
     let states: Vec<&str> = overview.targets.values().map(|one| one.state.as_str()).collect();
     assert_eq!(states, ["ejected", "ok", "draining"]);
     let flow = &overview.flows[&("fra".to_owned(), address(8_080))];
@@ -108,7 +107,7 @@ fn what_one_rule_knows_of_a_target_is_kept_beside_a_rule_without_requests() {
     idle.targets[0].attempts = Attempts::default();
     summary.rules.push(idle);
     traffic.add_summary(&node, "fra", &summary, None, at(1));
-    let overview = Overview::new(&traffic, &rules, at(2));
+    let overview = Overview::of_rules(&traffic, &rules, at(2));
     let how = Failure::Refusal;
     assert_eq!(overview.targets[&address(8_080)].state, TargetState::Unreachable { how });
 }
@@ -119,7 +118,7 @@ fn places_of_another_version_are_not_taken_for_targets() {
     let node = NodeId::parse("fra1").unwrap();
     traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(1));
     rules.values_mut().for_each(|(version, _)| *version = Version::new(8).unwrap());
-    let overview = Overview::new(&traffic, &rules, at(2));
+    let overview = Overview::of_rules(&traffic, &rules, at(2));
     assert!(overview.flows.is_empty());
     assert_eq!(overview.targets[&address(8_080)].state, TargetState::Used);
 }
@@ -167,7 +166,7 @@ fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
             let stream = followers.get(&relay).unwrap().stream.unwrap();
             followers.gone(&relay, stream, at(0));
         }
-        let overview = Overview::new(&traffic, &rules, at(3));
+        let overview = Overview::of_rules(&traffic, &rules, at(3));
         let mut problems = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(3));
         let regions = RelayRegions { followers: &followers, closest: |_, _| None };
         regions.correct_blame(&overview, &mut problems);
@@ -313,7 +312,7 @@ fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
         let planned_downtimes = Vec::from_iter(is_announced.then(|| address(8_080).to_string()));
         let outcomes = OutcomeSummary { planned_downtimes, ..OutcomeSummary::default() };
         traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, Some(&outcomes), at(100));
-        let overview = Overview::new(&traffic, &rules, at(109));
+        let overview = Overview::of_rules(&traffic, &rules, at(109));
         let found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(109));
         assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind.as_str())), [kind]);
     }
@@ -334,7 +333,7 @@ fn a_node_that_fails_at_a_healthy_target_is_not_believed_about_an_unused_one() {
             }
         }
         assert_eq!(
-            Overview::new(&traffic, &rules, at(10)).targets[&address(8_081)].state.as_str(),
+            Overview::of_rules(&traffic, &rules, at(10)).targets[&address(8_081)].state.as_str(),
             state
         );
     }
@@ -464,7 +463,7 @@ fn a_dead_target_is_urgent_if_it_is_the_last_one_and_its_host_is_in_service() {
         let rules = &shop(weights);
         let now = at(30);
         let mut found = traffic_problems(
-            &Overview::new(&traffic, rules, now),
+            &Overview::of_rules(&traffic, rules, now),
             &traffic,
             rules,
             &Versions::new(),
@@ -592,10 +591,9 @@ fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
 
 #[test]
 fn a_node_without_the_port_of_a_rule_does_not_vouch_for_its_target() {
-    let extensions = RuleExtensions { ports: vec!["db".to_owned()], ..RuleExtensions::NONE };
     let mut rules = shop(&[1]);
     let (_, rule) = rules.values_mut().next().unwrap();
-    Arc::make_mut(rule).filters.extend(extensions.into_entry());
+    Arc::make_mut(rule).ports = vec!["db".to_owned()];
 
     let mut down = second(0, 0, TargetCondition::Down);
     down.rules[0].targets[0].attempts = Attempts::default();
@@ -615,7 +613,7 @@ fn a_node_without_the_port_of_a_rule_does_not_vouch_for_its_target() {
             );
             traffic.set_ports(&iad, &[NamedPort::parse(port).unwrap()]);
         }
-        let overview = Overview::new(&traffic, &rules, at(20));
+        let overview = Overview::of_rules(&traffic, &rules, at(20));
         assert_eq!(overview.targets[&address(8_080)].state.as_str(), expected);
     }
 }

@@ -77,7 +77,7 @@ fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
         let summary =
             TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
         traffic.add_summary(&NodeId::parse("sin1").unwrap(), "sin", &summary, None, NOW);
-        let overview = Overview::new(&traffic, &Rules::new(), later);
+        let overview = Overview::of_rules(&traffic, &Rules::new(), later);
         let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
         let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
         let notices =

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{Balance, Target, TargetAddress};
 
 use super::overview::{Overview, Rules};
@@ -21,7 +20,7 @@ pub(crate) fn advice<'r>(
 ) -> BTreeMap<&'r TargetAddress, String> {
     let mut advice = BTreeMap::new();
     for (id, (_, rule)) in rules {
-        if !matches!(rule.balance, Balance::Hash(_)) || RuleExtensions::of(rule).has_bounded_load {
+        if !matches!(rule.balance, Balance::Hash(_)) || rule.has_bounded_load {
             continue;
         }
 

@@ -152,7 +152,8 @@ impl Failure {
 
 impl Overview {
     /// Builds the overview of `rules`, together with the totals of the fleet.
-    pub fn new(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_rules(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let sums = traffic.rules.iter().filter_map(|(id, row)| Some((id.clone(), row.sums(now)?)));
         Overview {
             rules: sums.collect(),

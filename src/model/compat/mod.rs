@@ -6,3 +6,5 @@
 pub mod former_names;
 pub mod from_node;
 mod methods;
+pub mod rule;
+pub mod rule_parts;

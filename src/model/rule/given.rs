@@ -97,20 +97,21 @@ impl GivenTimeouts {
     }
 }
 
-impl GivenRetry {
-    /// Fills unset retry settings with their defaults.
-    pub fn complete(&self) -> Retry {
+impl Retry {
+    /// Creates a policy with these settings, and the defaults for all others.
+    pub fn from_given(given: &GivenRetry) -> Retry {
         let defaults = Retry::default();
         let budget = RetryBudget {
-            ratio: self.ratio.unwrap_or(defaults.budget.ratio),
-            min_per_second: self.min_per_second.unwrap_or(defaults.budget.min_per_second),
-            window: self.window.unwrap_or(defaults.budget.window),
+            ratio: given.ratio.unwrap_or(defaults.budget.ratio),
+            min_per_second: given.min_per_second.unwrap_or(defaults.budget.min_per_second),
+            window: given.window.unwrap_or(defaults.budget.window),
         };
 
         Retry {
-            attempts: self.attempts.unwrap_or(defaults.attempts),
-            on: if self.on.is_empty() { defaults.on } else { self.on.clone() },
+            attempts: given.attempts.unwrap_or(defaults.attempts),
+            on: if given.on.is_empty() { defaults.on } else { given.on.clone() },
             budget,
+            ..defaults
         }
     }
 }
@@ -133,7 +134,7 @@ mod tests {
         let timeouts = both.timeouts.complete();
         assert_eq!(timeouts.request, Duration::from_secs(60));
         assert_eq!(timeouts.idle, Timeouts::NO_LIMIT);
-        assert_eq!(both.retry.complete(), Retry { attempts: 5, ..Retry::default() });
+        assert_eq!(Retry::from_given(&both.retry), Retry { attempts: 5, ..Retry::default() });
         assert_eq!(Given::default().or(&site), site);
     }
 }

@@ -113,6 +113,22 @@ impl PoolName {
     }
 }
 
+impl UsedPools {
+    /// The number that identifies the target at `index` in a rule with these pools, or with none.
+    pub(crate) fn place_of(pools: Option<&UsedPools>, index: usize) -> u32 {
+        let origin = pools.and_then(|pools| pools.origins.get(index));
+        origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.place)
+    }
+
+    /// The inverse of `place_of`.
+    pub(crate) fn index_of(pools: Option<&UsedPools>, place: u32) -> Option<usize> {
+        match pools {
+            Some(pools) => pools.origins.iter().position(|origin| origin.place == place),
+            None => usize::try_from(place).ok(),
+        }
+    }
+}
+
 impl Target {
     /// Whether the target comes from a pool.
     pub fn is_from_pool(&self) -> bool {
@@ -142,17 +158,12 @@ impl Rule {
 
     /// The number that identifies the target at `index` in traffic summaries.
     pub fn place_of(&self, index: usize) -> u32 {
-        let origin = self.pools.as_ref().and_then(|pools| pools.origins.get(index));
-        origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.place)
+        UsedPools::place_of(self.pools.as_deref(), index)
     }
 
     /// Looks up a target by its number in a traffic summary. This is the inverse of `place_of`.
     pub fn target_at(&self, place: u32) -> Option<&Target> {
-        let index = match &self.pools {
-            Some(pools) => pools.origins.iter().position(|origin| origin.place == place)?,
-            None => usize::try_from(place).ok()?,
-        };
-        self.targets().get(index)
+        self.targets().get(UsedPools::index_of(self.pools.as_deref(), place)?)
     }
 
     /// Records whether the rule's `home` is `region`, the region of the activating node.

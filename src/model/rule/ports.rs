@@ -6,7 +6,6 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::rule::extensions::RuleExtensions;
 use crate::rule::{Action, Rule};
 use crate::words;
 
@@ -71,8 +70,10 @@ impl RulePorts {
 
     /// The ports at which `rule` applies.
     pub fn of(rule: &Rule) -> RulePorts {
-        let names = RuleExtensions::of(rule).ports.clone();
-        RulePorts::new(names, matches!(rule.action, Action::Site | Action::Maintenance(_)))
+        RulePorts::new(
+            rule.ports.clone(),
+            matches!(rule.action, Action::Site | Action::Maintenance(_)),
+        )
     }
 
     /// The names of the ports. Yields nothing for `RulePorts::Every`.
@@ -107,12 +108,11 @@ impl RulePorts {
 /// the rule's targets.
 pub fn gets_traffic(rule: &Rule, region: &str, own_ports: &[NamedPort]) -> bool {
     let ports = RulePorts::of(rule);
-    let extensions = RuleExtensions::of(rule);
 
     ports.has(None)
         || ports.names().any(|name| own_ports.iter().any(|own| own.has_name(name)))
         || rule.pools.is_some()
-        || rule.targets().iter().any(|target| extensions.is_relayed_by(target, region))
+        || rule.targets().iter().any(|target| target.is_relayed_by(region))
 }
 
 impl NamedPort {

@@ -9,11 +9,14 @@ use crate::words;
 /// The `server_name` placeholder for the name in the `Host` header that the target receives.
 pub const NAME_OF_HOST: &str = "{host}";
 
+/// The value of `via` for a target with `has_fallback`.
+pub const VIA_FALLBACK: &str = "fallback";
+
 /// The prefix of `TargetAddress::host` that marks a TCP target. Only the methods of that type
 /// interpret it.
 ///
-/// A prefix is used because `Scheme` is released API, and cannot gain a variant. A new scheme type
-/// would require a copy of `Rule`, and of everything that holds a rule.
+/// A prefix is used because `Scheme` and `TargetAddress` are released API and cannot change. Too
+/// many other released types contain an address for `compat` to have its own copy.
 const TCP_PREFIX: &str = "tcp://";
 
 /// An upstream address that a rule forwards to.
@@ -45,6 +48,33 @@ pub struct Target {
     /// Whether the target is being phased out. While other targets are available, it receives only
     /// requests whose sticky cookie names it.
     pub leaving: bool,
+    /// Whether a node that cannot reach the target uses a relay in the target's region
+    /// (`via: fallback`).
+    pub has_fallback: bool,
+}
+
+impl Target {
+    /// Creates a target that has the default for every setting.
+    pub fn new(address: TargetAddress) -> Target {
+        Target {
+            address,
+            server_name: None,
+            weight: 1,
+            region: String::new(),
+            latency_hint: None,
+            group: None,
+            http1_only: false,
+            idle_timeout: None,
+            priority: 0,
+            leaving: false,
+            has_fallback: false,
+        }
+    }
+
+    /// Whether the relays of this region forward the requests of other nodes to the target.
+    pub fn is_relayed_by(&self, region: &str) -> bool {
+        self.address.via.as_deref() == Some(region) || self.has_fallback && self.region == region
+    }
 }
 
 /// Scheme and authority of a target: its identity across rules and nodes.

@@ -73,7 +73,6 @@ impl UrlTemplates {
 
 impl Rule {
     /// Whether any template uses a capture group from its filter's `when`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn uses_groups_of_when(&self) -> bool {
         self.filters.iter().flat_map(Filter::template_parts).any(|part| part.scope().is_some())
     }

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto;
@@ -61,10 +60,9 @@ impl LocalNode {
     fn relayed(&self, data: &[u8]) -> Option<Rule> {
         // The version may have been rejected because decoding it panics.
         let mut rule = catch_unwind(|| decode_rule_data(data).ok()).ok()??;
-        let extensions = RuleExtensions::of(&rule).clone();
         let Action::Forward(targets) = &mut rule.action else { return None };
 
-        targets.retain(|target| extensions.is_relayed_by(target, &self.region));
+        targets.retain(|target| target.is_relayed_by(&self.region));
         targets.retain(|Target { address, .. }| {
             let is_allowed = self.refused_address(address).is_none();
             if !is_allowed {

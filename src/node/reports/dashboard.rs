@@ -586,7 +586,7 @@ fn selected_rules(
     });
     let rules: Rules = listed.collect();
 
-    let mut overview = Overview::new(traffic, &rules, now);
+    let mut overview = Overview::of_rules(traffic, &rules, now);
     if selection.is_of_targets() {
         let idle = found.iter().filter(|id| !rules.contains_key(id));
         for route in idle.filter_map(|id| routes.route(id)) {

@@ -24,7 +24,7 @@ impl LastSiteSummary {
                 .filter(|route| !matches!(route.rule.action, Action::Ready(_) | Action::Drain(_)));
             *summary = Arc::new(SiteSummary::new(
                 sites.map(|site| (site.created, &site.id, &*site.rule)),
-                rules.map(|route| (Scope::of(&route.rule), RulePorts::of(&route.rule))),
+                rules.map(|route| (Scope::of_rule(&route.rule), RulePorts::of(&route.rule))),
             ));
             *summarized = Arc::downgrade(routes);
         }

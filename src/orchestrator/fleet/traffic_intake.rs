@@ -208,7 +208,7 @@ mod tests {
     }
 
     fn answered(traffic: &FleetTraffic) -> u64 {
-        Overview::new(traffic, &Rules::new(), s(2)).requests.answered
+        Overview::of_rules(traffic, &Rules::new(), s(2)).requests.answered
     }
 
     #[test]

@@ -143,7 +143,7 @@ impl NeverMatching {
 impl State {
     fn index_record(&mut self, record: &Record) {
         match record.body.data().and_then(|data| decode_rule_data(data).ok()) {
-            Some(rule) => self.shadowing.set(&record.id, &rule, record.created),
+            Some(rule) => self.shadowing.insert(&record.id, &rule, record.created),
             None => self.shadowing.remove(&record.id),
         }
     }

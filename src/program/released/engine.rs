@@ -96,7 +96,7 @@ pub mod known_heads {
 
 pub mod level_problems {
     pub use tradewind_engine::compat::problems::level_problems;
-    pub use tradewind_engine::problems::level_problems::standbys_in_use;
+    pub use tradewind_engine::compat::rules::standbys_in_use;
 }
 
 pub mod log_copy {
@@ -119,9 +119,8 @@ pub mod node_state {
 }
 
 pub mod overview {
-    pub use tradewind_engine::traffic::overview::{
-        Failure, Overview, Rules, TargetOverview, TargetState,
-    };
+    pub use tradewind_engine::compat::rules::Rules;
+    pub use tradewind_engine::traffic::overview::{Failure, Overview, TargetOverview, TargetState};
 }
 
 pub mod port {

@@ -160,8 +160,9 @@ pub mod peer {
 }
 
 pub mod pool {
+    pub use tradewind_model::compat::rule_parts::Pool;
     pub use tradewind_model::rule::pool::{
-        Home, NO_ENDPOINTS_HOST, POOL_NAME_BYTES, POOLS_FORMAT, POOLS_PER_RULE, Pool, PoolEntry,
+        Home, NO_ENDPOINTS_HOST, POOL_NAME_BYTES, POOLS_FORMAT, POOLS_PER_RULE, PoolEntry,
         PoolName, TargetOrigin, UsedPools,
     };
 }
@@ -227,12 +228,15 @@ pub mod rollout {
 }
 
 pub mod rule {
+    pub use tradewind_model::compat::rule::Rule;
+    pub use tradewind_model::compat::rule_parts::{
+        Action, ActiveHealth, Health, Redirect, Retry, Target,
+    };
     pub use tradewind_model::rule::{
-        Action, ActiveHealth, Alternative, Balance, BalanceOptions, Buffering, ClientScheme,
-        ConditionalFilter, Filter, FilterSettings, HashKey, HeaderEdits, HeaderText, Health,
-        HostPattern, Limits, NodeSelector, Outlier, PathMatch, PathRewrite, Probe, RULE_FORMAT,
-        Redirect, RequestValue, Respond, Retry, RetryBudget, RetryOn, Rewrite, Rule, Scheme,
-        Target, TargetAddress, TemplatePart, Timeouts, UrlTemplates, same,
+        Alternative, Balance, BalanceOptions, Buffering, ClientScheme, ConditionalFilter, Filter,
+        FilterSettings, HashKey, HeaderEdits, HeaderText, HostPattern, Limits, NodeSelector,
+        Outlier, PathMatch, PathRewrite, Probe, RULE_FORMAT, RequestValue, Respond, RetryBudget,
+        RetryOn, Rewrite, Scheme, TargetAddress, TemplatePart, Timeouts, UrlTemplates, same,
     };
 }
 
@@ -253,7 +257,8 @@ pub mod sync_source {
 }
 
 pub mod target {
-    pub use tradewind_model::rule::target::{Scheme, Target, TargetAddress};
+    pub use tradewind_model::compat::rule_parts::Target;
+    pub use tradewind_model::rule::target::{Scheme, TargetAddress};
 }
 
 pub mod template {

@@ -103,8 +103,8 @@ pub mod hash {
 }
 
 pub mod levels {
-    pub use tradewind_routing::balance::levels::{LeftOut, Level, Levels, weights};
-    pub use tradewind_routing::compat::keeps_client;
+    pub use tradewind_routing::balance::levels::{LeftOut, Level, Levels};
+    pub use tradewind_routing::compat::{keeps_client, weights};
 }
 
 pub mod matcher {
@@ -131,7 +131,8 @@ pub mod pick {
 }
 
 pub mod pools {
-    pub use tradewind_routing::pools::{PoolUsers, Pools};
+    pub use tradewind_routing::compat::Pools;
+    pub use tradewind_routing::pools::PoolUsers;
 }
 
 pub mod prior {
@@ -152,12 +153,13 @@ pub mod readings {
 }
 
 pub mod regex_sizes {
-    pub use tradewind_routing::matching::regex_sizes::{RegexSizes, of_rule};
+    pub use tradewind_routing::compat::regex_bytes as of_rule;
+    pub use tradewind_routing::matching::regex_sizes::RegexSizes;
 }
 
 pub mod rejected {
-    pub use tradewind_routing::compat::rejected;
-    pub use tradewind_routing::matching::rejected::{Mismatch, Rejected, is_for_host};
+    pub use tradewind_routing::compat::{is_for_host, rejected};
+    pub use tradewind_routing::matching::rejected::{Mismatch, Rejected};
 }
 
 pub mod selector {
@@ -166,7 +168,8 @@ pub mod selector {
 }
 
 pub mod sets {
-    pub use tradewind_routing::balance::sets::{SetName, SetNumber, number};
+    pub use tradewind_routing::balance::sets::{SetName, SetNumber};
+    pub use tradewind_routing::compat::number;
 }
 
 pub mod shadowing {
@@ -178,5 +181,5 @@ pub mod sticky {
 }
 
 pub mod table {
-    pub use tradewind_routing::matching::table::{Matched, Route, Table};
+    pub use tradewind_routing::compat::{Matched, Route, Table};
 }

@@ -18,18 +18,16 @@ use tradewind_import::translation::{Import, Imported, port_of};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
 use tradewind_model::rule::condition::Party;
-use tradewind_model::rule::extensions::{REQUESTED_PORT, RuleExtensions};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Action, Alternative, FilterSettings, Rule};
-use tradewind_rules::filters::kinds::abort::Abort;
+use tradewind_model::rule::{Alternative, CheckOptions, FilterSettings, Rule};
 use tradewind_rules::filters::kinds::access_log::AccessLogSettings;
-use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
 use tradewind_rules::filters::kinds::group_headers::GroupHeaders;
-use tradewind_rules::filters::{CertificateAuth, ForwardAuth, Mirror, kinds};
+use tradewind_rules::filters::{CertificateAuth, kinds};
 use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::wire::format::formats_used;
 use tradewind_rules::wire::protection::format_already_lacking;
 
 use super::fallbacks::{RuleRefusal, closed, edited};
@@ -50,7 +48,7 @@ const PEERS_FORMAT: u32 = kinds::client_certificate::KIND.format;
 const PASSTHROUGH_FORMAT: u32 = kinds::passthrough::KIND.format;
 const ACCESS_LOG_FORMAT: u32 = kinds::access_log::KIND.format;
 /// The rule format that added `port`, `scheme` and `statuses` to health checks.
-const CHECK_OPTIONS_FORMAT: u32 = CLIENT_HEADERS_FORMAT;
+const CHECK_OPTIONS_FORMAT: u32 = 10;
 /// The rule format that added `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
 const AUTH_FIELDS_FORMAT: u32 = 16;
 /// The rule format that added `tcp` and named ports.
@@ -322,56 +320,38 @@ impl Releases {
     }
 }
 
-/// The formats that the fleet must support for a rule to be written unchanged.
+/// The formats that decide in which form a rule is written.
 fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
-    let rule = &one.rule.rule;
-    let needs = [
-        (POOLS_FORMAT, one.substitute.is_some()),
-        (TARGET_TLS_FORMAT, TargetTrust::of(rule).is_some()),
-        (CLIENT_HEADERS_FORMAT, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(rule)),
-        (PEERS_FORMAT, checks_peers(rule)),
-        (PASSTHROUGH_FORMAT, Passthrough::of(rule).is_some()),
-        (ACCESS_LOG_FORMAT, has_filter::<AccessLogSettings>(rule)),
-        (CHECK_OPTIONS_FORMAT, has_check_options(rule) || target_options::are_used(rule)),
-        (target_options::FORMAT, target_options::are_used(rule)),
-        (AUTH_FIELDS_FORMAT, has_auth_fields(rule)),
-        (PORTS_FORMAT, needs_ports(one)),
-        (MIRROR_FORMAT, has_filter::<Mirror>(rule) || has_filter::<Abort>(rule)),
-        (MIRROR_FORMAT, has_filter::<GroupHeaders>(rule)),
-        (
-            MIRROR_FORMAT,
-            matches!(&rule.action, Action::Redirect(it) if it.port == Some(REQUESTED_PORT)),
-        ),
-    ];
-    needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
+    // For older formats, the importer either has a substitute or no other form at all.
+    let mut formats = formats_used(&one.rule.data).split_off(&TARGET_TLS_FORMAT);
+    if one.substitute.is_some() {
+        formats.insert(POOLS_FORMAT);
+    }
+    // A simplified health check may need `statuses`.
+    if formats.contains(&target_options::FORMAT) {
+        formats.insert(CHECK_OPTIONS_FORMAT);
+    }
+    formats.into_iter()
 }
 
 fn needs_ports(one: &Imported) -> bool {
-    let rule = &one.rule.rule;
-    let targets = if let Action::Pool(pool) = &rule.action { &pool.targets[..] } else { &[] };
-    !RuleExtensions::of(rule).ports.is_empty()
-        || Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp())
-        || targets.iter().any(|target| target.address.is_tcp())
+    formats_used(&one.rule.data).contains(&PORTS_FORMAT)
 }
 
 /// Removes `match.ports`, which earlier releases lack, from a site that lists only the ordinary
 /// ports. Returns `None` for any other ports.
 fn site_for_every_port(site: &ParsedRule) -> Option<ParsedRule> {
-    if RuleExtensions::of(&site.rule).ports != [DEFAULT_PORT] {
+    if site.rule.ports != [DEFAULT_PORT] {
         return None;
     }
     edited(&site.id, &site.data, |data| drop(take(&mut data["match"], "ports")))
 }
 
 fn has_check_options(rule: &Rule) -> bool {
-    let options = &RuleExtensions::of(rule).check;
-    options.port.is_some() || options.scheme.is_some() || !options.statuses.is_empty()
-}
-
-fn has_auth_fields(rule: &Rule) -> bool {
-    let mut services = rule.filters.iter().filter_map(|it| it.parts().0.settings::<ForwardAuth>());
-    services.any(|it| it.sign_in.is_some())
-        || CertificateAuth::of(rule).any(|it| !it.common_names.is_empty())
+    rule.health.active.as_ref().is_some_and(|check| {
+        let CheckOptions { port, scheme, statuses, .. } = &check.options;
+        port.is_some() || scheme.is_some() || !statuses.is_empty()
+    })
 }
 
 /// Rewrites a filter for releases without `commonNames` and `signInUrl`.
@@ -442,7 +422,10 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, C
         TARGET_TLS_FORMAT => {
             route_probe(Some(json!({ "targetTls": { "insecureSkipVerify": true } })))
         }
-        CLIENT_HEADERS_FORMAT => site(json!([{ "access": deny_all() }, { "clientHeaders": {} }])),
+        // The formats in between are treated like the next one that has a probe.
+        ..=CLIENT_HEADERS_FORMAT => {
+            site(json!([{ "access": deny_all() }, { "clientHeaders": {} }]))
+        }
         PEERS_FORMAT => site(json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }])),
         PASSTHROUGH_FORMAT => route_probe(Some(json!({ "passthrough": {} }))),
         ACCESS_LOG_FORMAT => site(json!([{ "accessLog": { "off": true } }])),

@@ -3,27 +3,9 @@
 
 use serde_json::{Value, json};
 use tradewind_import::translation::Imported;
-use tradewind_model::rule::Rule;
-use tradewind_model::rule::extensions::RuleExtensions;
-use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_rules::filters::{ForwardAuth, SignInUrl};
+use tradewind_rules::filters::SignInUrl;
 
 pub(super) const FORMAT: u32 = 19;
-
-pub(super) fn are_used(rule: &Rule) -> bool {
-    let RuleExtensions { check, standby_check, forwarding, .. } = RuleExtensions::of(rule);
-    let mut sign_in_urls = rule
-        .filters
-        .iter()
-        .filter_map(|it| it.parts().0.settings::<ForwardAuth>()?.sign_in.as_ref());
-
-    forwarding.sends_target_host
-        || standby_check.is_some()
-        || check.has_dialogue()
-        || !check.headers.is_empty()
-        || Passthrough::of(rule).is_some_and(|it| it.answers_postgres)
-        || sign_in_urls.any(|url| SignInUrl::uses_path_or_method(url.as_str()))
-}
 
 /// Removes the fields of format 19 from a rule. `knows_statuses` is true if the fleet supports
 /// `health.active.statuses`.

@@ -223,7 +223,7 @@ impl Tester {
         self.upstream(target)
             .check
             .as_deref()
-            .filter(|it| it.health.probe != Probe::Tcp || it.options.has_dialogue())
+            .filter(|it| it.health.probe != Probe::Tcp || it.health.options.has_dialogue())
     }
 
     fn host(&self) -> Option<&str> {

@@ -64,7 +64,7 @@ async fn follow_plan(
 ) -> Result<Response<ProxyBody>, RequestFailure> {
     let worker = &exchange.worker;
     let target = target_wait::first_target_unless_waiting(route, exchange, now);
-    let is_hedged = route.payload.policy.hedge == Some(true)
+    let is_hedged = route.payload.policy.retry.hedge == Some(true)
         && target.is_some()
         && hedge::applies(&route.payload, exchange, &body);
 

@@ -43,8 +43,8 @@ pub(super) fn prepare<'r>(
     let policy = &rule.policy;
     let method = &parts.method;
     let is_empty = body.is_end_stream();
-    let is_named = policy.retry_methods.iter().any(|name| name == method.as_str());
-    let is_call = (is_named || !policy.grpc_statuses.is_empty()) && grpc::is_call(parts);
+    let is_named = policy.retry.methods.iter().any(|name| name == method.as_str());
+    let is_call = (is_named || !policy.retry.grpc_statuses.is_empty()) && grpc::is_call(parts);
 
     // Classify how safe a repeat is. RFC 9110, section 9.2.2, defines the idempotent methods.
     let kind = match *method {
@@ -62,7 +62,7 @@ pub(super) fn prepare<'r>(
         has_default_attempts: policy.has_default_attempts,
         has_default_on: policy.has_default_retry_on,
         has_fixed_order: policy.balance == Balance::First,
-        grpc_statuses: if is_call { &policy.grpc_statuses } else { &[] },
+        grpc_statuses: if is_call { &policy.retry.grpc_statuses } else { &[] },
         connect_timeout: policy.timeouts.connect,
         waits_for_target: !policy.forwarding.wait_for_target.is_zero(),
         budget: &rule.stats.budget,

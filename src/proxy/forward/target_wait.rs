@@ -257,7 +257,7 @@ fn with_present_targets(worker: &Worker, route: &ActiveRoute) -> Option<Arc<Acti
     let present = worker.routes.load().route(&route.id)?.clone();
     let admits_the_same = present.rule.hosts == route.rule.hosts
         && present.rule.alternatives == route.rule.alternatives
-        && present.rule.listed_filters().eq(route.rule.listed_filters());
+        && present.rule.filters == route.rule.filters;
     if !admits_the_same
         || !present.forwards()
         || !Arc::ptr_eq(&present.payload.stats, &route.payload.stats)

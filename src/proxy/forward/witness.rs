@@ -83,7 +83,7 @@ fn after_departures(
 ) -> Option<Vec<usize>> {
     let method = &exchange.parts.method;
     let is_read =
-        method.is_safe() || rule.policy.retry_methods.iter().any(|it| it == method.as_str());
+        method.is_safe() || rule.policy.retry.methods.iter().any(|it| it == method.as_str());
     let cells = rule.cells();
     let suspect = cells.own(&rule.upstreams[chosen].known.cell)?;
 

@@ -10,7 +10,6 @@ use std::fmt::Write;
 use http::header::{HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::{Action, PathRewrite, Redirect};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::Matched;
@@ -122,6 +121,7 @@ pub(super) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<Proxy
         scheme: Some("https".to_owned()),
         host: None,
         port: Some(port),
+        keeps_port: false,
         path: None,
         status: StatusCode::PERMANENT_REDIRECT.as_u16(),
         templates: None,
@@ -177,9 +177,10 @@ impl<'r> RedirectUrl<'r> {
             let is_same_origin = rule.host.is_none() && scheme == url.scheme;
             if is_same_origin { url.authority.port() } else { None }
         };
-        let port = match rule.port {
-            Some(REQUESTED_PORT) => url.authority.port(),
-            given => given.or(named).or_else(kept_port),
+        let port = if rule.keeps_port {
+            url.authority.port()
+        } else {
+            rule.port.or(named).or_else(kept_port)
         };
 
         // Choose the path and the query. `*` becomes `/`, because it is not a path: it addresses

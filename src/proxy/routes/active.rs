@@ -514,7 +514,9 @@ impl Upstream {
     /// Whether the target's health check selects a role, such as a database's primary, and has no
     /// result yet.
     pub(crate) fn awaits_role(&self) -> bool {
-        self.check.as_ref().is_some_and(|check| check.options.selects_role && check.is_unchecked())
+        self.check
+            .as_ref()
+            .is_some_and(|check| check.health.options.selects_role && check.is_unchecked())
     }
 
     /// Whether the health check shows that the target is out of service on purpose.

@@ -24,7 +24,6 @@ use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::ActiveHealth;
-use tradewind_model::rule::extensions::CheckOptions;
 use tradewind_routing::balance::TargetCell;
 use tradewind_routing::readiness::Usability;
 
@@ -42,7 +41,8 @@ pub(crate) struct TargetCheck {
     /// The probe settings. Their `host` is always `None`, because each probe uses an entry of
     /// `hosts`.
     pub(crate) health: ActiveHealth,
-    pub(crate) options: CheckOptions,
+    /// Whether a probe starts with a PROXY header.
+    pub(crate) announces: bool,
     /// Whether the check is for a single host that a rule names in `health.active.host`.
     is_host_given: bool,
     /// The hosts to which the check's result applies. The key `None` means the target's own

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::extensions::{Forwarding, RuleExtensions};
+use tradewind_model::rule::Forwarding;
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
@@ -34,12 +34,6 @@ pub struct RulePolicy {
     pub(crate) has_default_attempts: bool,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub(crate) has_default_retry_on: bool,
-    /// `retry.hedge`, if the rule or one of its sites has it.
-    pub(crate) hedge: Option<bool>,
-    /// `retry.methods`, if the rule or one of its sites has it.
-    pub(crate) retry_methods: Vec<String>,
-    /// The codes of `retry.grpcStatuses`, if the rule or one of its sites has it.
-    pub(crate) grpc_statuses: Vec<u16>,
     pub(crate) outlier: Outlier,
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
@@ -86,26 +80,18 @@ pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 impl RulePolicy {
     fn of(id: &RuleId, rule: &Rule, sources: &AuthSources) -> RulePolicy {
         let filters = filters::activate(id, &rule.filters);
-        let extensions = RuleExtensions::of(rule);
 
         RulePolicy {
             balance: rule.balance.clone(),
-            has_bounded_load: extensions.has_bounded_load,
-            forwarding: extensions.forwarding,
-            timeouts: with_wait(
-                rule.timeouts.clone(),
-                rule.given.as_deref(),
-                &extensions.forwarding,
-            ),
+            has_bounded_load: rule.has_bounded_load,
+            forwarding: rule.forwarding,
+            timeouts: with_wait(rule.timeouts.clone(), rule.given.as_deref(), &rule.forwarding),
             has_default_connect: rule.timeouts.connect == Timeouts::default().connect
                 && rule.given.as_ref().is_none_or(|given| given.timeouts.connect.is_none()),
             retry: rule.retry.clone(),
             has_default_attempts: rule.retry.attempts == Retry::default().attempts
                 && rule.given.as_ref().is_none_or(|given| given.retry.attempts.is_none()),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
-            hedge: extensions.hedge,
-            retry_methods: extensions.retry_methods.clone(),
-            grpc_statuses: extensions.grpc_statuses.clone(),
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),
@@ -123,6 +109,8 @@ impl RulePolicy {
     /// Whether `rule` has the same settings as this policy.
     fn is_of(&self, rule: &Rule) -> bool {
         self.balance == rule.balance
+            && self.has_bounded_load == rule.has_bounded_load
+            && self.forwarding == rule.forwarding
             && self.timeouts == rule.timeouts
             && self.retry == rule.retry
             && self.outlier == rule.health.outlier
@@ -190,12 +178,14 @@ impl RulePolicy {
             forwarding: first.forwarding,
             timeouts: with_wait(given.timeouts.complete(), Some(&given), &first.forwarding),
             has_default_connect: given.timeouts.connect.is_none(),
-            retry: given.retry.complete(),
+            retry: Retry {
+                hedge: settings.iter().find_map(|level| level.retry.hedge),
+                methods: first_given(levels.iter().map(|level| &level.retry.methods)),
+                grpc_statuses: first_given(levels.iter().map(|level| &level.retry.grpc_statuses)),
+                ..Retry::from_given(&given.retry)
+            },
             has_default_attempts: given.retry.attempts.is_none(),
             has_default_retry_on: given.retry.on.is_empty(),
-            hedge: settings.iter().find_map(|level| level.hedge),
-            retry_methods: first_given(levels.iter().map(|level| &level.retry_methods)),
-            grpc_statuses: first_given(levels.iter().map(|level| &level.grpc_statuses)),
             outlier: first.outlier.clone(),
             limits: Limits {
                 max_in_flight: own.and_then(|own| own.limits.max_in_flight),
@@ -298,28 +288,34 @@ const RECENT_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::rule::{Action, Alternative, Health, NodeSelector, Respond};
+    use tradewind_model::rule::{Action, Respond};
 
     use super::*;
 
     fn rule(attempts: u32) -> Rule {
         let respond = Respond { status: 200, headers: Vec::new(), body: String::new() };
-        Rule {
-            hosts: Vec::new(),
-            alternatives: vec![Alternative::default()],
-            filters: Vec::new(),
-            action: Action::Respond(respond),
-            balance: Balance::default(),
-            balance_options: None,
-            timeouts: Timeouts::default(),
-            retry: Retry { attempts, ..Retry::default() },
-            health: Health::default(),
-            limits: Limits::default(),
-            buffering: Buffering::default(),
-            nodes: NodeSelector::default(),
-            home: None,
-            pools: None,
-            given: None,
+        let retry = Retry { attempts, ..Retry::default() };
+        Rule { retry, ..Rule::new(Action::Respond(respond)) }
+    }
+
+    #[test]
+    fn rules_with_different_settings_share_no_policy() {
+        let mut recent = RecentPolicies::default();
+        let id = RuleId::parse("a").unwrap();
+        let sources = AuthSources::default();
+        let plain = recent.of(&id, &rule(1), &sources);
+
+        let changes: [fn(&mut Rule); 5] = [
+            |rule| rule.has_bounded_load = true,
+            |rule| rule.forwarding.sends_target_host = true,
+            |rule| rule.retry.hedge = Some(true),
+            |rule| rule.retry.methods.push("POST".to_owned()),
+            |rule| rule.retry.grpc_statuses.push(14),
+        ];
+        for change in changes {
+            let mut changed = rule(1);
+            change(&mut changed);
+            assert!(!Arc::ptr_eq(&plain, &recent.of(&id, &changed, &sources)), "{changed:?}");
         }
     }
 

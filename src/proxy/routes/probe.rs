@@ -54,7 +54,7 @@ pub(crate) async fn probe(check: &HostCheck, pool: &Rc<ConnectionPool>, clock: C
 /// because such a port of a gRPC server usually speaks HTTP/1.1.
 fn probed_endpoint(check: &TargetCheck) -> Endpoint {
     let mut endpoint = check.endpoint.clone();
-    let options = &check.options;
+    let options = &check.health.options;
     let own = &*endpoint.address;
 
     let has_tls =
@@ -69,7 +69,7 @@ fn probed_endpoint(check: &TargetCheck) -> Endpoint {
 
     let port = options.port.unwrap_or(own.port);
     endpoint.address = Arc::new(TargetAddress { scheme, port, ..own.clone() });
-    endpoint.announces = options.announces;
+    endpoint.announces = check.announces;
     endpoint
 }
 
@@ -89,18 +89,18 @@ async fn probe_host(
     let connected = |round_trip| check.connected(round_trip, clock.now());
 
     match &check.health.probe {
-        Probe::Tcp if check.options.has_dialogue() => {
+        Probe::Tcp if check.health.options.has_dialogue() => {
             let (lease, round_trip) = pool.open_for_one_exchange(endpoint, true).await?;
             round_trip.into_iter().for_each(connected);
             let (stream, _) = lease.into_stream().ok_or(RequestFailure::Internal)?;
-            tcp_dialogue::run(stream, &check.options, deadline).await
+            tcp_dialogue::run(stream, &check.health.options, deadline).await
         }
         Probe::Tcp => Ok(pool.reach(endpoint).await.map(connected)?),
         Probe::Http(path) => {
             let request = request(endpoint, host, Method::GET, path).header(ACCEPT, "*/*");
             let request = with_headers(request, check).body(RequestBody::empty(&progress));
             let status = send(endpoint, request, pool, connected).await?.0.status();
-            if check.options.passes(status.as_u16()) {
+            if check.health.options.passes(status.as_u16()) {
                 Ok(())
             } else {
                 Err(ProbeFailure::Status(status))
@@ -133,7 +133,7 @@ fn with_headers(
     mut request: http::request::Builder,
     check: &TargetCheck,
 ) -> http::request::Builder {
-    for (name, value) in &check.options.headers {
+    for (name, value) in &check.health.options.headers {
         // Parsing cannot fail, because the name and the value were validated with the rule.
         if let (Some(headers), Ok(name), Ok(value)) = (
             request.headers_mut(),

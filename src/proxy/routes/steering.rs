@@ -38,12 +38,12 @@ impl RuleSteering {
             return None;
         }
 
-        let placed = Level::of_targets(rule, region);
+        let placed = Level::of_rule(rule, region);
         let sticky = rule.sticky().map(|settings| StickyCookie {
             settings: settings.clone(),
             values: ArcSwap::from_pointee(CookieValues::new(&CookieKey::of(None), [].iter())),
         });
-        Some(RuleSteering { levels: Levels::compile(rule, &placed), placed: placed.into(), sticky })
+        Some(RuleSteering { levels: Levels::new(rule, &placed), placed: placed.into(), sticky })
     }
 
     /// Expands the steering from targets to their replicas. `targets` has the target index of each

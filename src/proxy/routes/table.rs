@@ -25,7 +25,6 @@ use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -251,10 +250,7 @@ impl RoutesState {
         // Drop the match conditions and the request filters, which the sending node has already
         // applied. The relay then compiles no expressions and loads no keys.
         let alternatives = vec![Alternative::default()];
-        let for_targets = rule.filters.iter().filter(|filter| {
-            filter.settings::<Passthrough>().is_some()
-                || filter.settings::<RuleExtensions>().is_some()
-        });
+        let for_targets = rule.filters.iter().filter(|it| it.settings::<Passthrough>().is_some());
         let bare = Arc::new(Rule {
             alternatives,
             filters: for_targets.cloned().collect(),

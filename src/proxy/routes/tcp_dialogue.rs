@@ -5,7 +5,7 @@ use std::time::Duration;
 use memchr::memmem;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
-use tradewind_model::rule::extensions::CheckOptions;
+use tradewind_model::rule::CheckOptions;
 
 use crate::routes::probe_failure::ProbeFailure;
 use crate::transport::failure::RequestFailure;

@@ -12,8 +12,7 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort};
-use tradewind_model::rule::{Action, Alternative, Redirect, Rule, Scheme, Target, TargetAddress};
-use tradewind_model::samples;
+use tradewind_model::rule::{Action, Redirect, Rule, Scheme, Target, TargetAddress};
 use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
@@ -302,29 +301,23 @@ pub(super) fn forward(origins: &[SocketAddr]) -> Rule {
 
 /// Sends the client where it asked for already, until more is said.
 pub(super) fn redirect() -> Redirect {
-    Redirect { scheme: None, host: None, port: None, path: None, status: 308, templates: None }
+    Redirect {
+        scheme: None,
+        host: None,
+        port: None,
+        keeps_port: false,
+        path: None,
+        status: 308,
+        templates: None,
+    }
 }
 
 /// The same over another protocol.
 pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
-    let target = |at: &SocketAddr| Target {
-        address: TargetAddress { scheme, host: at.ip().to_string(), port: at.port(), via: None },
-        server_name: None,
-        weight: 1,
-        region: String::new(),
-        latency_hint: None,
-        group: None,
-        http1_only: false,
-        idle_timeout: None,
-        priority: 0,
-        leaving: false,
+    let target = |at: &SocketAddr| {
+        Target::new(TargetAddress { scheme, host: at.ip().to_string(), port: at.port(), via: None })
     };
-    Rule {
-        hosts: Vec::new(),
-        alternatives: vec![Alternative::default()],
-        action: Action::Forward(origins.iter().map(target).collect()),
-        ..samples::forwarding(&[])
-    }
+    Rule::new(Action::Forward(origins.iter().map(target).collect()))
 }
 
 /// What an origin does with a head; it returns whether the connection stays open.

@@ -2,17 +2,18 @@
 //! match.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use http::HeaderMap;
+use tradewind_model::compat::rule::Rule;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::{Alternative, Rule};
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::Alternative;
 
 use crate::matching::captures::{Captured, Capturing};
 use crate::matching::condition::{Conditions, FurtherMatcher, Unmet};
-use crate::matching::matcher;
-use crate::matching::rejected::Rejected;
-use crate::matching::table::{Matched, Route, Table};
+use crate::matching::expression::RegexRefused;
+use crate::matching::shadowing::Shadowing;
+use crate::matching::{matcher, regex_sizes, rejected};
 
 /// The parts of a request that rules are matched against.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +39,7 @@ pub struct MatchInput<'a> {
 pub type Asked<'a> = MatchInput<'a>;
 
 impl<'a> MatchInput<'a> {
-    fn current(&self) -> matcher::MatchInput<'a> {
+    pub(super) fn current(&self) -> matcher::MatchInput<'a> {
         let MatchInput { scheme, host, method, path, query, client, headers } = *self;
         matcher::MatchInput {
             scheme,
@@ -63,73 +64,38 @@ pub fn allows<'h>(
     matcher::allows(alternative, &request.current(), header)
 }
 
-/// Returns up to `most` rules for the request's host that do not take the request, the closest
-/// matches first. `taken` is the rule that does take it, and is left out.
-pub fn rejected<'t, 'h, T: 't>(
-    routes: impl Iterator<Item = &'t Arc<Route<T>>>,
-    request: &MatchInput<'_>,
-    header: &impl Fn(&str) -> Option<&'h str>,
-    taken: Option<&RuleId>,
-    most: usize,
-) -> Vec<Rejected> {
-    crate::matching::rejected::rejected(routes, &request.current(), header, taken, most)
+/// Whether a rule applies to a host.
+pub fn is_for_host(rule: &Rule, host: &str) -> bool {
+    rejected::is_for_host(&rule.current(), host)
 }
 
-impl<T> Table<T> {
-    /// The site rules that apply to a host on the ordinary HTTP and HTTPS ports, the most specific
-    /// one first.
-    pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
-        self.sites_at(None, host)
-    }
-
-    /// Finds the rule that matches a request.
-    pub fn find<'t, 'h>(
-        &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-    ) -> Option<Matched<'t, T>> {
-        self.find_matched(request, header, &|_| true)
-    }
-
-    /// Like `find`, but skips rules that `wanted` rejects. `wanted` is called only for matching
-    /// rules, with the length of the matched path prefix.
-    pub fn find_where<'t, 'h>(
-        &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-        wanted: &impl Fn(&Route<T>, Option<usize>) -> bool,
-    ) -> Option<Matched<'t, T>> {
-        self.find_matched(request, header, &|matched| wanted(matched.route, matched.prefix))
-    }
-
-    /// Like `find_where`, but `wanted` receives the whole match.
-    pub fn find_matched<'t, 'h>(
-        &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-        wanted: &impl Fn(&Matched<'t, T>) -> bool,
-    ) -> Option<Matched<'t, T>> {
-        let request = request.current();
-        let meets = |route: &Route<T>, alternative: usize| {
-            matcher::allows(&route.rule.alternatives[alternative], &request, header)
-                && route.unmet(alternative, &request).is_none()
-        };
-
-        self.find_meeting(&request, &meets, wanted)
-    }
+/// Estimates the memory of all expressions of a rule, in bytes.
+///
+/// # Errors
+/// Fails if an expression cannot be compiled.
+pub fn regex_bytes(rule: &Rule) -> Result<usize, RegexRefused> {
+    regex_sizes::of_rule(&rule.current())
 }
 
-impl<T> Route<T> {
-    /// The parts of a request that this alternative has captured, if the rule uses them.
-    pub fn captured(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Captured> {
-        self.capture(alternative, &request.current())
+impl Shadowing {
+    /// Adds a rule, or replaces its last version.
+    pub fn set(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
+        self.insert(id, &rule.current(), created);
     }
 }
 
 impl Capturing {
+    /// Compiles the capturing expressions of a rule's alternatives.
+    ///
+    /// # Errors
+    /// Fails if an expression cannot be compiled.
+    pub fn compile(rule: &Rule) -> Result<Capturing, RegexRefused> {
+        Capturing::new(&rule.alternatives)
+    }
+
     /// The parts of a request that this alternative of the rule captures.
     pub fn captured(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
-        self.capture(rule, alternative, &request.current())
+        self.capture(&rule.hosts, alternative, &request.current())
     }
 }
 

@@ -12,6 +12,8 @@ mod matching;
 mod outcome;
 mod selector;
 mod snapshot;
+mod table;
+mod targets;
 
 #[cfg(test)]
 mod tests;
@@ -23,10 +25,12 @@ pub use self::choice::{
     stops_before_priority, unmeasured, unmeasured_steered,
 };
 pub use self::handicap::Handicap;
-pub use self::matching::{Asked, MatchInput, allows, rejected};
+pub use self::matching::{Asked, MatchInput, allows, is_for_host, regex_bytes};
 pub use self::outcome::Outcome;
 pub use self::selector::Selector;
 pub use self::snapshot::{Snapshot, Typical};
+pub use self::table::{Matched, Route, Table, rejected};
+pub use self::targets::{Pools, number, weights};
 
 /// The name of `Criteria` in release 0.1.0.
 #[deprecated(note = "now `Criteria`")]

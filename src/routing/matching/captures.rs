@@ -6,7 +6,7 @@
 
 use regex_automata::meta::Regex;
 use regex_automata::util::primitives::PatternID;
-use tradewind_model::rule::{Alternative, HostPattern, PathMatch, Rule};
+use tradewind_model::rule::{Alternative, HostPattern, PathMatch};
 
 use super::condition::Conditions;
 use super::expression::{self, RegexRefused};
@@ -97,19 +97,19 @@ impl Capturing {
     ///
     /// # Errors
     /// Fails if an expression cannot be compiled.
-    pub fn compile(rule: &Rule) -> Result<Capturing, RegexRefused> {
-        rule.alternatives
-            .iter()
-            .map(CaptureGroups::compile)
-            .collect::<Result<_, _>>()
-            .map(Capturing)
+    pub(crate) fn new(alternatives: &[Alternative]) -> Result<Capturing, RegexRefused> {
+        alternatives.iter().map(CaptureGroups::compile).collect::<Result<_, _>>().map(Capturing)
     }
 
-    /// Extracts the captures from a request that matched this alternative of the rule.
-    #[cfg_attr(not(doc), doc(hidden))]
-    pub fn capture(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
+    /// Extracts the captures from a request that matched this alternative of a rule for `hosts`.
+    pub(crate) fn capture(
+        &self,
+        hosts: &[HostPattern],
+        alternative: usize,
+        request: &MatchInput<'_>,
+    ) -> Captured {
         let mut found = Captured::default();
-        if let Some(subdomain) = subdomain(rule, request.host) {
+        if let Some(subdomain) = subdomain(hosts, request.host) {
             found.0.push((SUBDOMAIN.to_owned(), subdomain.to_owned()));
         }
         if let Some(groups) = self.0.get(alternative) {
@@ -155,8 +155,8 @@ impl Captured {
 
 /// Returns the labels of `host` that the rule's most specific wildcard matches. The result is empty
 /// if the rule names the host exactly.
-fn subdomain<'h>(rule: &Rule, host: &'h str) -> Option<&'h str> {
-    let labels = rule.hosts.iter().map(|pattern| match pattern {
+fn subdomain<'h>(hosts: &[HostPattern], host: &'h str) -> Option<&'h str> {
+    let labels = hosts.iter().map(|pattern| match pattern {
         HostPattern::Exact(name) if name == host => Some(""),
         HostPattern::Exact(_) => None,
         HostPattern::Suffix(suffix) => host.strip_suffix(suffix.as_str())?.strip_suffix('.'),

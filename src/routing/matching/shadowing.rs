@@ -58,7 +58,8 @@ struct ConditionHash([u8; 16]);
 
 impl Shadowing {
     /// Adds a rule, or replaces its last version.
-    pub fn set(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn insert(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
         self.remove(id);
 
         if matches!(rule.action, Action::Maintenance(_) | Action::Site) {

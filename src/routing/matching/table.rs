@@ -160,14 +160,12 @@ impl<T> Table<T> {
     /// path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence). A rule
     /// whose `home` is another region is skipped if a rule of this node's region matches for the
     /// same host pattern.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_match(&self, request: &MatchInput<'_>) -> Option<Matched<'_, T>> {
         self.first_wanted(request, &|_| true)
     }
 
     /// Like `first_match`, but skips rules that are not `wanted`. The predicate is called only for
     /// matching rules.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_wanted<'t>(
         &'t self,
         request: &MatchInput<'_>,
@@ -219,13 +217,11 @@ impl<T> Table<T> {
     }
 
     /// Whether any rule of this port has `passthrough` or `tcp`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn takes_connections(&self, port: Option<&str>) -> bool {
         self.at(port).is_some_and(PortRules::takes_connections)
     }
 
     /// Returns any rule, at any port, whose `hosts` match `host`. Sites are ignored.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn naming(&self, host: &str) -> Option<&Arc<Route<T>>> {
         let named = self.named.values().map(|rules| &**rules);
         [&self.ordinary, &self.everywhere]
@@ -235,14 +231,12 @@ impl<T> Table<T> {
     }
 
     /// Whether any rule of this port answers requests.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn takes_requests(&self, port: Option<&str>) -> bool {
         self.at(port).is_some_and(PortRules::takes_requests)
     }
 
     /// The settings of the rule that takes a whole connection, or `None` if the connection is
     /// served as HTTP.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn passthrough(
         &self,
         port: Option<&str>,
@@ -253,13 +247,11 @@ impl<T> Table<T> {
     }
 
     /// Whether any rule of this port has `startTls: postgres`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn answers_postgres(&self, port: Option<&str>) -> bool {
         self.at(port).is_some_and(|rules| !rules.postgres.is_empty())
     }
 
     /// Whether TLS for this host is passed through to a target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn passes(&self, port: Option<&str>, host: &str) -> bool {
         self.passthrough(port, Some(host)).is_some_and(|it| it.carried != Carried::TerminatedTls)
     }
@@ -271,7 +263,6 @@ impl<T> Table<T> {
     ///
     /// For the same pattern, a site that names the port is more specific than a site for every
     /// port.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn sites_at(&self, port: Option<&str>, host: &str) -> Vec<&Arc<Route<T>>> {
         let common = &self.everywhere.sites;
         let mut sites = if common.is_empty() { Vec::new() } else { common.levels(self.seed, host) };

@@ -216,5 +216,5 @@ fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Optio
 fn scaled(target: &Target, factor: Option<u64>) -> Target {
     let Some(factor) = factor else { return target.clone() };
     let weight = u32::try_from(u64::from(target.weight) * factor).unwrap_or(u32::MAX);
-    Target { weight, group: Some(SetName::of(target).to_string().into()), ..target.clone() }
+    Target { weight, group: Some(SetName::of_target(target).to_string().into()), ..target.clone() }
 }

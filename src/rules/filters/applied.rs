@@ -39,7 +39,7 @@ pub fn applied_filters<'r>(
     levels: &[(&'r Rule, Extent)],
 ) -> impl Iterator<Item = AppliedFilter<'r>> {
     let filters = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
-        rule.listed_filters().enumerate().map(move |(index, filter)| (level, index, filter))
+        rule.filters.iter().enumerate().map(move |(index, filter)| (level, index, filter))
     });
 
     let mut replaced_kinds: Vec<&str> = Vec::new();

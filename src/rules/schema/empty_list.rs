@@ -6,8 +6,7 @@
 use std::fmt;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::Rule;
-use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::{Retry, Rule};
 
 use crate::schema::tree::Tree;
 
@@ -21,7 +20,7 @@ pub struct EmptyList {
 #[derive(Debug)]
 struct InheritedList {
     key: &'static str,
-    is_set: fn(&RuleExtensions) -> bool,
+    is_set: fn(&Retry) -> bool,
     remedy: &'static str,
 }
 
@@ -30,7 +29,7 @@ struct InheritedList {
 static FIELDS: [InheritedList; 2] = [
     InheritedList {
         key: "methods",
-        is_set: |it| !it.retry_methods.is_empty(),
+        is_set: |it| !it.methods.is_empty(),
         remedy: "write `methods: [GET]` to repeat only the default methods",
     },
     InheritedList {
@@ -53,7 +52,7 @@ impl EmptyList {
 
     /// Whether the site has entries in the list that the rule left empty.
     pub fn is_set_by(&self, site: &Rule) -> bool {
-        (self.field.is_set)(RuleExtensions::of(site))
+        (self.field.is_set)(&site.retry)
     }
 
     /// The problem and its remedy. `site` describes the site whose list applies.

@@ -49,9 +49,9 @@ impl Node {
     }
 
     fn of(region: &str, rule: Rule) -> Node {
-        let (placed, targets) = (Level::of_targets(&rule, region), rule.targets());
+        let (placed, targets) = (Level::of_rule(&rule, region), rule.targets());
         Node {
-            levels: Levels::compile(&rule, &placed),
+            levels: Levels::new(&rule, &placed),
             weights: levels::weights(&rule, &placed),
             placed,
             sets: number(targets),

@@ -4,9 +4,10 @@
 //! of each field. A new kind of value in an existing field needs a line in `of_value`, because
 //! earlier releases reject that too.
 
+use std::collections::BTreeSet;
+
 use tradewind_model::limits::DOCUMENT_DEPTH;
-use tradewind_model::rule::extensions::VIA_FALLBACK;
-use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
+use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT, VIA_FALLBACK};
 
 use super::document::decode_rule_data;
 use super::fields::{FEATURES, Feature};
@@ -18,31 +19,56 @@ const WHEN_GROUPS_FORMAT: u32 = 11;
 
 /// The feature with the highest format in one version of a rule.
 pub fn newest_feature(data: &[u8]) -> Feature {
-    // Search the bytes for a named regex group first, so that most rules need not be decoded.
-    let uses_groups = data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
-        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when());
-    let of_groups =
-        uses_groups.then(|| feature(WHEN_GROUPS_FORMAT, "a template with a group of when"));
-
-    of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups).unwrap_or_default()
+    let mut newest = Feature::default();
+    visit_features(data, &mut |feature| newest = newest.max(feature));
+    newest
 }
 
-fn of_message(message: &'static MessageType, bytes: &[u8], levels: usize) -> Option<Feature> {
-    let features = message.fields(bytes).filter_map(|(field, content)| {
-        let Ok(field) = field else { return Some(feature(RULE_FORMAT + 1, "an unknown field")) };
-        let own = FEATURES.get(&(&message.name, &field.name)).copied();
-        match (field.message(), content) {
-            (Some(inner), WireValue::Bytes(bytes)) if levels > 0 => {
-                own.max(of_message(inner, bytes, levels - 1))
-            }
-            (None, WireValue::Bytes(bytes)) => {
-                let text = str::from_utf8(bytes).unwrap_or_default();
-                own.max(of_value(&message.name, &field.name, text))
-            }
-            _ => own,
+/// The formats that introduced the features in one version of a rule.
+pub fn formats_used(data: &[u8]) -> BTreeSet<u32> {
+    let mut formats = BTreeSet::new();
+    visit_features(data, &mut |feature| _ = formats.insert(feature.format));
+    formats
+}
+
+fn visit_features(data: &[u8], visit: &mut impl FnMut(Feature)) {
+    // Search the bytes for a named regex group first, so that most rules need not be decoded.
+    if data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
+        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when())
+    {
+        visit(feature(WHEN_GROUPS_FORMAT, "a template with a group of when"));
+    }
+
+    visit_message(rule_data(), data, DOCUMENT_DEPTH, visit);
+}
+
+fn visit_message(
+    message: &'static MessageType,
+    bytes: &[u8],
+    levels: usize,
+    visit: &mut impl FnMut(Feature),
+) {
+    for (field, content) in message.fields(bytes) {
+        let Ok(field) = field else {
+            visit(feature(RULE_FORMAT + 1, "an unknown field"));
+            continue;
+        };
+        if let Some(own) = FEATURES.get(&(&message.name, &field.name)) {
+            visit(*own);
         }
-    });
-    features.max()
+
+        let WireValue::Bytes(bytes) = content else { continue };
+        match field.message() {
+            Some(inner) if levels > 0 => visit_message(inner, bytes, levels - 1, visit),
+            Some(_) => {}
+            None => {
+                let text = str::from_utf8(bytes).unwrap_or_default();
+                if let Some(of_value) = of_value(&message.name, &field.name, text) {
+                    visit(of_value);
+                }
+            }
+        }
+    }
 }
 
 /// Returns the feature that a value needs, if this kind of value is newer than its field.
@@ -101,6 +127,15 @@ mod tests {
             let count = formats.values().filter(|it| **it == format).count();
             assert_eq!(count, released, "format {format}: give a new field a row in fields.rs");
         }
+    }
+
+    #[test]
+    fn formats_of_all_features_are_listed() {
+        let rule = "{ id: a, data: { notify: false, retry: { hedge: true }, \
+                    targets: [{ url: 'http://a', region: b, via: fallback }] } }";
+        let data = rules_from_yaml_or_json(rule).unwrap().remove(0).data;
+
+        assert_eq!(formats_used(&data), [1, 9, 15, 19].into());
     }
 
     #[test]

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
@@ -64,7 +63,7 @@ impl ReadablePart {
         }
 
         if let RulePorts::Named(ports) = ports_of(bytes) {
-            rule.filters.extend(RuleExtensions { ports, ..RuleExtensions::NONE }.into_entry());
+            rule.ports = ports;
         }
         let nodes = stored.part(&["nodes"]).and_then(read_part);
         rule.nodes = nodes.map_or_else(NodeSelector::default, |read| read.nodes);
@@ -180,7 +179,7 @@ impl PartlyKnownRule {
         // Include `match`, because the key of a rate limit may use what it captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
         let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
-        read_part(part.collect()).map(|rule| rule.listed_filters().cloned().collect())
+        read_part(part.collect()).map(|rule| rule.filters)
     }
 
     fn list(&self, at: &str) -> &[Tree] {

@@ -19,20 +19,7 @@ const NODES: usize = 6;
 const POOL_RULES: [&str; 2] = ["fra-pool", "iad-pool"];
 
 fn target(host: &str) -> Target {
-    let address =
-        TargetAddress { scheme: Scheme::Http, host: host.to_owned(), port: 80, via: None };
-    Target {
-        address,
-        server_name: None,
-        weight: 1,
-        region: String::new(),
-        latency_hint: None,
-        group: None,
-        http1_only: false,
-        idle_timeout: None,
-        priority: 0,
-        leaving: false,
-    }
+    Target::new(TargetAddress { scheme: Scheme::Http, host: host.to_owned(), port: 80, via: None })
 }
 
 /// The hosts in the pool at a node. The data of a pool rule is its only host here.

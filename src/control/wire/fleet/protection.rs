@@ -61,7 +61,7 @@ impl SiteSummary {
         listed.sort_by_key(|(created, id, site)| {
             (RulePorts::of(site) == RulePorts::Every, *created, *id)
         });
-        let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of(site)));
+        let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of_rule(site)));
         let index = SiteIndex::new(scopes());
         let oldest =
             oldest_sites(scopes().zip(listed.iter().map(|(.., site)| RulePorts::of(site))));
@@ -132,7 +132,7 @@ impl SiteSummary {
             }
 
             // Find the sites that apply to the rule.
-            let scope = Scope::of(rule);
+            let scope = Scope::of_rule(rule);
             let sites = match rule.action {
                 // These rules handle no requests, so no site applies to them.
                 Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),

@@ -11,7 +11,6 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::condition::Party;
-use tradewind_model::rule::extensions::{REQUESTED_PORT, RuleExtensions};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
@@ -132,7 +131,7 @@ fn described(
     let mut row = RuleEntry {
         id: id.to_string(),
         hosts: rule.hosts.iter().take(MAX_NAMES).map(HostPattern::text).collect(),
-        ports: RuleExtensions::of(rule).ports.clone(),
+        ports: rule.ports.clone(),
         paths: rule.alternatives.iter().filter_map(describe_alternative).take(MAX_NAMES).collect(),
         action: action(rule).to_owned(),
         passes: Passthrough::of(rule).map(passes).map(str::to_owned),
@@ -154,12 +153,12 @@ fn described(
 /// may not see.
 pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     let mut parts = vec![id.to_string(), action(rule).to_owned()];
-    parts.extend_from_slice(&RuleExtensions::of(rule).ports);
+    parts.extend_from_slice(&rule.ports);
     parts.extend(rule.hosts.iter().map(HostPattern::text));
     parts.extend(rule.alternatives.iter().filter_map(describe_alternative));
     parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
     parts.extend(rule.pool_names().map(|name| name.as_str().to_owned()));
-    parts.extend(rule.listed_filters().map(|filter| filters::describe(filter).0.to_owned()));
+    parts.extend(rule.filters.iter().map(|filter| filters::describe(filter).0.to_owned()));
 
     if let Action::Pool(pool) = &rule.action {
         parts.push(pool.name.as_str().to_owned());
@@ -170,7 +169,7 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
 
 /// Returns a rule's hedging counts, if the rule has had late requests or sets `retry.hedge` itself.
 fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
-    let is_on = RuleExtensions::of(rule).hedge == Some(true) && rule.action != Action::Site;
+    let is_on = rule.retry.hedge == Some(true) && rule.action != Action::Site;
     let counts = facts.traffic.recent_hedges(id, facts.now).or(is_on.then(HedgeCounts::default));
     counts.map(|HedgeCounts([won, lost, withheld])| Hedges { won, lost, withheld })
 }
@@ -273,14 +272,15 @@ fn destination(redirect: &Redirect) -> String {
     let is_elsewhere = redirect.scheme.is_some()
         || redirect.host.is_some()
         || host.is_some()
-        || redirect.port.is_some();
+        || redirect.port.is_some()
+        || redirect.keeps_port;
 
     let mut url =
         redirect.scheme.as_ref().map_or_else(String::new, |scheme| format!("{scheme}://"));
     if is_elsewhere {
         url.push_str(host.or(redirect.host.as_deref()).unwrap_or("{host}"));
     }
-    if let Some(port) = redirect.port.filter(|port| *port != REQUESTED_PORT) {
+    if let Some(port) = redirect.port {
         url.push_str(&format!(":{port}"));
     }
 

@@ -8,7 +8,6 @@ mod urgency;
 use std::collections::BTreeSet;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{HostPattern, Rule};
 
 use self::causes::link_effects;
@@ -68,7 +67,7 @@ fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) ->
     // no hosts and keep running.
     let rests = |rule: &Rule| {
         if maintenance.contains("*") {
-            RuleExtensions::of(rule).ports.is_empty()
+            rule.ports.is_empty()
         } else {
             !rule.hosts.is_empty() && rule.hosts.iter().all(is_covered)
         }

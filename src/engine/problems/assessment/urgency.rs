@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::extensions::RuleExtensions;
 
 use crate::detector::harm::Harm;
 use crate::detector::second;
@@ -75,7 +74,7 @@ fn is_harmful(harm: Harm, now: Moment) -> bool {
 }
 
 fn is_muted(finding: &Finding, rules: &Rules) -> bool {
-    let is_marked = |id| rules.get(id).is_some_and(|(_, rule)| RuleExtensions::of(rule).is_muted);
+    let is_marked = |id| rules.get(id).is_some_and(|(_, rule)| rule.is_muted);
     finding.kind.is_failure_of_rules()
         && finding.rule.is_some()
         && finding.rules().into_iter().all(is_marked)

@@ -13,7 +13,6 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
 use tradewind_model::reports::places::{Dimension, Senders};
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
@@ -114,7 +113,7 @@ impl<'a> RuleFacts<'a> {
         let troubles = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
         let is_muted = |trouble: &Trouble<'_>| {
-            self.rules.get(trouble.id).is_some_and(|(_, rule)| RuleExtensions::of(rule).is_muted)
+            self.rules.get(trouble.id).is_some_and(|(_, rule)| rule.is_muted)
         };
         for trouble in troubles().filter(|it| !is_muted(it)).chain(troubles()) {
             for address in trouble.causes.targets.iter().chain(&trouble.causes.partial) {

@@ -6,7 +6,6 @@
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::outline::Outline;
 
 use super::RuleFacts;
@@ -70,11 +69,11 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
         let has_begun_with_it = incident.since <= watch.first.max(changed) + MIN_SILENCE
             || watch.last_served <= Some(changed);
 
-        let ports = &RuleExtensions::of(rule).ports;
+        let ports = &rule.ports;
         let shares_port = facts
             .rules
             .get(from)
-            .map(|(_, it)| &RuleExtensions::of(it).ports)
+            .map(|(_, it)| &it.ports)
             .is_none_or(|other| other == ports || other.iter().any(|it| ports.contains(it)));
 
         let incident = Incident { is_certain, since: incident.since.max(changed), ..incident };

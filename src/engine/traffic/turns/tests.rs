@@ -98,7 +98,7 @@ fn a_shared_target_has_the_attempts_of_all_its_rules_at_once() {
     let rule = (Version::FIRST, Arc::new(forwarding(&[1])));
     let rules: Rules = crowd(1).map(|it| (it.outcomes.rule, rule.clone())).collect();
 
-    let overview = Overview::new(&fleet.traffic, &rules, s(1));
+    let overview = Overview::of_rules(&fleet.traffic, &rules, s(1));
     assert_eq!(overview.rules.len(), ROOM);
     assert_eq!(Vec::from_iter(overview.targets.values().map(|it| it.attempts.total())), [500]);
     assert!(fleet.traffic.has_waiting_rules(s(1)));

@@ -38,7 +38,8 @@ pub(super) fn check(
         .filter(|(_, data)| is_site(data))
         .filter_map(|(id, data)| Some((id, decode_rule_data(&newest(data)).ok()?)))
         .collect();
-    let index = SiteIndex::new(sites.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
+    let index =
+        SiteIndex::new(sites.iter().map(|(id, site)| ((*id).clone(), Scope::of_rule(site))));
 
     // Find the empty lists for which the rule would inherit a site's list.
     let mut refused = Vec::new();
@@ -65,7 +66,7 @@ pub(super) fn check(
 /// Returns the sites from which a rule inherits. If the rule is a site itself, sites with more
 /// specific hosts are left out.
 fn sites_above<'i>(rule: &Rule, index: &'i SiteIndex) -> impl Iterator<Item = &'i RuleId> {
-    let scope = Scope::of(rule);
+    let scope = Scope::of_rule(rule);
     index.sites_of(&scope).into_iter().map(|(id, _)| id).filter(move |site| {
         rule.action != Action::Site
             || scope.patterns().any(|pattern| {

@@ -62,14 +62,14 @@ pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = H
     for (id, data, at) in held {
         created.insert(id, at);
         if let Ok(rule) = decode_rule_data(data) {
-            shadowing.set(id, &rule, at.unwrap_or_default());
+            shadowing.insert(id, &rule, at.unwrap_or_default());
         }
     }
 
     // A rule that does not exist yet is younger than all existing rules.
     let age = |rule: &ParsedRule| created.get(&rule.id).map_or(Some(YOUNGEST), |at| *at);
     for rule in rules {
-        shadowing.set(&rule.id, &rule.rule, age(rule).unwrap_or_default());
+        shadowing.insert(&rule.id, &rule.rule, age(rule).unwrap_or_default());
     }
 
     // Skip rules of unknown age. Of two equal rules the older one matches, so the outcome for these

@@ -43,7 +43,7 @@ pub(super) async fn show_effective(
     // the hosts that end up with equal settings.
     let own = (decoded.action != Action::Site).then_some(own);
     let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
-    for pattern in Scope::of(&decoded).patterns() {
+    for pattern in Scope::of_rule(&decoded).patterns() {
         let name = pattern.map_or_else(|| "any host".to_owned(), HostPattern::text);
         let scope = Scope { hosts: Vec::from_iter(pattern.cloned()), nodes: decoded.nodes.clone() };
         let mut of_host = summary.sites_of(&scope, &RulePorts::of(&decoded));

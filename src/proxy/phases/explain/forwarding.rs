@@ -292,11 +292,11 @@ pub(super) fn choose_target(
 pub(super) fn hedging(request: &RoutedRequest<'_>) -> Option<ExplainedStep> {
     let rule = &request.route.payload;
     let fields = &request.parts.headers;
-    if rule.policy.hedge != Some(true) {
+    if rule.policy.retry.hedge != Some(true) {
         return None;
     }
 
-    let source = request.levels.iter().find(|level| level.payload.policy.hedge.is_some())?;
+    let source = request.levels.iter().find(|level| level.payload.policy.retry.hedge.is_some())?;
     let sends_data = headers::content_length(fields).is_some_and(|length| length > 0)
         || fields.contains_key(TRANSFER_ENCODING)
         || fields.contains_key(UPGRADE);

@@ -48,7 +48,7 @@ fn place_entry(route: &ActiveRoute, place: &ExplainedPlace) -> PlaceEntry {
 
     PlaceEntry {
         name: if region.is_empty() { url(&first) } else { region.clone() },
-        set: upstreams[first].set.map(|_| SetName::of(route.target(first)).to_string()),
+        set: upstreams[first].set.map(|_| SetName::of_target(route.target(first)).to_string()),
         targets,
         share: round(place.share),
         cost_ms: round(place.cost.total),

@@ -94,7 +94,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         Some(ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
             weight: upstream.weight,
-            set: has_sets(upstream).then(|| SetName::of(target).to_string()),
+            set: has_sets(upstream).then(|| SetName::of_target(target).to_string()),
             region: target.region.clone(),
             added_by: route.added_by(index).cloned(),
             level: level(index),

@@ -65,14 +65,14 @@ impl HostCheck {
     /// Also true if a check that selects a role fails at relays, because their reports give no
     /// reason. If the target is in fact dead, the relays report that themselves.
     pub(crate) fn has_other_role(&self) -> bool {
-        self.options.selects_role
+        self.health.options.selects_role
             && self.is_down()
             && self.failure().is_none_or(ProbeFailure::is_answer)
     }
 
     /// Whether the server has taken itself out of service, as for a deployment.
     pub(crate) fn is_planned_downtime(&self, now: Moment) -> bool {
-        if self.options.selects_role {
+        if self.health.options.selects_role {
             return false;
         }
 

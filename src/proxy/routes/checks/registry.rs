@@ -17,7 +17,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
-use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
+use tradewind_model::rule::CheckOptions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule};
@@ -42,7 +42,8 @@ pub(crate) struct Checks {
 pub(crate) struct CheckSettings {
     /// The probe settings, with `host` set to the `Host` that probes send.
     health: ActiveHealth,
-    options: CheckOptions,
+    /// Whether a probe starts with a PROXY header.
+    announces: bool,
     is_host_given: bool,
     /// Whether the `Host` defaults to the target's own name, as it does in the rule's requests.
     sends_target_host: bool,
@@ -52,7 +53,7 @@ pub(crate) struct CheckSettings {
 /// next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct CheckKey {
-    question: (TargetKey, Probe, CheckOptions),
+    question: (TargetKey, Probe, CheckOptions, bool),
     timeout: Duration,
     interval: Duration,
     hosts: CheckedHosts,
@@ -93,8 +94,8 @@ impl Checks {
         settings: &CheckSettings,
         is_here: bool,
     ) -> Arc<HostCheck> {
-        let ActiveHealth { probe, interval, timeout, host } = settings.health.clone();
-        let question = (endpoint.key(), probe, settings.options.clone());
+        let ActiveHealth { probe, interval, timeout, host, options } = settings.health.clone();
+        let question = (endpoint.key(), probe, options, settings.announces);
         let mut key =
             CheckKey { question, timeout, interval, hosts: CheckedHosts::Only(host.clone()) };
         // Let further hosts share one check, to save probes. This does not apply if relays probe
@@ -184,7 +185,7 @@ impl Checks {
         let check = Arc::new(TargetCheck {
             endpoint: endpoint.clone(),
             health: ActiveHealth { host: None, ..settings.health.clone() },
-            options: settings.options.clone(),
+            announces: settings.announces,
             is_host_given: settings.is_host_given,
             hosts: Mutex::default(),
             cell: ArcSwapOption::empty(),
@@ -285,7 +286,9 @@ impl Checks {
 }
 
 /// The id of a check. Nodes of different releases have to compute the same one.
-fn check_id(endpoint: &Endpoint, CheckSettings { health, options, .. }: &CheckSettings) -> u64 {
+fn check_id(endpoint: &Endpoint, settings: &CheckSettings) -> u64 {
+    let health = &settings.health;
+    let options = &health.options;
     let (kind, subject) = match &health.probe {
         Probe::Http(path) => ("http", path.as_str()),
         Probe::Grpc(service) => ("grpc", service.as_str()),
@@ -308,7 +311,7 @@ fn check_id(endpoint: &Endpoint, CheckSettings { health, options, .. }: &CheckSe
     text.extend(options.port.map(|port| format!("\nport {port}")));
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
     text.extend(options.statuses.iter().map(|(first, last)| format!("\nstatus {first}-{last}")));
-    if options.announces {
+    if settings.announces {
         text.push_str("\nproxy protocol");
     }
     text.extend(options.headers.iter().map(|(name, value)| format!("\nheader {name}: {value}")));
@@ -328,26 +331,20 @@ pub(crate) fn settings(
     priority: u8,
     server_name: Option<&str>,
 ) -> Option<CheckSettings> {
-    let extensions = RuleExtensions::of(rule);
-    let active = rule.health.active.as_ref()?;
-    let (health, mut options) = match extensions.standby_check.as_deref() {
-        Some((standby, options)) if priority > 0 => (standby, options.clone()),
-        _ => (active, extensions.check.clone()),
-    };
-
+    let health = rule.health.check_of(priority)?;
     let host = match &health.probe {
         Probe::Tcp => None,
         _ => health.host.clone().or_else(|| request_host(rule, server_name)),
     };
     // A separate check port belongs to another service, so it receives no PROXY protocol header.
-    options.announces =
-        options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
+    let announces =
+        health.options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
 
     Some(CheckSettings {
         health: ActiveHealth { host, ..health.clone() },
-        options,
+        announces,
         is_host_given: health.host.is_some(),
-        sends_target_host: extensions.forwarding.sends_target_host && health.probe != Probe::Tcp,
+        sends_target_host: rule.forwarding.sends_target_host && health.probe != Probe::Tcp,
     })
 }
 
@@ -358,7 +355,7 @@ fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
         Filter::Rewrite(rewrite) => rewrite.host.clone(),
         _ => None,
     });
-    if RuleExtensions::of(rule).forwarding.sends_target_host {
+    if rule.forwarding.sends_target_host {
         return rewritten;
     }
 

@@ -127,7 +127,8 @@ impl ProbeRound {
         // fail until the change is confirmed.
         let has_answered =
             healthy || self.check.downtime.locked().is_some_and(|it| it.last.is_answer());
-        if self.check.options.selects_role && has_answered && healthy == self.check.is_down() {
+        if self.check.health.options.selects_role && has_answered && healthy == self.check.is_down()
+        {
             self.check.hurry.notify_one();
         }
     }
@@ -152,7 +153,9 @@ impl ProbeRound {
 
         if healthy {
             tracing::info!(%url, ip, host, %check, "the target passes its health check");
-        } else if self.check.options.selects_role && failure.is_some_and(ProbeFailure::is_answer) {
+        } else if self.check.health.options.selects_role
+            && failure.is_some_and(ProbeFailure::is_answer)
+        {
             tracing::info!(%url, ip, host, %check, "the target has another role");
         } else {
             let reason = failure.map(tracing::field::display);

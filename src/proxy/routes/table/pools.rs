@@ -4,13 +4,12 @@
 //! targets, which they share. They keep their version, compiled expressions, filters and counters, and
 //! the state of each target stays with its address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::pool::Pool;
-use tradewind_model::rule::{Action, Rule, TargetAddress};
+use tradewind_model::rule::{Action, Rule};
 use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
@@ -22,8 +21,6 @@ use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, U
 #[derive(Default)]
 pub(super) struct PoolState {
     pools: Pools,
-    /// The targets with `via: fallback`, by the rule that adds them to a pool.
-    fallbacks: BTreeMap<RuleId, BTreeSet<TargetAddress>>,
     active: PoolUsers<()>,
     pub(super) lists: SharedLists,
     /// The versions that a relay serves only to other nodes.
@@ -44,15 +41,8 @@ impl PoolState {
     pub(super) fn take_pools(&mut self, changes: &mut [RouteChange]) {
         for change in changes {
             match change.rule.as_deref() {
-                Some(rule @ Rule { action: Action::Pool(pool), .. }) => {
-                    let fallbacks = &RuleExtensions::of(rule).fallbacks;
-                    if self.fallbacks.get(&change.id).unwrap_or(&BTreeSet::new()) != fallbacks {
-                        // Remove the pool first, so that its users get new targets even if only the
-                        // fallbacks have changed.
-                        self.set_pool(&change.id, None);
-                        self.fallbacks.insert(change.id.clone(), fallbacks.clone());
-                    }
-                    self.set_pool(&change.id, Some(pool));
+                Some(Rule { action: Action::Pool(pool), .. }) => {
+                    self.set_pool(&change.id, Some(pool))
                 }
                 Some(_) => continue,
                 None => self.set_pool(&change.id, None),
@@ -84,36 +74,16 @@ impl PoolState {
         self.relayed.set(id, names, || (version, rules.to_vec()));
 
         let served = |rule: &Rule| {
-            let mut rule = self.join(rule, region).unwrap_or_else(|| rule.clone());
-            let extensions = RuleExtensions::of(&rule).clone();
+            let mut rule = self.pools.join(rule, region).unwrap_or_else(|| rule.clone());
             if let Action::Forward(targets) = &mut rule.action {
-                targets.retain(|target| extensions.is_relayed_by(target, region));
+                targets.retain(|target| target.is_relayed_by(region));
             }
             Rule { pools: None, ..rule }
         };
         rules.iter().map(served).filter(|rule| !rule.targets().is_empty()).collect()
     }
 
-    /// Joins a rule with its pools like `Pools::join`, and also records which pool targets have a
-    /// fallback.
-    fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
-        let mut joined = self.pools.join(rule, region)?;
-        let mut extensions = RuleExtensions::of(rule).clone();
-        for (index, target) in joined.targets().iter().enumerate() {
-            let of_source = joined.added_by(index).and_then(|(_, id)| self.fallbacks.get(id));
-            let fallback = of_source.and_then(|all| all.get(&target.address));
-            extensions.fallbacks.extend(fallback.cloned());
-        }
-
-        joined.filters = rule.listed_filters().cloned().chain(extensions.into_entry()).collect();
-        Some(joined)
-    }
-
     fn set_pool(&mut self, id: &RuleId, pool: Option<&Pool>) {
-        if pool.is_none() {
-            self.fallbacks.remove(id);
-        }
-
         for name in self.pools.set(id, pool) {
             self.lists.sweep(Some(&name));
             self.outdated_active.extend(self.active.of(&name).cloned());
@@ -134,7 +104,7 @@ impl RoutesState {
             return list;
         }
 
-        let mut joined = self.pools.join(rule, &self.region).map(Box::new);
+        let mut joined = self.pools.pools.join(rule, &self.region).map(Box::new);
         if let Some(Rule { action: Action::Forward(targets), .. }) = joined.as_deref_mut() {
             expect_distances(targets, &self.region);
         }

@@ -1,14 +1,13 @@
 //! Lets rules share one target list if they use the same pools or host names with the same
 //! settings.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 
 use tradewind_model::rule::balance::BalanceOptions;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::pool::{PoolEntry, PoolName};
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Rule, Target, TargetAddress};
+use tradewind_model::rule::{Rule, Target};
 
 use crate::routes::active::TargetList;
 use crate::routes::checks;
@@ -32,7 +31,6 @@ enum ListOrigin {
 #[derive(PartialEq)]
 struct ListKey {
     own: Vec<Target>,
-    fallbacks: BTreeSet<TargetAddress>,
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
     checks: [[Option<checks::CheckSettings>; 2]; 2],
@@ -80,7 +78,6 @@ impl ListKey {
     fn of(rule: &Rule) -> ListKey {
         ListKey {
             own: rule.targets().to_vec(),
-            fallbacks: RuleExtensions::of(rule).fallbacks.clone(),
             entries: rule.pools.as_ref().map(|pools| pools.entries.clone()).unwrap_or_default(),
             balance: rule.balance_options.clone(),
             // Include the check settings for each kind of target: with or without a server name,

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_routing::balance::levels::Level;
@@ -42,8 +41,7 @@ impl RoutesState {
         let mut target_indexes = Vec::with_capacity(sets.len());
         for (index, target) in rule.targets().iter().enumerate() {
             let level = steering.as_ref().map_or(Ok(Level::default()), |it| it.placed[index]);
-            let is_relayed =
-                serves_others && RuleExtensions::of(rule).is_relayed_by(target, &self.region);
+            let is_relayed = serves_others && target.is_relayed_by(&self.region);
             let replicas = replicas(names[index].as_ref());
 
             for replica in &replicas {
@@ -117,8 +115,7 @@ impl RoutesState {
         rule: &Rule,
     ) -> Arc<KnownTarget> {
         let trust = TargetTrust::of(rule);
-        let has_fallback = RuleExtensions::of(rule).fallbacks.contains(&target.address);
-        let fallback = has_fallback.then(|| Arc::<str>::from(target.region.as_str()));
+        let fallback = target.has_fallback.then(|| Arc::<str>::from(target.region.as_str()));
         let address = Arc::new(target.address.clone());
         let ip = replica.as_ref().and_then(|replica| replica.ip);
         let key = (

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{Action, Balance, HashKey, Rule};
 
 use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, forward, read_until, status};
@@ -217,8 +216,7 @@ fn a_key_keeps_its_target_under_load_unless_the_rule_bounds_the_load() {
         let origins = [Origin::start(streaming), Origin::start(streaming)];
         let addresses = origins.each_ref().map(|it| it.address);
         let mut rule = balanced(&addresses, Balance::Hash(HashKey::ClientIp));
-        rule.filters
-            .extend(RuleExtensions { has_bounded_load, ..RuleExtensions::NONE }.into_entry());
+        rule.has_bounded_load = has_bounded_load;
         let bed = Bed::start(rule);
 
         let mut clients = [(); 16].map(|()| bed.client());

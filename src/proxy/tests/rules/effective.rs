@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::Action;
+use tradewind_model::rule::{Action, Retry};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::filters::{self, ActiveFilters, FilterInput, FilterSource, FilterStage};
@@ -251,10 +251,11 @@ fn a_rule_with_only_the_shown_fields_has_the_same_policy() {
             run.limits.max_in_flight.iter().chain(run.site_limits.iter().map(|it| &it.most));
         assert_eq!(shown_limits, Vec::from_iter(limits.copied()), "seed {seed}");
         assert_eq!(shown.timeouts, run.timeouts, "seed {seed}");
-        assert_eq!((shown.retry, shown.hedge), (run.retry, run.hedge), "seed {seed}");
+        let common = |it: &Retry| (it.attempts, it.on.clone(), it.budget.clone(), it.hedge);
+        assert_eq!(common(&shown.retry), common(&run.retry), "seed {seed}");
         if run.passthrough.is_none() {
-            assert_eq!(shown.retry_methods, run.retry_methods, "seed {seed}");
-            assert_eq!(shown.grpc_statuses, run.grpc_statuses, "seed {seed}");
+            assert_eq!(shown.retry.methods, run.retry.methods, "seed {seed}");
+            assert_eq!(shown.retry.grpc_statuses, run.retry.grpc_statuses, "seed {seed}");
             assert_eq!(shown.limits.max_request_body, run.limits.max_request_body, "seed {seed}");
         }
     }

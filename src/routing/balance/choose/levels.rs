@@ -57,7 +57,8 @@ pub struct Levels {
 
 impl Level {
     /// The level of each target of a rule at the nodes of a region.
-    pub fn of_targets(rule: &Rule, node_region: &str) -> Vec<Result<Level, LeftOut>> {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_rule(rule: &Rule, node_region: &str) -> Vec<Result<Level, LeftOut>> {
         let entries = rule.region_preferences();
         let entry = RegionPreference::of_node(entries, node_region);
 
@@ -105,9 +106,10 @@ impl fmt::Display for LeftOut {
 }
 
 impl Levels {
-    /// Compiles the result of `Level::of_targets`. Returns `None` if all targets in use have the
+    /// Compiles the result of `Level::of_rule`. Returns `None` if all targets in use have the
     /// same level.
-    pub fn compile(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Option<Levels> {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn new(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Option<Levels> {
         let weighted = rule.targets().iter().zip(levels).filter(|(target, _)| target.weight > 0);
         let mut used = weighted.filter_map(|(_, level)| level.ok());
         let first = used.clone().min()?;
@@ -167,7 +169,7 @@ impl Levels {
     }
 }
 
-/// Computes the weight of each target at a node, from the result of `Level::of_targets`.
+/// Computes the weight of each target at a node, from the result of `Level::of_rule`.
 ///
 /// A target that is left out has weight 0. A pool keeps its share: its remaining members take over
 /// the weight of members that are left out or leaving. To avoid rounding, all weights may be

@@ -35,7 +35,8 @@ pub enum SetName<'a> {
 
 impl SetName<'_> {
     /// The set of a target.
-    pub fn of(target: &Target) -> SetName<'_> {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_target(target: &Target) -> SetName<'_> {
         target.group.as_deref().map_or(SetName::Weight(target.weight), SetName::Group)
     }
 }
@@ -52,7 +53,7 @@ impl fmt::Display for SetName<'_> {
 /// Returns the set number of each target. All are `None` if the targets with a weight form a single
 /// set.
 pub fn number(targets: &[Target]) -> Vec<Option<SetNumber>> {
-    let mut names = targets.iter().filter(|target| target.weight > 0).map(SetName::of);
+    let mut names = targets.iter().filter(|target| target.weight > 0).map(SetName::of_target);
     let first = names.next();
     if names.all(|name| Some(name) == first) {
         return vec![None; targets.len()];
@@ -61,7 +62,9 @@ pub fn number(targets: &[Target]) -> Vec<Option<SetNumber>> {
     let mut known = BTreeMap::new();
     let mut number = |target| {
         let next = u16::try_from(known.len() + 1).ok().and_then(NonZeroU16::new);
-        *known.entry(SetName::of(target)).or_insert(SetNumber(next.unwrap_or(NonZeroU16::MAX)))
+        *known
+            .entry(SetName::of_target(target))
+            .or_insert(SetNumber(next.unwrap_or(NonZeroU16::MAX)))
     };
     targets.iter().map(|target| Some(number(target))).collect()
 }

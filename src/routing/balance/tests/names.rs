@@ -59,7 +59,7 @@ impl Service {
             outlier: Outlier::default(),
             weights: weights.to_vec(),
             sets: sets::number(rule.targets()),
-            levels: Levels::compile(&rule, &Level::of_targets(&rule, "fra")),
+            levels: Levels::new(&rule, &Level::of_rule(&rule, "fra")),
             names: weights.iter().map(|_| TargetCell::new(None)).collect(),
             replicas: (0..weights.len()).map(address).collect(),
             selector,

@@ -25,18 +25,7 @@ const SPREADING: [Balance; 4] = [
 fn target(at: usize, weight: u32, group: Option<&str>) -> Target {
     let address =
         TargetAddress { scheme: Scheme::Http, host: format!("t{at}"), port: 80, via: None };
-    Target {
-        address,
-        server_name: None,
-        weight,
-        region: String::new(),
-        latency_hint: None,
-        group: group.map(Arc::from),
-        http1_only: false,
-        idle_timeout: None,
-        priority: 0,
-        leaving: false,
-    }
+    Target { weight, group: group.map(Arc::from), ..Target::new(address) }
 }
 
 /// A rule's targets and what is known of them.

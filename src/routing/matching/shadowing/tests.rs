@@ -40,7 +40,7 @@ fn rule(hosts: &[&str], alternatives: Vec<Alternative>) -> Rule {
 fn found(rules: &[(&str, Rule)]) -> Vec<(String, String)> {
     let mut shadowing = Shadowing::default();
     for (created, (name, rule)) in rules.iter().enumerate() {
-        shadowing.set(&id(name), rule, WallTime(created as u64));
+        shadowing.insert(&id(name), rule, WallTime(created as u64));
     }
     let all = shadowing.all();
     for (name, _) in rules {
@@ -100,10 +100,10 @@ fn a_path_that_takes_precedence_over_an_expression_hides_it() {
 #[test]
 fn a_rule_matches_again_once_the_other_one_is_gone() {
     let (mut shadowing, one) = (Shadowing::default(), rule(&["a"], vec![prefix("/api")]));
-    shadowing.set(&id("old"), &one, WallTime(1));
-    shadowing.set(&id("new"), &one, WallTime(2));
+    shadowing.insert(&id("old"), &one, WallTime(1));
+    shadowing.insert(&id("new"), &one, WallTime(2));
     assert_eq!(shadowing.shadowed_by(&id("new")), Some(&id("old")));
-    shadowing.set(&id("old"), &rule(&["b"], vec![prefix("/api")]), WallTime(1));
+    shadowing.insert(&id("old"), &rule(&["b"], vec![prefix("/api")]), WallTime(1));
     assert_eq!(shadowing.all(), []);
     shadowing.remove(&id("old"));
     shadowing.remove(&id("new"));
@@ -124,7 +124,7 @@ fn no_request_finds_a_rule_that_never_matches() {
     let (mut table, mut shadowing) = (Table::new(1), Shadowing::default());
     for (at, rule) in rules.iter().chain(&rules).enumerate() {
         let (id, created) = (id(&format!("r{at}")), WallTime(at as u64));
-        shadowing.set(&id, rule, created);
+        shadowing.insert(&id, rule, created);
         let route = Route::compile(id, std::sync::Arc::new(rule.clone()), created, |_| ()).unwrap();
         table.insert(std::sync::Arc::new(route));
     }

@@ -85,7 +85,7 @@ impl<T> Route<T> {
     }
 
     /// Copies the route with another payload.
-    pub fn with_payload(&self, payload: T) -> Route<T> {
+    pub fn with_payload<P>(&self, payload: P) -> Route<P> {
         let Route { id, rule, created, regexes, .. } = self;
         Route {
             id: id.clone(),
@@ -97,7 +97,7 @@ impl<T> Route<T> {
     }
 
     /// Copies the route for a rule that differs only in its targets. Nothing is compiled again.
-    pub fn with_targets_of(&self, rule: Arc<Rule>, payload: T) -> Route<T> {
+    pub fn with_targets_of<P>(&self, rule: Arc<Rule>, payload: P) -> Route<P> {
         Route { rule, ..self.with_payload(payload) }
     }
 
@@ -119,10 +119,9 @@ impl<T> Route<T> {
     }
 
     /// The parts of a request that this alternative has captured, if the rule uses them.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn capture(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Captured> {
         let capturing = self.regexes.as_ref()?.capturing.as_ref()?;
-        Some(capturing.capture(&self.rule, alternative, request))
+        Some(capturing.capture(&self.rule.hosts, alternative, request))
     }
 
     /// The first further condition of this alternative that a request does not meet.
@@ -156,7 +155,8 @@ impl Regexes {
             }
         }
 
-        let capturing = rule.uses_captures().then(|| Capturing::compile(rule)).transpose()?;
+        let capturing =
+            rule.uses_captures().then(|| Capturing::new(&rule.alternatives)).transpose()?;
         let is_needed = bytes > 0 || !all.is_empty() || !further.is_empty() || capturing.is_some();
         Ok(is_needed.then_some(Regexes { all, further, capturing, bytes }))
     }

@@ -141,6 +141,7 @@ impl Rule {
                 min_per_second: setup.retries_per_second,
                 ..RetryBudget::default()
             },
+            ..Retry::default()
         };
         let levels = Levels { of_target: levels.into(), spill_below: 0.0, first: Level::default() };
         Rule {

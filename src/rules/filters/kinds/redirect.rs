@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::{Filter, PathRewrite, Redirect};
 use tradewind_routing::matching::matcher::MatchInput;
 
@@ -93,9 +92,8 @@ pub(crate) fn read_redirect(
     Redirect {
         scheme: scheme.map(|scheme| scheme.as_str().to_owned()),
         host,
-        port: port
-            .and_then(|port| u16::try_from(port).ok())
-            .or(keeps_port.then_some(REQUESTED_PORT)),
+        port: port.and_then(|port| u16::try_from(port).ok()),
+        keeps_port,
         path: path.or(prefix),
         status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(302),
         templates,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tradewind_model::limits::{
     LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
 };
-use tradewind_model::rule::extensions::VIA_FALLBACK;
+use tradewind_model::rule::VIA_FALLBACK;
 use tradewind_model::rule::pool::{Pool, PoolEntry};
 use tradewind_model::rule::{
     Action, NAME_OF_HOST, Redirect, Respond, Scheme, Target, TargetAddress,
@@ -31,31 +31,23 @@ use crate::wire::schema::{balance, policies, pools, readiness};
 pub(in crate::wire) const ACTIONS: [&str; 7] =
     ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
-/// The information in `targets` that `Target` does not hold.
-#[derive(Default)]
-pub(super) struct TargetExtras {
-    /// The entries that name a pool.
-    pub(super) entries: Vec<PoolEntry>,
-    /// The targets with `via: fallback`.
-    pub(super) fallbacks: BTreeSet<TargetAddress>,
-}
-
-/// Reads the rule's action. Returns `None` unless there is exactly one.
+/// Reads the rule's action, and appends its references to pools to `entries`. Returns `None` unless
+/// there is exactly one action.
 pub(super) fn read(
     data: &mut Section<'_>,
     matching: &RuleMatch,
-    extras: &mut TargetExtras,
+    entries: &mut Vec<PoolEntry>,
     findings: &mut Findings,
 ) -> Option<Action> {
     if data.has("pool") {
         let name = pools::pool(data, findings);
-        let targets = target_list(data, None, &mut extras.fallbacks, findings);
+        let targets = target_list(data, None, findings);
         return Some(Action::Pool(Pool { name: name?, targets }));
     }
 
     // Every action that is present is read, so that the problems inside it are reported too.
     let actions = [
-        targets(data, extras, findings).map(Action::Forward),
+        targets(data, entries, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
         fixed_response(data, ("respond", 200), findings).map(Action::Respond),
         // Releases without `maintenance` see such a rule as having no action, and refuse it.
@@ -71,7 +63,7 @@ pub(super) fn read(
 
 fn targets(
     data: &mut Section<'_>,
-    TargetExtras { entries, fallbacks }: &mut TargetExtras,
+    entries: &mut Vec<PoolEntry>,
     findings: &mut Findings,
 ) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
@@ -81,7 +73,7 @@ fn targets(
         return None;
     }
 
-    let targets = target_list(data, Some(&mut *entries), fallbacks, findings);
+    let targets = target_list(data, Some(&mut *entries), findings);
     (!targets.is_empty() || !entries.is_empty()).then_some(targets)
 }
 
@@ -90,7 +82,6 @@ fn targets(
 fn target_list(
     data: &mut Section<'_>,
     mut entries: Option<&mut Vec<PoolEntry>>,
-    fallbacks: &mut BTreeSet<TargetAddress>,
     findings: &mut Findings,
 ) -> Vec<Target> {
     if let Some(Tree::List(items)) = data.tree_mut("targets") {
@@ -121,7 +112,7 @@ fn target_list(
 
         // Read an ordinary target, and report a duplicate address.
         let known_problems = findings.count();
-        let Some(target) = target(&mut section, fallbacks, findings) else { continue };
+        let Some(target) = target(&mut section, findings) else { continue };
         // Do not report a duplicate if `via` or `region` may be wrong, because they are part of the
         // address.
         let is_unclear = section.has("via") && findings.count() > known_problems;
@@ -137,11 +128,7 @@ fn target_list(
     targets
 }
 
-fn target(
-    section: &mut Section<'_>,
-    fallbacks: &mut BTreeSet<TargetAddress>,
-    findings: &mut Findings,
-) -> Option<Target> {
+fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> {
     section.require("url", findings);
     let address = section.read("url", target_address, findings);
     let server_name = section.read("serverName", server_name, findings);
@@ -163,10 +150,9 @@ fn target(
     }
 
     let mut address = address?;
-    match via {
-        Some(VIA_FALLBACK) => _ = fallbacks.insert(address.clone()),
-        Some(_) => address.via = Some(region.as_str().into()),
-        None => {}
+    let has_fallback = via == Some(VIA_FALLBACK);
+    if via.is_some() && !has_fallback {
+        address.via = Some(region.as_str().into());
     }
 
     // Refuse TLS settings for a target without TLS.
@@ -192,6 +178,7 @@ fn target(
         idle_timeout,
         priority,
         leaving,
+        has_fallback,
     })
 }
 

@@ -10,7 +10,6 @@ use tradewind_model::limits::{MAX_PRIORITY, REGION_STEPS, SELECTORS};
 use tradewind_model::rule::balance::{
     Balance, BalanceOptions, HashKey, RegionName, RegionPreference, SameSite, Sticky,
 };
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target::Target;
 use tradewind_model::words;
 
@@ -25,14 +24,13 @@ use crate::wire::schema::policies::deadline;
 /// section 5.6).
 const COOKIE_PATH_BYTES: usize = 1024;
 
-/// Reads the policy and the options in `balance`.
+/// Reads `balance`. Returns the policy, the options and `boundedLoad`.
 pub(super) fn read(
     data: &mut Section<'_>,
-    extensions: &mut RuleExtensions,
     findings: &mut Findings,
-) -> (Balance, Option<Box<BalanceOptions>>) {
+) -> (Balance, Option<Box<BalanceOptions>>, bool) {
     let Some(mut section) = data.section("balance", findings) else {
-        return (Balance::default(), None);
+        return (Balance::default(), None, false);
     };
 
     let balance = policy(&mut section, findings);
@@ -47,14 +45,14 @@ pub(super) fn read(
         findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
     }
 
-    extensions.has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
-    if extensions.has_bounded_load && !section.has("hash") {
+    let has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
+    if has_bounded_load && !section.has("hash") {
         let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
         let hint = "leave it out, or choose by load with policy: least_requests";
         findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
     }
 
-    (balance, (options != BalanceOptions::default()).then(|| Box::new(options)))
+    (balance, (options != BalanceOptions::default()).then(|| Box::new(options)), has_bounded_load)
 }
 
 /// Reads `priority` and `leaving` of a target.

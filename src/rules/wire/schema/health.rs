@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use tradewind_model::limits::{CONDITIONS, LABEL_BYTES};
-use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
+use tradewind_model::rule::CheckOptions;
 use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe};
 
 use super::policies::deadline;
@@ -15,23 +15,16 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
-/// Reads `health`. The fields that `Health` lacks are stored in `extensions`.
-pub(super) fn read(
-    data: &mut Section<'_>,
-    extensions: &mut RuleExtensions,
-    state: &ReadState,
-    findings: &mut Findings,
-) -> Health {
+pub(super) fn read(data: &mut Section<'_>, state: &ReadState, findings: &mut Findings) -> Health {
     let Some(mut section) = data.section("health", findings) else { return Health::default() };
-    let (active, options) = check(&mut section, "active", state, findings).unzip();
-    extensions.check = options.unwrap_or_default();
+    let active = check(&mut section, "active", state, findings);
 
     if section.has("standby") {
         section.require("active", findings);
     }
-    extensions.standby_check = check(&mut section, "standby", state, findings).map(Box::new);
+    let standby = check(&mut section, "standby", state, findings);
 
-    Health { active, outlier: outlier(&mut section, findings) }
+    Health { active, standby, outlier: outlier(&mut section, findings) }
 }
 
 fn check(
@@ -39,7 +32,7 @@ fn check(
     key: &str,
     state: &ReadState,
     findings: &mut Findings,
-) -> Option<(ActiveHealth, CheckOptions)> {
+) -> Option<Box<ActiveHealth>> {
     let mut section = health.section(key, findings)?;
     let probe = section.choice(&["path", "grpc", "tcp"], findings).and_then(|key| match key {
         "path" => section.read(key, text::target_path, findings).map(Probe::Http),
@@ -68,7 +61,7 @@ fn check(
         findings.note(&section.pointer_to("timeout"), ProblemCode::Conflict, detail);
     }
 
-    Some((ActiveHealth { probe: probe?, interval, timeout, host }, options))
+    Some(Box::new(ActiveHealth { probe: probe?, interval, timeout, host, options }))
 }
 
 fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Findings) {
@@ -120,7 +113,6 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
         port: port.and_then(|port| port.try_into().ok()),
         scheme,
         statuses: statuses.into_iter().map(|StatusRange(first, last)| (first, last)).collect(),
-        announces: false,
         headers: active.read_pairs(
             "headers",
             CONDITIONS,

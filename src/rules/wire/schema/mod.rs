@@ -17,7 +17,6 @@ mod policies;
 mod pools;
 mod readiness;
 
-use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::passthrough::{IDLE_TIMEOUT, Passthrough};
 use tradewind_model::rule::pool::UsedPools;
@@ -58,12 +57,11 @@ pub(crate) fn read_data(
     // Read the match, and the filters that depend on it.
     let matching = matching::read(&mut data, state, findings);
     let mut reading = ReadContext { matching: &matching.for_filters, state };
-    let mut filters = filters::read(&mut data, &mut reading, findings);
+    let filters = filters::read(&mut data, &mut reading, findings);
 
     // Read the action, and refuse settings that do not suit it.
-    let mut extras = action::TargetExtras::default();
-    let action = action::read(&mut data, &matching.for_filters, &mut extras, findings);
-    let action::TargetExtras { entries, fallbacks } = extras;
+    let mut entries = Vec::new();
+    let action = action::read(&mut data, &matching.for_filters, &mut entries, findings);
     if let Some(action) = &action {
         refuse_without_targets(&data, action, findings);
     }
@@ -72,21 +70,17 @@ pub(crate) fn read_data(
     }
 
     // Read the policies.
-    let mut extensions =
-        RuleExtensions { fallbacks, ports: matching.ports, ..RuleExtensions::NONE };
-    let (balance, balance_options) = balance::read(&mut data, &mut extensions, findings);
-    let mut given = Given {
-        timeouts: policies::timeouts(&mut data, findings),
-        retry: policies::retry(&mut data, &mut extensions, findings),
-    };
-
-    let health = health::read(&mut data, &mut extensions, state, findings);
-    extensions.forwarding = policies::forwarding(&mut data, findings);
+    let (balance, balance_options, has_bounded_load) = balance::read(&mut data, findings);
+    let timeouts = policies::timeouts(&mut data, findings);
+    let (given_retry, retry) = policies::retry(&mut data, findings);
+    let mut given = Given { timeouts, retry: given_retry };
+    let health = health::read(&mut data, state, findings);
+    let forwarding = policies::forwarding(&mut data, findings);
     let limits = policies::limits(&mut data, findings);
     let buffering = policies::buffering(&mut data, findings);
     let nodes = policies::nodes(&mut data, findings);
     let home = pools::home(&mut data, findings);
-    extensions.is_muted = data.flag("notify", findings) == Some(false);
+    let is_muted = data.flag("notify", findings) == Some(false);
 
     // Check the policies against the targets.
     if let Some(Action::Forward(targets)) = &action {
@@ -102,21 +96,24 @@ pub(crate) fn read_data(
     // Passthrough connections have their own default for the idle timeout.
     let passes = filters.iter().any(|filter| filter.settings::<Passthrough>().is_some());
     given.timeouts.idle = given.timeouts.idle.or(passes.then_some(IDLE_TIMEOUT));
-    filters.extend(extensions.into_entry());
 
     let rule = Rule {
         hosts: matching.hosts,
         alternatives: matching.alternatives,
+        ports: matching.ports,
         filters,
         action: action?,
         balance,
         balance_options,
+        has_bounded_load,
+        forwarding,
         timeouts: given.timeouts.complete(),
-        retry: given.retry.complete(),
+        retry,
         health,
         limits,
         buffering,
         nodes,
+        is_muted,
         home,
         pools: (!entries.is_empty())
             .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),

@@ -39,7 +39,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         }
     }
 
-    for (index, filter) in rule.listed_filters().enumerate() {
+    for (index, filter) in rule.filters.iter().enumerate() {
         if let Some((detail, hint)) = unfit_filter(filter, rule, carried) {
             refuse(&format!("filters/{index}/{}", describe(filter).0), &detail, hint);
         }

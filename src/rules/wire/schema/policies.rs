@@ -8,9 +8,9 @@ use std::time::Duration;
 use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
-use tradewind_model::rule::extensions::{Forwarding, RuleExtensions};
+use tradewind_model::rule::Forwarding;
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
-use tradewind_model::rule::{Buffering, Limits, NodeSelector, RetryOn};
+use tradewind_model::rule::{Buffering, Limits, NodeSelector, Retry, RetryOn};
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, Size, parse_duration_for};
@@ -27,13 +27,10 @@ pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> Given
     GivenTimeouts { connect, per_try, request, idle, total }
 }
 
-/// Reads `retry`. The fields that `GivenRetry` lacks are stored in `extensions`.
-pub(super) fn retry(
-    data: &mut Section<'_>,
-    extensions: &mut RuleExtensions,
-    findings: &mut Findings,
-) -> GivenRetry {
-    let Some(mut section) = data.section("retry", findings) else { return GivenRetry::default() };
+/// Reads `retry`. Returns the settings that are explicit although they have a default, and the whole
+/// policy.
+pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> (GivenRetry, Retry) {
+    let Some(mut section) = data.section("retry", findings) else { return Default::default() };
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
@@ -41,21 +38,23 @@ pub(super) fn retry(
         findings.add(&section.pointer_to("on"), flaw);
     }
 
-    extensions.hedge = section.flag("hedge", findings);
+    let hedge = section.flag("hedge", findings);
     let method = |name: &str| never_matches::method(name).and_then(|()| text::method(name));
-    extensions.retry_methods = section.read_list("methods", CONDITIONS, method, findings);
+    let methods = section.read_list("methods", CONDITIONS, method, findings);
 
     let names = section.read_words("grpcStatuses", CONDITIONS, grpc_status, findings);
     let codes = (1..).zip(GRPC_STATUSES).filter(|(_, name)| names.contains(name));
-    extensions.grpc_statuses = codes.map(|(code, _)| code).collect();
+    let grpc_statuses = codes.map(|(code, _)| code).collect();
 
-    let Some(mut budget) = section.section("budget", findings) else {
-        return GivenRetry { attempts, on, ..GivenRetry::default() };
-    };
-    let ratio = budget.read("percent", Percent::parse, findings).map(Percent::ratio);
-    let min_per_second = budget.whole("minPerSecond", 0..=1_000_000, findings);
-    let window = budget.read("window", deadline, findings);
-    GivenRetry { attempts, on, ratio, min_per_second, window }
+    let mut given = GivenRetry { attempts, on, ..GivenRetry::default() };
+    if let Some(mut budget) = section.section("budget", findings) {
+        given.ratio = budget.read("percent", Percent::parse, findings).map(Percent::ratio);
+        given.min_per_second = budget.whole("minPerSecond", 0..=1_000_000, findings);
+        given.window = budget.read("window", deadline, findings);
+    }
+
+    let retry = Retry { hedge, methods, grpc_statuses, ..Retry::from_given(&given) };
+    (given, retry)
 }
 
 /// Reads `hostHeader`, `waitForTarget` and `connections`.
@@ -63,7 +62,7 @@ pub(super) fn forwarding(data: &mut Section<'_>, findings: &mut Findings) -> For
     let mut forwarding = Forwarding {
         sends_target_host: data.read("hostHeader", host_header, findings) == Some("target"),
         wait_for_target: data.read("waitForTarget", deadline, findings).unwrap_or_default(),
-        ..Forwarding::DEFAULT
+        ..Forwarding::default()
     };
 
     if let Some(section) = data.section("connections", findings) {

@@ -88,7 +88,7 @@ fn selected(
     now: Moment,
 ) -> Value {
     let selection = serde_json::from_value::<FleetSelection>(query).unwrap().checked().unwrap();
-    let overview = Overview::new(traffic, rules, now);
+    let overview = Overview::of_rules(traffic, rules, now);
     let problems = traffic_problems(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeEntry {
         name: format!("fra{number}"),

@@ -13,10 +13,15 @@ use crate::routes::probe_failure::ProbeFailure;
 
 impl Checks {
     fn check(&mut self, endpoint: &Endpoint, health: &ActiveHealth) -> Arc<HostCheck> {
-        let (health, options) = (health.clone(), CheckOptions::default());
+        let health = health.clone();
         self.find_or_start(
             endpoint,
-            &CheckSettings { health, options, sends_target_host: false, is_host_given: false },
+            &CheckSettings {
+                health,
+                announces: false,
+                sends_target_host: false,
+                is_host_given: false,
+            },
             true,
         )
     }
@@ -34,7 +39,13 @@ fn endpoint(port: u16) -> Endpoint {
 
 fn health(path: &str) -> ActiveHealth {
     let (interval, timeout) = (Duration::from_secs(10), Duration::from_secs(2));
-    ActiveHealth { probe: Probe::Http(path.to_string()), interval, timeout, host: None }
+    ActiveHealth {
+        probe: Probe::Http(path.to_string()),
+        interval,
+        timeout,
+        host: None,
+        options: CheckOptions::default(),
+    }
 }
 
 #[test]
@@ -169,12 +180,8 @@ fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_toge
     assert_eq!(hosts[149].id, alone.id, "a node that judges it separately means the same check");
 
     let health = ActiveHealth { host: Some("shop149.example".to_owned()), ..health("/") };
-    let given = CheckSettings {
-        health,
-        options: CheckOptions::default(),
-        sends_target_host: false,
-        is_host_given: true,
-    };
+    let given =
+        CheckSettings { health, announces: false, sends_target_host: false, is_host_given: true };
     assert!(!checks.find_or_start(&endpoint(1), &given, true).is_down());
     let remote = CheckSettings { sends_target_host: false, is_host_given: false, ..given };
     assert!(!checks.find_or_start(&endpoint(1), &remote, false).is_down(), "its relay decides");

@@ -1,0 +1,113 @@
+//! How a node finds unhealthy targets: the settings under `health`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::rule::ClientScheme;
+
+/// How a node detects unhealthy targets.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Health {
+    /// The active health check, if any.
+    pub active: Option<Box<ActiveHealth>>,
+    /// The check that replaces `active` for targets with a priority above 0. It has no effect
+    /// without `active`.
+    pub standby: Option<Box<ActiveHealth>>,
+    /// The ejection of targets whose real requests fail.
+    pub outlier: Outlier,
+}
+
+impl Health {
+    /// The active check of the targets with this priority, if they have one.
+    pub fn check_of(&self, priority: u8) -> Option<&ActiveHealth> {
+        let active = self.active.as_deref()?;
+        Some(self.standby.as_deref().filter(|_| priority > 0).unwrap_or(active))
+    }
+}
+
+/// The settings of an active health check.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ActiveHealth {
+    /// The kind of probe to send.
+    pub probe: Probe,
+    /// The time between two probes.
+    pub interval: Duration,
+    /// The time after which an unanswered probe fails.
+    pub timeout: Duration,
+    /// The `Host` of the probes. `None` uses the host of the rule's requests.
+    pub host: Option<String>,
+    /// The remaining settings of a probe.
+    pub options: CheckOptions,
+}
+
+/// Where an active health check is sent, and which responses pass.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CheckOptions {
+    /// The port to probe. `None` means the target's port.
+    pub port: Option<u16>,
+    /// The scheme of the probes. `None` means the target's scheme.
+    pub scheme: Option<ClientScheme>,
+    /// The inclusive ranges of statuses that pass. Empty means 200 to 399.
+    pub statuses: Vec<(u16, u16)>,
+    /// The headers of a probe. Their values may be secret.
+    pub headers: BTreeMap<String, String>,
+    /// What a TCP probe sends, which may be secret.
+    pub send: String,
+    /// What the answer to a TCP probe has to contain.
+    pub expect: String,
+    /// Whether the check selects the targets with a certain role, such as a database's primary. A
+    /// target that responds with another role is unused, but not unhealthy.
+    pub selects_role: bool,
+}
+
+impl CheckOptions {
+    /// Whether a TCP probe sends or expects data after connecting.
+    pub fn has_dialogue(&self) -> bool {
+        !self.send.is_empty() || !self.expect.is_empty()
+    }
+
+    /// Whether a response with this status passes the check.
+    pub fn passes(&self, status: u16) -> bool {
+        let ranges = if self.statuses.is_empty() { &[(200, 399)] } else { &self.statuses[..] };
+        ranges.iter().any(|(first, last)| (*first..=*last).contains(&status))
+    }
+}
+
+/// The kind of probe that an active health check sends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Probe {
+    /// A GET of this path, which by default passes with a status from 200 to 399.
+    Http(String),
+    /// A `grpc.health.v1` check of this service, which passes with `SERVING`. An empty name checks
+    /// the whole server.
+    Grpc(String),
+    /// A TCP connection, which the target must accept.
+    Tcp,
+}
+
+impl std::fmt::Display for Probe {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Probe::Http(path) => f.write_str(path),
+            Probe::Grpc(service) => write!(f, "grpc:{service}"),
+            Probe::Tcp => f.write_str("tcp"),
+        }
+    }
+}
+
+/// The settings for ejecting targets whose real requests fail.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Outlier {
+    /// The number of consecutive failures that eject a target.
+    pub consecutive: u32,
+    /// The longest ejection. The back-off starts at one second.
+    pub eject_for: Duration,
+    /// The share of targets that may be ejected at once, from 0.0 to 1.0.
+    pub max_ejected: f64,
+}
+
+impl Default for Outlier {
+    fn default() -> Self {
+        Outlier { consecutive: 5, eject_for: Duration::from_secs(30), max_ejected: 0.5 }
+    }
+}
