@@ -11,7 +11,6 @@ use tradewind_control::port::explain::ExplainedRequest;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
@@ -22,8 +21,7 @@ use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::combined_settings::SettingsLevel;
 use tradewind_rules::wire::document::{decode_rule_data, may_be_for_host};
-use tradewind_rules::wire::pools::is_pool;
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 /// Implements [`Explain`](tradewind_control::port::explain::Explain).
 pub fn explain_ledger(
@@ -50,15 +48,19 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
     // Select the rules that may match the host, and their auth services.
     let mut ids = BTreeSet::new();
     for record in ledger.records().filter(|record| record.is_live_rule()) {
-        let Some(data) =
-            record.body.data().filter(|data| !is_pool(data) && may_be_for_host(data, host))
+        let Some(data) = record
+            .body
+            .data()
+            .filter(|data| !RuleVersion::oldest(data).is_pool && may_be_for_host(data, host))
         else {
             continue;
         };
 
         ids.insert(record.id.clone());
-        if StoredRules.protects(data) {
-            ids.extend(StoredRules.outline(data).into_iter().flat_map(|rule| rule.auth_rules));
+        if RuleVersion::oldest(data).protects {
+            ids.extend(
+                RuleVersion::oldest(data).outline().into_iter().flat_map(|rule| rule.auth_rules),
+            );
         }
     }
 

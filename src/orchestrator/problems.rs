@@ -55,6 +55,7 @@ use super::indexes::certificate_records::HeldCertificates;
 use super::records::LedgerRecords;
 use super::shared::OrchestratorContext;
 use super::suspects;
+use crate::indexes::facts::RuleFacts;
 use crate::store::conflicts::EditConflict;
 
 /// Everything that needs attention now, the worst first.
@@ -144,7 +145,7 @@ pub(crate) fn problems_of(
 
     // Check protection, nodes and node groups, under one lock.
     {
-        let protection = shared.records.protection.of(&view.ledger);
+        let protection = shared.records.facts().protection;
         let followers = shared.fleet.followers();
         let head = view.ledger.position();
         let seen = shared.fleet.observe(&followers, head);
@@ -272,12 +273,12 @@ fn setup_findings(
 ) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
 
-    let protection = shared.records.protection.of(ledger);
+    let RuleFacts { protection, passthrough, ports, .. } = shared.records.facts();
     found.extend(protection.protected_auth_services(ledger));
     found.extend(protection.optional_protection(shared.fleet.clock.wall()));
-    found.extend(shared.records.passthrough.problems(ledger));
+    found.extend(passthrough.problems());
 
-    found.extend(shared.records.ports.problems(ledger, &shared.fleet.followers()));
+    found.extend(ports.problems(ledger, &shared.fleet.followers()));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
 
@@ -462,7 +463,7 @@ fn readiness(
 ) -> Vec<Finding> {
     let view = shared.records.view();
     let drains = shared.records.drained_regions();
-    let ready = shared.records.readiness.ready_rules(&view.ledger);
+    let ready = shared.records.facts().readiness.ready_rules();
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
 
     // Report regions that are not ready or are drained.

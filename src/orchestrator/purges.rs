@@ -118,7 +118,8 @@ impl OrchestratorPurges {
         let (reply, issued) = oneshot::channel();
         let PurgeRequest { purges, wait } = request;
         let mut warnings = limit_warnings(&purges);
-        warnings.extend(self.cached_hosts.warning(&records.view().ledger, &purges));
+        let facts = records.facts();
+        warnings.extend(self.cached_hosts.warning(&facts.caching, facts.position, &purges));
 
         let submission = Submission { purges, is_awaited: wait.is_some(), reply };
         self.requests.try_send(submission).map_err(|_| PurgeRefused::TooMany)?;

@@ -17,13 +17,10 @@ use tradewind_rules::wire::rollout_proto::versions;
 
 use super::command::{DriverCommand, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
+use super::indexes::facts::{FactIndex, RuleFacts};
 use super::indexes::joining::JoiningIndex;
-use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
-use super::indexes::passthrough::PassthroughIndex;
 use super::indexes::pools::PoolIndex;
-use super::indexes::protection::ProtectionIndex;
-use super::indexes::readiness::ReadinessIndex;
 use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{RolloutIndex, RolloutRules};
@@ -32,7 +29,6 @@ use super::store::Store;
 use super::store::error::StoreError;
 use super::store::recent_changes::{Period, RecentChange, RecentChanges};
 use super::view::{LedgerView, PublishedView};
-use crate::indexes::ports::PortIndex;
 
 /// Reads and writes the records of the ledger.
 pub(crate) struct LedgerRecords {
@@ -41,15 +37,11 @@ pub(crate) struct LedgerRecords {
     pub(crate) commands: mpsc::Sender<DriverCommand>,
     pub(crate) changes: RecentChanges,
     pub(crate) rollouts: RolloutIndex,
-    pub(crate) maintenance: Maintenance,
+    facts: FactIndex,
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
     pub(crate) pools: PoolIndex,
-    pub(crate) protection: ProtectionIndex,
-    pub(crate) passthrough: PassthroughIndex,
-    pub(crate) ports: PortIndex,
     pub(crate) joining: JoiningIndex,
-    pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
     pub(crate) targets: TargetIndex,
@@ -78,14 +70,10 @@ impl LedgerRecords {
             commands,
             changes,
             rollouts,
-            maintenance: Maintenance::default(),
+            facts: FactIndex::default(),
             certificate_records: CertificateRecords::default(),
             never_matching: Arc::default(),
-            protection: ProtectionIndex::default(),
-            passthrough: PassthroughIndex::default(),
-            ports: PortIndex::default(),
             joining: JoiningIndex::default(),
-            readiness: ReadinessIndex::default(),
             pools: PoolIndex::default(),
             sites: SitesIndex::default(),
             search: SearchIndex::default(),
@@ -93,6 +81,11 @@ impl LedgerRecords {
             trouble: Mutex::default(),
             clock,
         }
+    }
+
+    /// The facts about the rules of the newest commit.
+    pub(crate) fn facts(&self) -> RuleFacts {
+        self.facts.of(&self.view().ledger)
     }
 
     /// The newest commit.
@@ -160,11 +153,11 @@ impl LedgerRecords {
 
     /// The hosts in maintenance, each with its start time. The host `*` means all hosts.
     pub(crate) fn hosts_in_maintenance(&self) -> Vec<(String, WallTime)> {
-        self.maintenance.hosts(&self.view().ledger)
+        self.facts().maintenance.hosts()
     }
 
     pub(crate) fn drained_regions(&self) -> Vec<DrainedRegion> {
-        self.readiness.drained_regions(&self.view().ledger, &self.store)
+        self.facts().readiness.drained_regions(&self.view().ledger, &self.store)
     }
 
     /// The fleet's certificates, as the newest commit has them.

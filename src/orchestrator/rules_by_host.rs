@@ -16,8 +16,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::pools::is_pool;
-use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::wire::version::RuleVersions;
 
 /// A ledger with its index. A rule in a rollout is listed with the hosts of both versions.
 #[derive(Clone)]
@@ -148,15 +147,16 @@ impl RulesByHost {
 
 fn entries_of(record: &Record) -> BTreeSet<Entry> {
     let mut entries = BTreeSet::new();
-    let Some(data) = record.body.data() else { return entries };
-    if !record.is_live_rule() || versions(data).iter().all(|version| is_pool(version)) {
+    let data = record.body.data().filter(|_| record.is_live_rule());
+    let Some(versions) = data.map(RuleVersions::of) else { return entries };
+    if versions.iter().all(|version| version.is_pool) {
         return entries;
     }
 
     let entry =
         |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
 
-    for version in NamedHosts::of_versions(data) {
+    for version in versions.iter().map(NamedHosts::of) {
         let keys: Vec<String> = version.indexed_patterns().into_iter().map(key).collect();
         for (listing, is_listed) in [
             (RuleCategory::All, true),

@@ -19,9 +19,9 @@ use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
-use tradewind_rules::wire::protection::{StoredRules, newest};
+use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::records::LedgerRecords;
 
@@ -157,7 +157,7 @@ fn in_force(records: &LedgerRecords, id: &RuleId) -> Vec<Filed> {
 
 fn outline(record: &Record) -> Option<Outline> {
     // A pool has no outline. It gets an empty one, because `None` would mean a deleted rule.
-    Some(StoredRules.outline(&newest(record.body.data()?)).unwrap_or_default())
+    Some(RuleVersion::newest(record.body.data()?).outline().unwrap_or_default())
 }
 
 fn age(time: WallTime, now: WallTime) -> Duration {

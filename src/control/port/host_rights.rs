@@ -25,9 +25,8 @@ use tradewind_platform::identity::host_expression::matches_any;
 use tradewind_platform::identity::hosts::covers;
 use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::pools::{is_pool, named_pools};
-use tradewind_rules::wire::protection::newest;
-use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::wire::version::RuleVersions;
 
 /// The id of a rule and its new data. `None` means that the change deletes the rule or controls its
 /// rollout.
@@ -42,7 +41,7 @@ pub fn refuse_changes(
 ) -> Option<String> {
     // Check the pools that the written rules add to or use.
     let written = changes.iter().filter_map(|(_, data)| data.as_ref());
-    let mut pools = written.clone().flat_map(|data| named_pools(&newest(data)));
+    let mut pools = written.clone().flat_map(|data| RuleVersion::newest(data).named_pools());
     if let Some(pool) = pools.find(|pool| !identity.has_pool(pool)) {
         return Some(format!(
             "{identity} may neither add to the pool {pool} nor use it: a token with --pool {pool} \
@@ -73,7 +72,7 @@ pub fn refuse_changes(
 
     // Collect their hosts, and refuse the kinds of rule that need the right to all hosts.
     let mut hosts = Vec::new();
-    for data in written.filter(|data| !is_pool(&newest(data))) {
+    for data in written.filter(|data| !RuleVersion::newest(data).is_pool) {
         if identity.has_only_pools() {
             return Some(format!(
                 "{identity} may write only rules that add to {}: a token with --host or --prefix \
@@ -156,13 +155,14 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     if identity.has_all_hosts() || identity.has_unclaimed_hosts() {
         return true;
     }
-    if versions(data).iter().all(|version| is_pool(version)) {
-        return named_pools(&newest(data)).iter().all(|pool| identity.has_pool(pool));
+    let versions = RuleVersions::of(data);
+    if versions.iter().all(|version| version.is_pool) {
+        return versions.newest().named_pools().iter().all(|pool| identity.has_pool(pool));
     }
 
-    NamedHosts::of_versions(data).iter().all(
+    versions.iter().map(NamedHosts::of).all(
         |NamedHosts { patterns, ports, takes_whole_ports, .. }| {
-            (!patterns.is_empty() || *takes_whole_ports)
+            (!patterns.is_empty() || takes_whole_ports)
                 && ports.iter().all(|port| identity.has_port(port))
                 && patterns.iter().all(|host| identity.lists_host(host))
         },

@@ -91,7 +91,8 @@ mod tests {
         SealingKeyId,
     };
     use tradewind_model::moment::WallTime;
-    use tradewind_rules::wire::document::{decode_rule_data, maintenance_hosts, rule_to_proto};
+    use tradewind_rules::wire::document::{decode_rule_data, rule_to_proto};
+    use tradewind_rules::wire::version::RuleVersion;
 
     use super::*;
 
@@ -170,7 +171,7 @@ mod tests {
             let data = encode(&record);
             assert!(decode_rule_data(&data).is_err());
             assert!(rule_to_proto(&record.id(), &data).is_err(), "`apply --prune` passes it over");
-            assert_eq!(maintenance_hosts(&data), None);
+            assert_eq!(RuleVersion::oldest(&data).maintenance_hosts(), None);
         }
     }
 }

@@ -15,10 +15,9 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::NodeSelector;
-use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::protection::RejectedVersion;
-use tradewind_rules::wire::pools::is_pool;
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::worker::{ActivationWorker, refused_hosts};
 
@@ -82,7 +81,7 @@ impl ActivationWorker {
             let data = refused_hosts(set, serving).is_none().then_some(&serving.data);
             // Block no requests for a pool either. Other rules without hosts match every host, but
             // a pool matches none.
-            let data = data.filter(|data| !is_pool(data));
+            let data = data.filter(|data| !RuleVersion::oldest(data).is_pool);
             match data.and_then(|data| self.node.readable_part(data)) {
                 Some(readable) => {
                     let is_here = readable.rule.nodes.selects(&self.node.region, &self.node.labels);
@@ -164,7 +163,7 @@ impl ActivationWorker {
     }
 
     fn outline(&self, data: &Bytes) -> Option<Outline> {
-        let outline = StoredRules.outline(&self.node.meant_version(data)?)?;
+        let outline = RuleVersion::oldest(&self.node.meant_version(data)?).outline()?;
         // Only the protection at this node matters, so the node selector is ignored.
         Some(Outline { nodes: NodeSelector::default(), ..outline })
     }

@@ -9,10 +9,9 @@ use std::time::Duration;
 use tokio::process::Command;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_platform::os;
-use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::activation::RuleState;
 use crate::blocking::run_blocking;
@@ -55,8 +54,8 @@ fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
     let set = &view.status.rule_set;
     let needed = |id: RuleId| {
         let mut protecting = versions(&set.serving(&id)?.data);
-        protecting.retain(|data| StoredRules.protects(data));
-        let outlines = protecting.iter().filter_map(|data| StoredRules.outline(data));
+        protecting.retain(|data| RuleVersion::oldest(data).protects);
+        let outlines = protecting.iter().filter_map(|data| RuleVersion::oldest(data).outline());
         Some((outlines.map(|outline| outline.format).max()?, id))
     };
 

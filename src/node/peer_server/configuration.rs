@@ -28,8 +28,9 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::wire::document::rollout_json;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
+use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::secrets::{has_secrets, hide_json};
 
 use super::super::view::NodeView;

@@ -9,10 +9,12 @@ use tradewind_engine::protection::order::order_overrides;
 use tradewind_engine::protection::warnings::{Warning, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
-use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::protection::{StoredRules, is_site, newest};
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::blocking::run_blocking;
 
@@ -30,7 +32,7 @@ pub(super) fn prepare_overrides(
         let before = data(set, &write.id);
         let after = write.body.data();
         before.as_ref() != after
-            && before.iter().chain(after).any(|version| StoredRules.protects(version))
+            && before.iter().chain(after).any(|version| RuleVersion::oldest(version).protects)
     };
     let relevant: Vec<&OverrideWrite> = writes.iter().filter(is_relevant).collect();
     if relevant.is_empty() {
@@ -48,7 +50,9 @@ pub(super) fn check_ready_rules(
     routes: &Routes,
 ) -> Result<(), NoHealthCheck> {
     let held = routes.readiness_rules();
-    let held: Vec<_> = held.filter_map(|it| ready_rule(&it.id, &data(set, &it.id)?)).collect();
+    let held: Vec<_> = held
+        .filter_map(|it| ready_rule(&it.id, &RuleVersion::newest(&data(set, &it.id)?)))
+        .collect();
     let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
     check_health_checks(&written, &held, |id| data(set, id))
 }
@@ -56,7 +60,7 @@ pub(super) fn check_ready_rules(
 /// Returns the conflict that the writes would cause at a port with a TCP rule, if any.
 pub(super) fn port_conflict(writes: &[OverrideWrite], set: &RuleSet) -> Option<PortConflict> {
     let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
-    let claim = |id: RuleId| PortClaim::of(&id, &data(set, &id)?);
+    let claim = |id: RuleId| PortClaim::of(&id, &RuleVersion::oldest(&data(set, &id)?));
     PortConflict::of_write(&written, || {
         run_blocking(|| set.ids().into_iter().filter_map(claim).collect())
     })
@@ -67,8 +71,8 @@ pub(super) fn port_conflict(writes: &[OverrideWrite], set: &RuleSet) -> Option<P
 fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> Vec<Warning> {
     let change = |write: &&OverrideWrite| RuleChange {
         id: write.id.clone(),
-        before: data(set, &write.id).and_then(|data| StoredRules.outline(&data)),
-        after: write.body.data().and_then(|data| StoredRules.outline(data)),
+        before: data(set, &write.id).and_then(|data| RuleVersion::oldest(&data).outline()),
+        after: write.body.data().and_then(|data| RuleVersion::oldest(data).outline()),
     };
     let changes: Vec<RuleChange> = writes.iter().map(change).collect();
 
@@ -76,8 +80,8 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
     let mut sites: Vec<(RuleId, Outline)> = Vec::new();
     if changes.iter().any(|change| change.loosened().is_some()) {
         sites.extend(set.ids().into_iter().filter_map(|id| {
-            let site = data(set, &id).filter(|data| is_site(data))?;
-            Some((id, StoredRules.outline(&site)?))
+            let site = data(set, &id).filter(|data| RuleVersion::oldest(data).is_site)?;
+            Some((id, RuleVersion::oldest(&site).outline()?))
         }));
     }
     let served = || {
@@ -92,8 +96,8 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
 
     // Warn about problems with the auth services that the rules use.
     let outline_of = |id: &RuleId| match all.iter().find(|write| write.id == *id) {
-        Some(write) => StoredRules.outline(write.body.data()?),
-        None => StoredRules.outline(&data(set, id)?),
+        Some(write) => RuleVersion::oldest(write.body.data()?).outline(),
+        None => RuleVersion::oldest(&data(set, id)?).outline(),
     };
     warnings.extend(changes.iter().filter_map(|change| {
         Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))

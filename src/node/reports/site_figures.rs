@@ -17,13 +17,13 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, Outcomes};
 use tradewind_model::reports::traffic::RolloutFigures;
-use tradewind_model::rule::outline::{Outline, OutlineReader};
+use tradewind_model::rule::outline::Outline;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_rules::wire::protection::{StoredRules, is_site};
 use tradewind_rules::wire::rollout_proto::{StagedData, decode};
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::recent_figures::RecentFigures;
 use crate::activation::StagedRuleState;
@@ -126,10 +126,10 @@ impl StagedSite {
         let data = record.body.data()?;
         let StagedData { old, rollout } = decode(data).ok()??;
         let versions = old.iter().chain([&rollout.next]);
-        is_site(&rollout.next).then(|| StagedSite {
+        RuleVersion::oldest(&rollout.next).is_site.then(|| StagedSite {
             rollout: rollout.id.clone(),
             version: record.version,
-            outlines: versions.filter_map(|data| StoredRules.outline(data)).collect(),
+            outlines: versions.filter_map(|data| RuleVersion::oldest(data).outline()).collect(),
             before: None,
             uses_new: false,
             from: BTreeMap::new(),

@@ -12,7 +12,7 @@ use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::document::hosts_of;
-use tradewind_rules::wire::protection::ports_of;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::keeper::CertificateKeeper;
 use super::names::{add, forget_unneeded, read_name};
@@ -40,7 +40,7 @@ pub(super) async fn follow_rules(keeper: &CertificateKeeper) {
 
             // Collect the hosts of all rules. Leave out those with TLS passthrough, whose
             // certificates are served by their targets.
-            let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
+            let passed = keeper.records.facts().passthrough.hosts();
             let is_passed = |host: &String, ports: &RulePorts| {
                 passed.get(host).is_some_and(|at| {
                     ports.names().all(|name| at.iter().any(|it| it.has(Some(name))))
@@ -68,7 +68,7 @@ fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, RulePorts)> {
         HostPattern::Suffix(_) => None,
     });
     let hosts: Vec<String> = exact.collect();
-    if hosts.is_empty() { None } else { Some((hosts, ports_of(rule))) }
+    if hosts.is_empty() { None } else { Some((hosts, RuleVersion::oldest(rule).ports())) }
 }
 
 /// Removes the hosts that have a valid uploaded certificate which is not self-signed.

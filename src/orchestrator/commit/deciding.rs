@@ -29,7 +29,7 @@ use crate::command::{CommandReply, DriverCommand, DriverError, RecoveryOutcome, 
 use crate::expressions::ExpressionSizes;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::indexes::formats::check_formats;
-use crate::indexes::ports::check_names;
+use crate::indexes::ports::{PortIndex, check_names};
 use crate::indexes::protection::ProtectionChanges;
 use crate::records::LedgerRecords;
 use crate::rules_by_host::RulesByHost;
@@ -295,16 +295,15 @@ impl DecisionState {
 
             let changes = ProtectionChanges::of(before, &write.intents);
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
-                // Query the index with the published ledger. It must not see `before`, which may
-                // contain writes that are not stored yet.
-                let protection = shared.records.protection.of(&shared.records.view().ledger);
+                let protection = shared.records.facts().protection;
                 let checked = changes.check_sites(&protection, &shared.fleet.followers());
                 checked.map_err(DriverError::NodesTooOld)?;
             }
         }
 
         let published = &shared.records.view().ledger;
-        let checked = shared.records.ports.check_conflicts(published, before, &write.intents);
+        let index = || shared.records.facts().ports;
+        let checked = PortIndex::check_conflicts(index, published, before, &write.intents);
         checked.map_err(DriverError::Port)?;
         self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }

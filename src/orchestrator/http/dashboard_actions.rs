@@ -20,8 +20,9 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
+use tradewind_rules::wire::document::rollout_json;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of, without_rollout};
+use tradewind_rules::wire::rollout_proto::{rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;
 
 use super::{incident, problems, tap};

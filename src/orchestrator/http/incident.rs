@@ -19,10 +19,9 @@ use tradewind_model::ids::Revision;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::readiness::drain_rule_id;
-use tradewind_rules::wire::document::{
-    ParsedRule, maintenance_hosts, rule_data_from_json, rule_data_to_json,
-};
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use tradewind_rules::wire::rollout_proto::without_rollout;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::command::DriverError;
 use crate::earlier_rules::{ChangedSince, ChangedSinceQuery, RuleAtRevision, changed_since};
@@ -227,7 +226,7 @@ pub(super) async fn end_maintenance(
 /// host. Returns `None` unless the record is a maintenance rule for `host`.
 fn remove_from_maintenance(record: &Record, host: &String) -> Option<Intent> {
     let data = record.body.data()?;
-    if !maintenance_hosts(data)?.iter().any(|held| same_host(host, held)) {
+    if !RuleVersion::oldest(data).maintenance_hosts()?.iter().any(|held| same_host(host, held)) {
         return None;
     }
 

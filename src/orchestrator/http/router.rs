@@ -24,8 +24,9 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
+use tradewind_rules::wire::document::rollout_json;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
+use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::secrets::hide_json;
 
 use super::explain::{Explainer, explain};

@@ -14,7 +14,8 @@ use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::protection::{CertificateLimits, certificate_limits, is_site};
+use tradewind_rules::wire::protection::CertificateLimits;
+use tradewind_rules::wire::version::RuleVersion;
 
 /// Returns a warning for each rule whose hosts admit more client certificates after a write.
 /// `before` and `after` hold the newest version of each rule.
@@ -26,13 +27,13 @@ pub(super) fn warnings(
 
     let mut warnings = Vec::new();
     for (id, data) in before.iter().filter(|(id, data)| after.get(*id) != Some(data)) {
-        let Some(old) = certificate_limits(data) else { continue };
+        let Some(old) = RuleVersion::newest(data).certificate_limits() else { continue };
         let hosts = NamedHosts::of_newest(data);
         let mut passed_on = hosts.indexed_patterns();
         let mut text = None;
 
         if let Some(data) = after.get(id)
-            && let Some(new) = certificate_limits(data)
+            && let Some(new) = RuleVersion::newest(data).certificate_limits()
         {
             let new_hosts = NamedHosts::of_newest(data);
             let kept = new_hosts.indexed_patterns();
@@ -55,8 +56,8 @@ fn successors(
 ) -> HostIndex<Rc<CertificateLimits>> {
     let mut successors = HostIndex::default();
     for (id, data) in after {
-        if (is_site(data) || before.get(id) != Some(data))
-            && let Some(limits) = certificate_limits(data).map(Rc::new)
+        if (RuleVersion::newest(data).is_site || before.get(id) != Some(data))
+            && let Some(limits) = RuleVersion::newest(data).certificate_limits().map(Rc::new)
         {
             for host in NamedHosts::of_newest(data).indexed_patterns() {
                 successors.insert(host, limits.clone());

@@ -8,9 +8,8 @@ use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::rule::outline::OutlineReader;
-use tradewind_rules::wire::balance_use::{StickyUse, sticky_use};
-use tradewind_rules::wire::protection::{StoredRules, newest};
+use tradewind_rules::wire::balance_use::StickyUse;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::formats::changed;
 use crate::rules_by_host::{RuleCategory, RulesByHost};
@@ -18,7 +17,8 @@ use crate::rules_by_host::{RuleCategory, RulesByHost};
 /// Warnings about changed rules whose sticky cookie another rule of the same host would overwrite.
 pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warning> {
     let with_cookie = |(id, data): (&RuleId, &Bytes)| {
-        Some((id.clone(), sticky_use(data)?, StoredRules.outline(&newest(data))?))
+        let version = RuleVersion::newest(data);
+        Some((id.clone(), version.sticky_use()?, version.outline()?))
     };
     let written: Vec<_> = changed(held.ledger(), intents).filter_map(with_cookie).collect();
     if written.is_empty() {

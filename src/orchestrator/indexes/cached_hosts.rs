@@ -3,44 +3,58 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use imbl::OrdMap;
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::scope::Scope;
-use tradewind_model::ledger::Ledger;
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
-use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
-use tradewind_rules::wire::protection::has_cache;
-use tradewind_rules::wire::rollout_proto::versions;
-
-use super::ledger_index::LedgerIndex;
+use tradewind_rules::wire::version::RuleVersions;
 
 /// The maximum number of hosts that one warning names.
 const MAX_NAMED_HOSTS: usize = 10;
 
+/// The scopes of the rule versions that have a cache.
+#[derive(Clone, Default)]
+pub(crate) struct CachingRules(pub(super) OrdMap<RuleId, Vec<Scope>>);
+
+/// The hosts of the `CachingRules`, which are indexed when a purge needs them.
 #[derive(Default)]
 pub(crate) struct CachedHosts(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    scopes: LedgerIndex<Vec<Scope>>,
     indexed: Option<Position>,
     hosts: HostIndex<()>,
 }
 
+impl CachingRules {
+    pub(super) fn entry(rule: &RuleVersions) -> Option<Vec<Scope>> {
+        let caching = rule.iter().filter(|version| version.has_cache);
+        let scopes =
+            Vec::from_iter(caching.filter_map(|it| rule_scope(it).or_else(|| site_scope(it))));
+        (!scopes.is_empty()).then_some(scopes)
+    }
+}
+
 impl CachedHosts {
-    /// Returns a warning if the purges name hosts for which no rule or site has a cache.
-    pub(crate) fn warning(&self, ledger: &Ledger, purges: &[Purge]) -> Option<String> {
+    /// Returns a warning if the purges name hosts for which none of the `rules` has a cache.
+    /// `position` is that of the rules' ledger.
+    pub(crate) fn warning(
+        &self,
+        rules: &CachingRules,
+        position: Option<Position>,
+        purges: &[Purge],
+    ) -> Option<String> {
         let state = &mut *self.0.locked();
-        if state.indexed < Some(ledger.position()) {
-            state.scopes.follow(ledger, caching_scopes);
-            state.hosts = HostIndex::default();
-            for pattern in state.scopes.rules.values().flatten().flat_map(Scope::patterns) {
+        if state.indexed < position {
+            *state = State { indexed: position, hosts: HostIndex::default() };
+            for pattern in rules.0.values().flatten().flat_map(Scope::patterns) {
                 state.hosts.insert(pattern, ());
             }
-            state.indexed = Some(ledger.position());
         }
 
         // Check each list of hosts only once. A request has a purge for each prefix or tag, and
@@ -58,18 +72,4 @@ impl CachedHosts {
             format!("no rule or site has a cache for {hosts}{more}; check the spelling")
         })
     }
-}
-
-/// Returns the scopes of the rule's versions that have a cache. A rule in a rollout has two
-/// versions.
-fn caching_scopes(record: &Record) -> Option<Vec<Scope>> {
-    if !record.is_live_rule() {
-        return None;
-    }
-
-    let versions = versions(record.body.data()?);
-    let caching = versions.iter().filter(|data| has_cache(data));
-    let scopes: Vec<Scope> =
-        caching.filter_map(|data| rule_scope(data).or_else(|| site_scope(data))).collect();
-    Some(scopes).filter(|scopes| !scopes.is_empty())
 }

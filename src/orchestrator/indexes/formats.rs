@@ -11,11 +11,11 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_model::rule::outline::{Outline, OutlineReader};
+use tradewind_model::rule::outline::Outline;
 use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_rules::wire::format::newest_feature;
-use tradewind_rules::wire::pools::pool_field;
-use tradewind_rules::wire::protection::{StoredRules, format_already_lacking, names_peer, newest};
+use tradewind_rules::wire::protection::format_already_lacking;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 /// The first rule format for which any field that a node does not know blocks a write. In earlier
 /// formats only protection does, because past releases accepted the other fields in fleets with
@@ -52,9 +52,11 @@ pub(crate) fn check_formats(
     }
 
     for (id, data) in changed(ledger, intents) {
+        let versions = RuleVersions::of(data);
+
         // Check pool fields against all nodes, because pools ignore the `nodes` selector.
         if lowest < POOLS_FORMAT
-            && let Some(field) = pool_field(data)
+            && let Some(field) = versions.iter().find_map(RuleVersion::pool_field)
         {
             let nodes = nodes_below(POOLS_FORMAT, &[&Outline::default()], followers);
             return Err(UnknownField {
@@ -65,18 +67,18 @@ pub(crate) fn check_formats(
         }
 
         // Skip a rule whose newest feature every node knows.
-        let data = newest(data);
-        let feature = newest_feature(&data);
+        let new = versions.newest();
+        let feature = newest_feature(new.bytes());
         if feature.format <= lowest {
             continue;
         }
 
         // Describe the feature for the error message. A pool has no outline, and gets the default
         // one.
-        let outline = |data: &Bytes| StoredRules.outline(&newest(data)).unwrap_or_default();
-        let before = held_data(ledger, id).map(outline);
-        let after = outline(&data);
-        let of_peer = names_peer(&data).then_some("has a condition peerAddress");
+        let held = held_data(ledger, id).map(RuleVersion::newest);
+        let before = held.as_ref().map(|held| held.outline().unwrap_or_default());
+        let after = new.outline().unwrap_or_default();
+        let of_peer = new.names_peer().then_some("has a condition peerAddress");
         let (cause, effect) = match essential_feature(&after).or(of_peer) {
             Some(text) => (format!("{} {id} {text}", after.noun()), ""),
             None if feature.format < FIRST_CHECKED_FORMAT => continue,
@@ -91,9 +93,8 @@ pub(crate) fn check_formats(
         let mut nodes = nodes_below(feature.format, &versions, followers);
 
         // A node that already cannot apply the stored version does not block the update.
-        if let (Some(held), Some(before)) = (held_data(ledger, id), &before) {
-            let lacking =
-                nodes_below(format_already_lacking(id, held, &data), &[before], followers);
+        if let (Some(held), Some(before)) = (&held, &before) {
+            let lacking = nodes_below(format_already_lacking(id, held, new), &[before], followers);
             let lacking = BTreeSet::from_iter(lacking);
             nodes.retain(|node| !lacking.contains(node));
         }

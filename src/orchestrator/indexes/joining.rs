@@ -6,18 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use bytes::Bytes;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::protection::older_nodes::{FAILS_CLOSED, Held, ignored_sites};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::rule::outline::{OutlineReader, host_text};
-use tradewind_rules::wire::protection::{
-    StoredRules, format_of_closing_filters, is_site, names_peer,
-};
-use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_model::rule::outline::host_text;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 use super::ledger_index::LedgerIndex;
 
@@ -122,26 +118,22 @@ fn entries_of(record: &Record) -> Option<Vec<Entry>> {
         return None;
     }
 
-    let versions = versions(record.body.data()?);
+    let versions = RuleVersions::of(record.body.data()?);
     let entries: Vec<Entry> =
-        versions.iter().filter_map(|data| version_entry(record, data)).collect();
+        versions.iter().filter_map(|version| version_entry(record, version)).collect();
     (!entries.is_empty()).then_some(entries)
 }
 
 /// Reads one version of a rule. Returns `None` if it could not make an older node serve a host
 /// unprotected or answer 503.
-fn version_entry(record: &Record, data: &Bytes) -> Option<Entry> {
-    let format_of_filters = format_of_closing_filters(data);
-    let names_peer = names_peer(data);
-    if format_of_filters <= FAILS_CLOSED
-        && !names_peer
-        && !is_site(data)
-        && !StoredRules.protects(data)
-    {
+fn version_entry(record: &Record, version: &RuleVersion) -> Option<Entry> {
+    let format_of_filters = version.format_of_closing_filters();
+    let names_peer = version.names_peer();
+    if format_of_filters <= FAILS_CLOSED && !names_peer && !version.is_site && !version.protects {
         return None;
     }
 
-    let outline = StoredRules.outline(data)?;
+    let outline = version.outline()?;
     let held = Held { id: record.id.clone(), created: record.created, outline };
     Some(Entry { held, format_of_filters, names_peer })
 }

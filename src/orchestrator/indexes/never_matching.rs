@@ -18,11 +18,10 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::pools::{is_pool, is_same_route};
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::pools::is_same_route;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::view::PublishedView;
 
@@ -106,7 +105,7 @@ impl NeverMatching {
                 // Skip pools, which may change many times a second and never shadow a rule.
                 changed.retain(|record| {
                     state.shadowing.contains(&record.id)
-                        || !record.body.data().is_some_and(|data| is_pool(data))
+                        || !record.body.data().is_some_and(|data| RuleVersion::oldest(data).is_pool)
                 });
                 if changed.is_empty() {
                     state.at = Some(position);
@@ -172,9 +171,8 @@ fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) 
 fn unenforced(ledger: &Ledger, pairs: &Pairs) -> BTreeMap<RuleId, String> {
     let data = |id: &RuleId| ledger.record(id)?.body.data();
     let of_pair = |(rule, by): &(RuleId, RuleId)| {
-        let protecting_data = data(rule).filter(|data| StoredRules.protects(data))?;
-        let protecting = StoredRules.outline(protecting_data)?;
-        let shadowing = StoredRules.outline(data(by)?)?;
+        let protecting = data(rule).map(RuleVersion::oldest).filter(|it| it.protects)?.outline()?;
+        let shadowing = RuleVersion::oldest(data(by)?).outline()?;
         Some((rule.clone(), unenforced_protection(&protecting, &shadowing)?))
     };
     pairs.iter().filter_map(of_pair).collect()

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use imbl::OrdMap;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
@@ -13,33 +14,31 @@ use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
-use tradewind_model::ledger::Ledger;
-use tradewind_model::lock::Locked;
 use tradewind_model::network::Network;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::rule::outline::{Outline, OutlineReader, host_text};
+use tradewind_model::rule::outline::{Outline, host_text};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{ClientScheme, HostPattern, NodeSelector, Rule};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::connections::ConnectionCheck;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::protection::{StoredRules, has_passthrough, has_tcp, newest};
-
-use super::ledger_index::LedgerIndex;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 const CLOSED_REMEDY: &str = "exempt the rule by the filter's `when` or the site's match.ports, or protect it by address only";
 const BYPASS_REMEDY: &str = "if its target checks clients itself, limit the other rule to `scheme: http`; \
                              otherwise delete it, or give it the other rule's `access` if that has one";
 
-#[derive(Default)]
-pub(crate) struct PassthroughIndex(Mutex<LedgerIndex<Arc<Entry>>>);
+#[derive(Clone, Default)]
+pub(crate) struct PassthroughIndex(pub(super) Entries);
 
 /// The newest version of a rule with `passthrough` or `tcp`, or of a protecting rule or site.
-struct Entry {
+pub(super) struct Entry {
     id: RuleId,
     outline: Outline,
+    /// Whether the rule has `passthrough` or `tcp`.
     passes: bool,
+    has_passthrough: bool,
     data: Bytes,
     /// The decoded rule. Decoding compiles expressions, so it is deferred until a conflict check
     /// needs it.
@@ -62,57 +61,53 @@ struct PassthroughConflict<'e> {
     is_exception: bool,
 }
 
-type Entries = BTreeMap<RuleId, Arc<Entry>>;
+type Entries = OrdMap<RuleId, Arc<Entry>>;
 
 impl PassthroughIndex {
+    pub(super) fn entry(id: &RuleId, rule: &RuleVersions) -> Option<Arc<Entry>> {
+        Entry::of(id, rule.newest())
+    }
+
     /// Returns an error for each rule whose connections a site closes, and a warning for each rule
     /// that bypasses protection.
-    pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
-        let entries = self.entries(ledger);
-        let lasting = conflicts(&entries).into_iter().filter(|conflict| !conflict.is_exception);
+    pub(crate) fn problems(&self) -> Vec<Finding> {
+        let lasting = conflicts(&self.0).into_iter().filter(|conflict| !conflict.is_exception);
         lasting.map(conflict_problem).collect()
     }
 
     /// Returns warnings about the conflicts that involve the rules and sites of a write.
-    pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+    pub(crate) fn warnings(&self, intents: &[Intent]) -> Vec<Warning> {
         let writes = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
-        warnings(|| self.entries(ledger), &writes)
+        warnings(|| self.0.clone(), &writes)
     }
 
     /// Maps each host pattern of the `passthrough` rules, as written, to the ports of those rules.
-    pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeMap<String, Vec<RulePorts>> {
+    pub(crate) fn hosts(&self) -> BTreeMap<String, Vec<RulePorts>> {
         let mut hosts: BTreeMap<String, Vec<RulePorts>> = BTreeMap::new();
-        for entry in
-            self.entries(ledger).values().filter(|it| it.passes && has_passthrough(&it.data))
-        {
+        for entry in self.0.values().filter(|it| it.has_passthrough) {
             for host in &entry.outline.hosts {
                 hosts.entry(host.text()).or_default().push(entry.outline.ports());
             }
         }
         hosts
     }
-
-    fn entries(&self, ledger: &Ledger) -> Entries {
-        let mut index = self.0.locked();
-        index.follow(ledger, |record| Entry::of(&record.id, record.body.data()?));
-        index.rules.clone()
-    }
 }
 
 impl Entry {
-    fn of(id: &RuleId, data: &Bytes) -> Option<Arc<Entry>> {
-        if id.kind() != RecordKind::Rule {
+    fn of(id: &RuleId, version: &RuleVersion) -> Option<Arc<Entry>> {
+        let passes = version.has_passthrough || version.has_tcp;
+        if id.kind() != RecordKind::Rule || !passes && !version.protects {
             return None;
         }
 
-        let data = newest(data);
-        let passes = has_passthrough(&data) || has_tcp(&data);
-        if !passes && !StoredRules.protects(&data) {
-            return None;
-        }
-
-        let outline = StoredRules.outline(&data)?;
-        Some(Arc::new(Entry { id: id.clone(), outline, passes, data, decoded: OnceLock::new() }))
+        Some(Arc::new(Entry {
+            id: id.clone(),
+            outline: version.outline()?,
+            passes,
+            has_passthrough: version.has_passthrough,
+            data: version.bytes().clone(),
+            decoded: OnceLock::new(),
+        }))
     }
 
     fn decoded(&self) -> Option<&Decoded> {
@@ -166,7 +161,9 @@ fn warnings(
     let exceptions = conflicts(&entries).into_iter().filter(|it| it.is_exception);
     let known: BTreeSet<String> = exceptions.map(|it| it.text).collect();
 
-    entries.retain(|id, _| !writes.contains_key(id));
+    for id in writes.keys() {
+        entries.remove(*id);
+    }
     entries.extend(written.clone());
 
     let warning = |PassthroughConflict { passing, other, text, is_exception }| {
@@ -189,7 +186,9 @@ fn conflict_problem(conflict: PassthroughConflict<'_>) -> Finding {
 }
 
 fn entries_of<'r>(rules: impl Iterator<Item = (&'r RuleId, &'r Bytes)>) -> Entries {
-    rules.filter_map(|(id, data)| Some((id.clone(), Entry::of(id, data)?))).collect()
+    rules
+        .filter_map(|(id, data)| Some((id.clone(), Entry::of(id, &RuleVersion::newest(data))?)))
+        .collect()
 }
 
 /// The most serious conflict of each rule with `passthrough`.

@@ -21,7 +21,8 @@ use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_routing::pools::Pools;
-use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_uses};
+use tradewind_rules::wire::pools::{HomeRule, PoolUse};
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 /// How long the rules of different `home` regions may differ before a warning. They differ for a
 /// while whenever a change is deployed to one cluster after another.
@@ -89,7 +90,8 @@ impl PoolIndex {
     pub(crate) fn warnings(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         let mut used = BTreeSet::new();
         for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
-            let names = intent.body.data().into_iter().flat_map(pool_uses).flat_map(|it| it.pools);
+            let uses = intent.body.data().map(|data| pool_uses(&RuleVersions::of(data)));
+            let names = uses.into_iter().flatten().flat_map(|it| it.pools);
             used.extend(names.filter(|(_, has_weight)| *has_weight).map(|it| (&intent.id, it.0)));
         }
         if used.is_empty() {
@@ -98,7 +100,10 @@ impl PoolIndex {
 
         let mut pools = self.of(ledger);
         for intent in intents.iter().filter(|intent| changes_rule(ledger, intent)) {
-            pools.set(&intent.id, intent.body.data().and_then(|data| pool(data)).as_ref());
+            pools.set(
+                &intent.id,
+                intent.body.data().and_then(|data| RuleVersion::oldest(data).pool()).as_ref(),
+            );
         }
         used.retain(|(_, name)| pools.sources(name).next().is_none());
 
@@ -139,6 +144,10 @@ impl PoolIndex {
     }
 }
 
+fn pool_uses(rule: &RuleVersions) -> Vec<PoolUse> {
+    rule.iter().filter_map(RuleVersion::pool_use).collect()
+}
+
 fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {
     let held = ledger.record(&intent.id).map(|record| &record.body);
     intent.id.kind() == RecordKind::Rule && held != Some(&intent.body)
@@ -147,15 +156,16 @@ fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {
 impl State {
     fn index_record(&mut self, record: &Record) {
         let id = &record.id;
-        let data = if record.is_live_rule() { record.body.data() } else { None };
-        self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
+        let rule = record.body.data().filter(|_| record.is_live_rule()).map(RuleVersions::of);
+        let rule = rule.as_ref();
+        self.pools.set(id, rule.and_then(|rule| rule.oldest().pool()).as_ref());
 
-        match data.map(pool_uses).filter(|uses| !uses.is_empty()) {
+        match rule.map(pool_uses).filter(|uses| !uses.is_empty()) {
             Some(used) => self.users.insert(id.clone(), used),
             None => self.users.remove(id),
         };
 
-        match data.and_then(home_rule) {
+        match rule.and_then(|rule| rule.newest().home_rule()) {
             Some(rule) => self.homes.insert(id.clone(), (rule, record.changed)),
             None => self.homes.remove(id),
         };

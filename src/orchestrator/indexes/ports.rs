@@ -2,9 +2,9 @@
 //! there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use bytes::Bytes;
+use imbl::OrdMap;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
@@ -14,19 +14,19 @@ use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::lock::Locked;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::protection::{is_site, newest, ports_of};
+use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 use super::formats::{changed, held_data};
-use super::ledger_index::LedgerIndex;
 
 const UNKNOWN_REMEDY: &str =
     "start nodes with --port NAME=ADDRESS, or use a name that `tradewind status` shows";
 
-#[derive(Default)]
-pub(crate) struct PortIndex(Mutex<LedgerIndex<Vec<PortClaim>>>);
+/// The claims of all versions of each rule that names a port.
+#[derive(Clone, Default)]
+pub(crate) struct PortIndex(pub(super) OrdMap<RuleId, Vec<PortClaim>>);
 
 /// Why the ports of a write are refused. Nothing was written.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -40,19 +40,22 @@ pub(crate) enum PortError {
 }
 
 impl PortIndex {
+    pub(super) fn entry(id: &RuleId, rule: &RuleVersions) -> Option<Vec<PortClaim>> {
+        Some(PortClaim::of_versions(id, rule)).filter(|claims| !claims.is_empty())
+    }
+
     /// Checks that no TCP rule shares a port with another rule once `intents` are applied to
-    /// `before`.
+    /// `before`, which may contain writes that are not published yet.
     ///
-    /// The index is updated only from `published`, because `before` may contain writes that will
-    /// never be stored.
+    /// `index` returns the index of `published`, and is called only if the write names a port.
     pub(crate) fn check_conflicts(
-        &self,
+        index: impl FnOnce() -> PortIndex,
         published: &Ledger,
         before: &Ledger,
         intents: &[Intent],
     ) -> Result<(), PortError> {
         let held = || {
-            let mut claims = self.claims(published);
+            let mut claims = index().claims();
             let later = before.changed_after(published.position().revision);
             let ids: BTreeSet<&RuleId> = later.iter().map(|record| &record.id).collect();
             claims.retain(|claim| !ids.contains(&claim.id));
@@ -67,7 +70,7 @@ impl PortIndex {
     /// Reports ports that no node has, and conflicts between rules that were written without an
     /// orchestrator.
     pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
-        let mut claims = self.claims(ledger);
+        let mut claims = self.claims();
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
             let text = format!("rule {rule} names the port {port}, which none of its nodes has");
             Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
@@ -91,13 +94,8 @@ impl PortIndex {
         conflicts.chain(unknown).collect()
     }
 
-    fn claims(&self, ledger: &Ledger) -> Vec<PortClaim> {
-        let mut index = self.0.locked();
-        index.follow(ledger, claims_of);
-        // Skip rules that the ledger no longer has. It may have forgotten a deletion before the
-        // index saw it.
-        let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
-        live.flat_map(|(_, claims)| claims).cloned().collect()
+    fn claims(&self) -> Vec<PortClaim> {
+        self.0.values().flatten().cloned().collect()
     }
 }
 
@@ -109,8 +107,9 @@ pub(crate) fn check_names(
     followers: &Followers,
 ) -> Result<(), PortError> {
     let added = changed(ledger, intents).filter_map(|(id, data)| {
-        let mut claim = PortClaim::of(id, &newest(data))?;
-        let held = held_data(ledger, id).map(|held| PortClaim::of_versions(id, held));
+        let mut claim = PortClaim::of(id, &RuleVersion::newest(data))?;
+        let held =
+            held_data(ledger, id).map(|held| PortClaim::of_versions(id, &RuleVersions::of(held)));
         claim.ports.retain(|port| !held.iter().flatten().any(|it| it.ports.contains(port)));
         Some(claim)
     });
@@ -132,13 +131,13 @@ pub(crate) fn published_rules(ledger: &Ledger, intents: &[Intent]) -> Vec<Warnin
 }
 
 fn exposure_warning(ledger: &Ledger, id: &RuleId, data: &Bytes) -> Option<Warning> {
-    let before = ports_of(&newest(held_data(ledger, id)?));
+    let before = RuleVersion::newest(held_data(ledger, id)?).ports();
     if before.has(None) {
         return None;
     }
 
-    let after = ports_of(&newest(data));
-    if after == RulePorts::Every || !after.has(None) || is_site(data) {
+    let after = RuleVersion::newest(data).ports();
+    if after == RulePorts::Every || !after.has(None) || RuleVersion::oldest(data).is_site {
         return None;
     }
 
@@ -149,8 +148,8 @@ fn exposure_warning(ledger: &Ledger, id: &RuleId, data: &Bytes) -> Option<Warnin
 }
 
 fn claims_of(record: &Record) -> Option<Vec<PortClaim>> {
-    let claims = PortClaim::of_versions(&record.id, record.body.data()?);
-    (record.is_live_rule() && !claims.is_empty()).then_some(claims)
+    let data = record.body.data().filter(|_| record.is_live_rule())?;
+    PortIndex::entry(&record.id, &RuleVersions::of(data))
 }
 
 /// Returns each port that none of a rule's nodes has, with the first rule that names it. A rule is

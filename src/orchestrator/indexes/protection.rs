@@ -5,9 +5,10 @@
 //! of a rule that is in a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use imbl::OrdMap;
 use tradewind_control::wire::rules::scope;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
@@ -30,31 +31,25 @@ use tradewind_engine::protection::warnings::{
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange, host_text};
+use tradewind_model::rule::outline::{Outline, RuleChange, host_text};
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_platform::tls::x509::X509;
-use tradewind_rules::wire::protection::{
-    StoredRules, client_authorities, is_site, newest, ports_of, remembers_by_url,
-};
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 use super::formats::held_data;
-use super::ledger_index::LedgerIndex;
 use crate::rules_by_host::{RuleCategory, RulesByHost};
 
-#[derive(Default)]
-pub(crate) struct ProtectionIndex(Mutex<LedgerIndex<Arc<Entry>>>);
-
 /// The protecting rules and the sites of one ledger.
-pub(crate) struct ProtectingRules(Vec<Arc<Entry>>);
+#[derive(Clone, Default)]
+pub(crate) struct ProtectionIndex(pub(super) OrdMap<RuleId, Arc<Entry>>);
 
 /// A rule that, in at least one of its versions, has protection or is a site.
-struct Entry {
+pub(super) struct Entry {
     /// The version in force. During a rollout, this is the old version.
     settled: Option<Held>,
     /// The version that is being rolled out.
@@ -75,18 +70,10 @@ pub(crate) struct ProtectionChanges {
 }
 
 impl ProtectionIndex {
-    /// Returns the protecting rules and sites of `ledger`, or of a newer ledger if one is already
-    /// indexed.
-    pub(crate) fn of(&self, ledger: &Ledger) -> ProtectingRules {
-        ProtectingRules(self.follow(ledger).rules.values().cloned().collect())
-    }
-
-    fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Arc<Entry>>> {
-        let mut index = self.0.locked();
-        index.follow_versions(ledger, |record, last| {
-            Entry::of(record, last.map(Arc::as_ref)).map(Arc::new)
-        });
-        index
+    /// Reads the next version of a rule. A filter that becomes optional is noticed only by
+    /// comparing consecutive versions.
+    pub(super) fn next_entry(&self, record: &Record, rule: &RuleVersions) -> Option<Arc<Entry>> {
+        Entry::of(record, rule, self.0.get(&record.id).map(Arc::as_ref)).map(Arc::new)
     }
 
     /// Returns the protection warnings for a write. Most writes do not involve protection, and then
@@ -106,30 +93,22 @@ impl ProtectionIndex {
         let mut warnings =
             removed_protection(&changes.changes, sites, || served_hosts(rules, &hosts, intents));
 
-        // Update the index now, so that it skips no version of a protecting rule. It notices a
-        // filter that becomes optional only by comparing consecutive versions.
-        if !changes.changes.is_empty() {
-            drop(self.follow(ledger));
-        }
-
         if has_rollouts {
-            warnings.extend(self.of(ledger).ahead_of_rollouts(ledger, intents));
+            warnings.extend(self.ahead_of_rollouts(ledger, intents));
         }
         warnings.extend(changes.protected_auth_services(ledger, intents));
         warnings
     }
-}
 
-impl ProtectingRules {
     /// Reports problems such as hosts that nodes of earlier releases leave unprotected, and
     /// protection that applies at no node.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
-        let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
+        let versions = self.0.values().flat_map(|entry| entry.settled.iter().chain(&entry.next));
         let versions = Vec::from_iter(versions);
 
         let mut problems = open_hosts(&versions, followers);
         problems.extend(closed_hosts(&versions, followers));
-        problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
+        problems.extend(refused_tokens(self.0.values().filter_map(|it| it.newest()), followers));
         problems.extend(self.approvals_by_url());
         problems.extend(self.unused_protection(followers));
         problems
@@ -142,7 +121,7 @@ impl ProtectingRules {
         let mut used = BTreeSet::new();
         let mut problems = Vec::new();
 
-        for Held { id, outline, .. } in self.0.iter().filter_map(|entry| entry.newest()) {
+        for Held { id, outline, .. } in self.0.values().filter_map(|entry| entry.newest()) {
             let selector = (&outline.nodes.regions, &outline.nodes.labels);
             if !outline.protects() || used.contains(&selector) {
                 continue;
@@ -164,11 +143,11 @@ impl ProtectingRules {
     /// Reports protecting filters that have recently become optional, because their rules still
     /// look protected.
     pub(crate) fn optional_protection(&self, now: WallTime) -> Vec<Finding> {
-        let opened = self.0.iter().filter_map(|entry| entry.opened.as_deref());
+        let opened = self.0.values().filter_map(|entry| entry.opened.as_deref());
         let recent = opened.filter(|(_, since)| now.0 < since.0 + OPENED_WARNING_MS);
         let changes: Vec<RuleChange> = recent.map(|(change, _)| change.clone()).collect();
 
-        let others = self.0.iter().filter_map(|it| it.newest()).map(|it| (&it.id, &it.outline));
+        let others = self.0.values().filter_map(|it| it.newest()).map(|it| (&it.id, &it.outline));
         let mut losses = lost_protection(&changes, others, FilterComparison::Kinds);
         losses.dedup_by_key(|loss| loss.rule);
 
@@ -187,14 +166,14 @@ impl ProtectingRules {
 
     /// Reports expiring CAs of `clientCertificate` filters.
     pub(crate) fn expiring_authorities(&self, now: WallTime) -> Vec<Finding> {
-        let rules = self.0.iter().filter_map(|it| Some((&it.newest()?.id, &it.authorities)));
+        let rules = self.0.values().filter_map(|it| Some((&it.newest()?.id, &it.authorities)));
         authority_problems(rules.flat_map(|(id, all)| all.iter().map(move |it| (id, it))), now)
     }
 
     /// Returns a notice about rules whose `forwardAuth.remember` reuses an approval only for the
     /// same URL. Before 0.2.0, an approval applied to all paths.
     fn approvals_by_url(&self) -> Option<Finding> {
-        let rules = self.0.iter().filter(|entry| entry.remembers_by_url);
+        let rules = self.0.values().filter(|entry| entry.remembers_by_url);
         let ids: Vec<&str> = rules.filter_map(|entry| Some(entry.newest()?.id.as_str())).collect();
         if ids.is_empty() {
             return None;
@@ -211,7 +190,7 @@ impl ProtectingRules {
 
     /// Sites that protect the sign-in page of their own auth service.
     pub(crate) fn protected_auth_services(&self, ledger: &Ledger) -> Vec<Finding> {
-        let outline_of = |id: &RuleId| StoredRules.outline(&newest(held_data(ledger, id)?));
+        let outline_of = |id: &RuleId| RuleVersion::newest(held_data(ledger, id)?).outline();
         let problem = |Held { id, outline, .. }: &Held| {
             let text = format!("site {id}: {}", protected_auth_service(outline, outline_of)?);
             let problem = Finding::new(
@@ -223,14 +202,14 @@ impl ProtectingRules {
             Some(problem.with_rule(id.clone()))
         };
 
-        self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).collect()
+        self.0.values().filter_map(|entry| entry.newest()).filter_map(problem).collect()
     }
 
     /// Returns warnings about rules that a write activates at all nodes while the protection of
     /// their hosts is still being rolled out.
     fn ahead_of_rollouts(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         // Find the rollouts that add protection, and that this write does not end.
-        let tightened = self.0.iter().filter(|entry| entry.is_tightened);
+        let tightened = self.0.values().filter(|entry| entry.is_tightened);
         let mut staged: BTreeMap<&RuleId, &Held> = tightened
             .filter_map(|entry| entry.next.as_ref())
             .map(|next| (&next.id, next))
@@ -252,7 +231,8 @@ impl ProtectingRules {
         let warning = |intent: &Intent| {
             let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
             let is_changed = held_data(ledger, &intent.id) != Some(data);
-            let rule = StoredRules.outline(data).filter(|rule| is_changed && !rule.is_site)?;
+            let rule =
+                RuleVersion::newest(data).outline().filter(|rule| is_changed && !rule.is_site)?;
             let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
 
             let text = format!(
@@ -283,10 +263,10 @@ impl ProtectionChanges {
     /// releases apply only the oldest site of a host.
     pub(crate) fn check_sites(
         &self,
-        protection: &ProtectingRules,
+        protection: &ProtectionIndex,
         followers: &Followers,
     ) -> Result<(), NodesTooOld> {
-        let newest = protection.0.iter().filter_map(|entry| entry.newest());
+        let newest = protection.0.values().filter_map(|entry| entry.newest());
         let mut after: BTreeMap<&RuleId, &Held> = newest.map(|held| (&held.id, held)).collect();
         let before: Vec<&Held> = after.values().copied().filter(|it| it.outline.is_site).collect();
 
@@ -310,7 +290,7 @@ impl ProtectionChanges {
         let outline_of = |id: &RuleId| {
             let written = intents.iter().find(|intent| intent.id == *id);
             let data = written.map_or_else(|| held_data(ledger, id), |intent| intent.body.data());
-            StoredRules.outline(&newest(data?))
+            RuleVersion::newest(data?).outline()
         };
         let warning = |change: &RuleChange| {
             Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
@@ -348,23 +328,13 @@ impl Entry {
         Some(Box::new((change, since)))
     }
 
-    fn of(record: &Record, last: Option<&Entry>) -> Option<Entry> {
-        if !record.is_live_rule() {
+    fn of(record: &Record, rule: &RuleVersions, last: Option<&Entry>) -> Option<Entry> {
+        if !rule.settled.iter().chain(&rule.next).any(is_indexed) {
             return None;
         }
 
-        // Split a rollout into its two versions. Skip the rule if neither protects or is a site.
-        let data = record.body.data()?;
-        let (settled, next) = match staged_data(data) {
-            Some(StagedData { old, rollout }) => (old, Some(rollout.next)),
-            None => (Some(data.clone()), None),
-        };
-        if !settled.iter().chain(&next).any(|data| is_indexed(data)) {
-            return None;
-        }
-
-        let before = outline(settled.as_ref());
-        let after = outline(next.as_ref());
+        let before = rule.settled.as_ref().and_then(RuleVersion::outline);
+        let after = rule.next.as_ref().and_then(RuleVersion::outline);
         let change = RuleChange { id: record.id.clone(), before, after };
         let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
 
@@ -373,8 +343,10 @@ impl Entry {
                 last.opened_by(record, change.after.as_ref().or(change.before.as_ref())?)
             }),
             is_tightened: change.tightened().is_some(),
-            remembers_by_url: remembers_by_url(&newest(data)),
-            authorities: client_authorities(&newest(data))
+            remembers_by_url: rule.newest().remembers_by_url(),
+            authorities: rule
+                .newest()
+                .client_authorities()
                 .iter()
                 .map(|it| expiry_by_subject(it))
                 .collect(),
@@ -392,16 +364,16 @@ fn protection_change(ledger: &Ledger, intent: &Intent) -> Option<RuleChange> {
         return None;
     }
 
-    let before = before.map(newest);
-    let after = after.map(newest);
-    if !before.iter().chain(&after).any(|data| is_indexed(data)) {
+    let before = before.map(RuleVersion::newest);
+    let after = after.map(RuleVersion::newest);
+    if !before.iter().chain(&after).any(is_indexed) {
         return None;
     }
 
     Some(RuleChange {
         id: intent.id.clone(),
-        before: outline(before.as_ref()),
-        after: outline(after.as_ref()),
+        before: before.and_then(|version| version.outline()),
+        after: after.and_then(|version| version.outline()),
     })
 }
 
@@ -414,8 +386,7 @@ fn settled_sites<'r>(
         hosts.iter().flat_map(|host| rules.overlapping(RuleCategory::Sites, *host)).collect();
     let settled = |id| {
         let (id, data) = rules.rule(id)?;
-        let data = staged_data(data).map_or(Some(data.clone()), |staged| staged.old)?;
-        Some((id, StoredRules.outline(&data)?))
+        Some((id, RuleVersions::of(data).settled?.outline()?))
     };
     ids.into_iter().filter_map(settled).collect()
 }
@@ -430,19 +401,19 @@ fn served_hosts(
     let written: BTreeMap<_, _> = written.map(|intent| (&intent.id, intent.body.data())).collect();
     let mut held: BTreeMap<_, _> = written.keys().filter_map(|id| rules.rule(id)).collect();
 
-    let replaced = held.values().flat_map(|data| rollout_proto::versions(data));
-    let ports: BTreeSet<RulePorts> = replaced.map(|data| ports_of(&data)).collect();
-    let takes_requests = |data: &Bytes| {
-        scope::rule_scope(data).is_some() && ports.iter().any(|it| it.overlaps(&ports_of(data)))
+    let mut ports: BTreeSet<RulePorts> = BTreeSet::new();
+    for data in held.values() {
+        ports.extend(RuleVersions::of(data).iter().map(RuleVersion::ports));
+    }
+    let takes_requests = |version: &RuleVersion| {
+        scope::rule_scope(version).is_some() && ports.iter().any(|it| it.overlaps(&version.ports()))
     };
 
     for host in hosts {
         let others =
             rules.overlapping(RuleCategory::All, *host).filter(|id| !written.contains_key(id));
         let mut others = others.filter_map(|id| rules.rule(id));
-        held.extend(
-            others.find(|(_, data)| rollout_proto::versions(data).iter().any(takes_requests)),
-        );
+        held.extend(others.find(|(_, data)| RuleVersions::of(data).iter().any(takes_requests)));
     }
 
     scope::served_hosts(held.into_iter().map(|(id, data)| (id.clone(), data.clone())), &written)
@@ -460,12 +431,8 @@ fn expiry_by_subject(certificates: &[Vec<u8>]) -> Authorities {
     ends
 }
 
-fn is_indexed(data: &[u8]) -> bool {
-    StoredRules.protects(data) || is_site(data)
-}
-
-fn outline(data: Option<&Bytes>) -> Option<Outline> {
-    StoredRules.outline(data?)
+fn is_indexed(version: &RuleVersion) -> bool {
+    version.protects || version.is_site
 }
 
 fn staged_data(data: &Bytes) -> Option<StagedData> {

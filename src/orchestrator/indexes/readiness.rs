@@ -1,7 +1,6 @@
 //! The `ready` rules and the drains of the ledger.
 
-use std::sync::Mutex;
-
+use imbl::OrdMap;
 use tradewind_control::wire::rules::readiness::{
     NoHealthCheck, check_health_checks, drain, ready_rule,
 };
@@ -9,26 +8,29 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::ledger::record::Record;
-use tradewind_model::lock::Locked;
 use tradewind_model::readiness::Drain;
+use tradewind_rules::wire::version::RuleVersions;
 
-use super::ledger_index::LedgerIndex;
 use crate::store::Store;
 
-#[derive(Debug, Default)]
-pub(crate) struct ReadinessIndex(Mutex<LedgerIndex<Entry>>);
+#[derive(Clone, Default)]
+pub(crate) struct ReadinessIndex(pub(super) OrdMap<RuleId, Entry>);
 
 #[derive(Clone, Debug)]
-enum Entry {
+pub(super) enum Entry {
     Ready(ReadyRule),
     Drain(Drain),
 }
 
 impl ReadinessIndex {
-    pub(crate) fn ready_rules(&self, ledger: &Ledger) -> Vec<ReadyRule> {
-        let rules = self.entries(ledger).into_iter().filter_map(|(_, entry)| match entry {
-            Entry::Ready(rule) => Some(rule),
+    pub(super) fn entry(id: &RuleId, rule: &RuleVersions) -> Option<Entry> {
+        let drain = drain(id, rule.newest()).map(Entry::Drain);
+        drain.or_else(|| ready_rule(id, rule.newest()).map(Entry::Ready))
+    }
+
+    pub(crate) fn ready_rules(&self) -> Vec<ReadyRule> {
+        let rules = self.0.values().filter_map(|entry| match entry {
+            Entry::Ready(rule) => Some(rule.clone()),
             Entry::Drain(_) => None,
         });
         rules.collect()
@@ -36,15 +38,15 @@ impl ReadinessIndex {
 
     /// The drained regions, with their authors from the history in `store`.
     pub(crate) fn drained_regions(&self, ledger: &Ledger, store: &Store) -> Vec<DrainedRegion> {
-        let drains = self.entries(ledger).into_iter().filter_map(|(id, entry)| {
+        let drains = self.0.iter().filter_map(|(id, entry)| {
             let Entry::Drain(drain) = entry else { return None };
-            let record = ledger.record(&id)?;
+            let record = ledger.record(id)?;
 
             // Leave the author empty if the store fails, which is reported as a separate problem.
-            let history = store.history(&id).unwrap_or_default();
+            let history = store.history(id).unwrap_or_default();
             let written = history.iter().find(|it| it.filed.record.version == record.version);
             let author = written.map(|it| it.filed.note.author().to_owned()).unwrap_or_default();
-            Some(DrainedRegion { drain, since: record.created, author })
+            Some(DrainedRegion { drain: drain.clone(), since: record.created, author })
         });
         drains.collect()
     }
@@ -53,27 +55,6 @@ impl ReadinessIndex {
     pub(crate) fn check(&self, ledger: &Ledger, intents: &[Intent]) -> Result<(), NoHealthCheck> {
         let written = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
         let held = |id: &RuleId| ledger.record(id)?.body.data().cloned();
-        check_health_checks(&written, &self.ready_rules(ledger), held)
-    }
-
-    fn entries(&self, ledger: &Ledger) -> Vec<(RuleId, Entry)> {
-        let mut index = self.0.locked();
-        index.follow(ledger, Entry::of);
-        // Skip rules that the ledger no longer has. It may have forgotten a deletion before the
-        // index saw it.
-        let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
-        live.map(|(id, entry)| (id.clone(), entry.clone())).collect()
-    }
-}
-
-impl Entry {
-    fn of(record: &Record) -> Option<Entry> {
-        if !record.is_live_rule() {
-            return None;
-        }
-
-        let data = record.body.data()?;
-        let drain = drain(&record.id, data).map(Entry::Drain);
-        drain.or_else(|| ready_rule(&record.id, data).map(Entry::Ready))
+        check_health_checks(&written, &self.ready_rules(), held)
     }
 }

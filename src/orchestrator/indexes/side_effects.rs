@@ -11,9 +11,9 @@ use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::protection::{StoredRules, certificate_limits, newest, serves_https};
+use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::admitted_certificates;
 use crate::rules_by_host::{RuleCategory, RulesByHost};
@@ -39,7 +39,8 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
 
         // If the rule checked client certificates, add the sites of its hosts. One of them may take
         // over that check.
-        if let Some(held) = held.filter(|it| certificate_limits(&newest(it)).is_some()) {
+        if let Some(held) = held.filter(|it| RuleVersion::newest(it).certificate_limits().is_some())
+        {
             related.extend(rules.with_pattern(RuleCategory::Sites, None).cloned());
             for host in NamedHosts::of_newest(held).patterns {
                 related.extend(
@@ -171,7 +172,9 @@ fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<RuleConflict> {
         // Find rules that take HTTPS from this one.
         for host in &rule.patterns {
             for &tcp in terminating.get(host).into_iter().flatten() {
-                if serves_https(&rules[id]) && share_clients(&rules[tcp], &rules[id]) {
+                if RuleVersion::newest(&rules[id]).serves_https()
+                    && share_clients(&rules[tcp], &rules[id])
+                {
                     conflicts.insert(RuleConflict::TakesHttps {
                         tcp: tcp.clone(),
                         host: host.clone(),
@@ -186,7 +189,9 @@ fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<RuleConflict> {
 
 /// Whether two rules have a node and a port in common.
 fn share_clients(one: &Bytes, other: &Bytes) -> bool {
-    let (Some(one), Some(other)) = (StoredRules.outline(one), StoredRules.outline(other)) else {
+    let (Some(one), Some(other)) =
+        (RuleVersion::newest(one).outline(), RuleVersion::newest(other).outline())
+    else {
         return false;
     };
     one.nodes.overlaps(&other.nodes) && one.ports().overlaps(&other.ports())

@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_control::wire::rules::scope::rule_scope;
 use tradewind_engine::protection::scope::Scope;
@@ -16,7 +17,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::protection::{is_site, ports_of};
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::ledger_index::LedgerIndex;
 
@@ -37,7 +38,7 @@ impl SitesIndex {
         let state = &mut *self.0.locked();
         if state.summarized < Some(ledger.position()) {
             let site = |record: &Record| {
-                let site_data = data(record).filter(|data| is_site(data))?;
+                let site_data = data(record).filter(|data| RuleVersion::oldest(data).is_site)?;
                 Some((record.created, decode_rule_data(site_data).ok()?))
             };
             state.sites.follow(ledger, site);
@@ -46,7 +47,8 @@ impl SitesIndex {
                 state.scopes = LedgerIndex::default();
             } else {
                 state.scopes.follow(ledger, |record| {
-                    data(record).and_then(|data| Some((rule_scope(data)?, ports_of(data))))
+                    let version = RuleVersion::oldest(data(record)?);
+                    Some((rule_scope(&version)?, version.ports()))
                 });
             }
 
@@ -60,9 +62,9 @@ impl SitesIndex {
     }
 }
 
-fn data(record: &Record) -> Option<&[u8]> {
+fn data(record: &Record) -> Option<&Bytes> {
     if !record.is_live_rule() {
         return None;
     }
-    record.body.data().map(|data| &data[..])
+    record.body.data()
 }

@@ -3,9 +3,8 @@
 
 use tradewind_engine::rollout::decision::lockout;
 use tradewind_engine::rollout::figures::NodeFigures;
-use tradewind_model::rule::outline::OutlineReader;
-use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
 use crate::records::LedgerRecords;
@@ -37,8 +36,8 @@ pub(super) fn reason(
 }
 
 fn changes_protection(staged: &RuleInRollout) -> bool {
-    let old = staged.data.old.as_ref().and_then(|data| StoredRules.outline(data));
-    let new = StoredRules.outline(&staged.data.rollout.next);
+    let old = staged.data.old.as_ref().and_then(|data| RuleVersion::oldest(data).outline());
+    let new = RuleVersion::oldest(&staged.data.rollout.next).outline();
     new != old && new.is_some_and(|new| !new.protections.is_empty() || new.has_limits)
 }
 

@@ -17,11 +17,10 @@ use tradewind_engine::protection::order::prerequisites;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
-use tradewind_model::rule::outline::{OutlineReader, RuleChange};
+use tradewind_model::rule::outline::RuleChange;
 use tradewind_model::rule::rollout::Rollout;
-use tradewind_rules::wire::pools::is_pool;
-use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::decode;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::indexes::staged_rules::RolloutRules;
 
@@ -156,7 +155,8 @@ fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplac
 
 /// Whether this version of a rule is a `ready` rule, a drain or a pool.
 fn is_unstaged(id: &RuleId, data: &Bytes) -> bool {
-    drain(id, data).is_some() || ready_rule(id, data).is_some() || is_pool(data)
+    let version = RuleVersion::newest(data);
+    drain(id, &version).is_some() || ready_rule(id, &version).is_some() || version.is_pool
 }
 
 impl Placed {
@@ -196,7 +196,7 @@ impl Placed {
 
     fn protects(&self) -> bool {
         let mut versions = self.before().into_iter().chain(self.intent.body.data());
-        versions.any(|data| StoredRules.protects(data))
+        versions.any(|data| RuleVersion::oldest(data).protects)
     }
 
     /// The version that the write replaces. If the write deletes a rule that exists only in a
@@ -210,7 +210,7 @@ impl Placed {
     }
 
     fn change(&self) -> RuleChange {
-        let outline = |data: Option<&Bytes>| StoredRules.outline(data?);
+        let outline = |data: Option<&Bytes>| RuleVersion::oldest(data?).outline();
         let before = outline(self.before());
         let after = outline(self.intent.body.data());
         RuleChange { id: self.intent.id.clone(), before, after }

@@ -6,6 +6,7 @@ use tradewind_engine::commits::write::{Answer, Intent, Write};
 use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::command::{DriverCommand, DriverError};
 use crate::fleet::state::{FleetState, relay_regions};
@@ -29,7 +30,7 @@ pub(crate) async fn write_and_warn(
     // large ledger takes long.
     let comparing = tokio::task::spawn_blocking(move || {
         if !write.note.is_forced() {
-            let checked = reading.readiness.check(&reading.view().ledger, &write.intents);
+            let checked = reading.facts().readiness.check(&reading.view().ledger, &write.intents);
             checked.map_err(DriverError::NoHealthCheck)?;
         }
         let warnings = warnings(&reading, &fleet, &write);
@@ -53,12 +54,14 @@ pub(crate) async fn write_and_warn(
 
 fn warnings(records: &LedgerRecords, fleet: &FleetState, write: &Write) -> Vec<Warning> {
     let view = records.view();
+    // This also makes the index see every version of a rule that a client replaces.
+    let facts = records.facts();
     let intents = &write.intents;
     let changes = ProtectionChanges::of(&view.ledger, intents);
     let has_rollouts = !records.rollouts_under_way().is_empty();
 
-    let mut warnings = records.protection.warnings(&view.hosts, intents, &changes, has_rollouts);
-    warnings.extend(records.passthrough.warnings(&view.ledger, intents));
+    let mut warnings = facts.protection.warnings(&view.hosts, intents, &changes, has_rollouts);
+    warnings.extend(facts.passthrough.warnings(intents));
     warnings.extend(published_rules(&view.ledger, intents));
     warnings.extend(changes.unused(&fleet.followers()));
     warnings.extend(shared_cookies(&view.hosts, intents));
@@ -70,8 +73,9 @@ fn warnings(records: &LedgerRecords, fleet: &FleetState, write: &Write) -> Vec<W
 
 fn warnings_about_relays(fleet: &FleetState, intents: &[Intent]) -> Vec<Warning> {
     let rules = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
-    let written: Vec<RelayUse> =
-        rules.filter_map(|intent| relay_use(&intent.id, intent.body.data()?)).collect();
+    let written: Vec<RelayUse> = rules
+        .filter_map(|intent| relay_use(&intent.id, &RuleVersion::newest(intent.body.data()?)))
+        .collect();
     if written.is_empty() {
         return Vec::new();
     }

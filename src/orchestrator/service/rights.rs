@@ -15,9 +15,8 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::rule::HostPattern;
 use tradewind_proto::v1 as proto;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::pools::named_pools;
-use tradewind_rules::wire::protection::newest;
 use tradewind_rules::wire::secrets::hide;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::host_claim::{HostClaim, refuse_certificates};
 use crate::records::LedgerRecords;
@@ -78,7 +77,8 @@ impl CallerRights {
         };
 
         let current = records.view().ledger.record(id).and_then(|record| hosts(&record.body));
-        let has_pools = earlier.data().is_some_and(|data| !named_pools(&newest(data)).is_empty());
+        let has_pools =
+            earlier.data().is_some_and(|data| !RuleVersion::newest(data).named_pools().is_empty());
         let data =
             if current == hosts(earlier) && !has_pools { None } else { earlier.data().cloned() };
 

@@ -10,7 +10,7 @@ use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::storage::format::open_table;
-use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::error::StoreError;
 use super::{CommitGroup, Store};
@@ -89,7 +89,9 @@ pub(super) fn write(
         let id = filed.record.id.as_str();
         // Conflicts of pools are skipped, because a pool's source rewrites its current targets
         // anyway.
-        if filed.needs_decision() && !filed.record.body.data().is_some_and(|it| is_pool(it)) {
+        if filed.needs_decision()
+            && !filed.record.body.data().is_some_and(|it| RuleVersion::oldest(it).is_pool)
+        {
             table.insert(id, ())?;
         } else if ends_conflict(filed) {
             table.remove(id)?;

@@ -264,13 +264,7 @@ async fn a_lock_that_begins_to_admit_strangers_is_warned_of_until_it_is_restored
             assert_eq!(problems_by_kind(&orchestrator).contains_key("protection_optional"), warns);
             let records = &orchestrator.shared().records;
             let much_later = tradewind_model::moment::WallTime(u64::MAX);
-            assert!(
-                records
-                    .protection
-                    .of(&records.view().ledger)
-                    .optional_protection(much_later)
-                    .is_empty()
-            );
+            assert!(records.facts().protection.optional_protection(much_later).is_empty());
         }
     }
 }

@@ -23,8 +23,7 @@ use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
 };
-use tradewind_rules::wire::pools::{is_pool, named_pools};
-use tradewind_rules::wire::protection::{has_passthrough, has_tcp};
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::console::client::{ClientWrite, FetchedRule};
 
@@ -314,8 +313,10 @@ fn keep_used(changes: &mut [PlannedWrite<'_>]) {
     let used: BTreeSet<&str> =
         routes.iter().flat_map(Rule::pool_names).map(PoolName::as_str).collect();
     for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {
-        let Some(pool) = change.former.filter(|data| is_pool(data)) else { continue };
-        if named_pools(pool).iter().any(|name| used.contains(name.as_str())) {
+        let Some(pool) = change.former.filter(|data| RuleVersion::oldest(data).is_pool) else {
+            continue;
+        };
+        if RuleVersion::oldest(pool).named_pools().iter().any(|name| used.contains(name.as_str())) {
             let rest = without_addresses(&change.write.id, pool);
             change.write.data = Some(rest.map_or_else(|| pool.clone(), |rule| rule.data));
         }
@@ -345,7 +346,8 @@ fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes>
 
 /// Returns the closed form of a rule or site, which matches the same requests and refuses them.
 pub(super) fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
-    let takes_connections = has_passthrough(data) || has_tcp(data);
+    let version = RuleVersion::oldest(data);
+    let takes_connections = version.has_passthrough || version.has_tcp;
     let close = |data: &mut Value| {
         if takes_connections {
             data["match"]["any"] = json!([{ "scheme": "https" }]);
@@ -373,7 +375,7 @@ pub(super) fn edited(
 }
 
 pub(super) fn route_or_site(data: &Bytes) -> Option<Rule> {
-    if is_pool(data) { None } else { decode_rule_data(data).ok() }
+    if RuleVersion::oldest(data).is_pool { None } else { decode_rule_data(data).ok() }
 }
 
 fn matches_alike(one: &Rule, other: &Rule) -> bool {

@@ -21,7 +21,7 @@ use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
 use tradewind_rules::filters::{FilterKind, ForwardAuth, KINDS, KeptBySync};
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::protection::ports_of;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;
@@ -210,7 +210,8 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
     let before = rule_data_to_json(former).ok()?;
 
     // Never switch a route from TLS to plain text.
-    let can_stay = is_same_route && ports_of(former) == ports_of(&new.data);
+    let can_stay = is_same_route
+        && RuleVersion::oldest(former).ports() == RuleVersion::oldest(&new.data).ports();
     let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
     if is_same_route && uses_tls(&before) && !uses_tls(&after) {
         return fallback();

@@ -23,7 +23,7 @@ use tradewind_model::protocol::sync_source::{Marker, SourceKind, SyncSource};
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_platform::os;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
-use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{CommitPlan, RuleRefusal};
 use super::former_prefixes;
@@ -418,7 +418,7 @@ impl PrefixWriter {
 
     fn plan(&mut self, import: &Import, held: &[FetchedRule], scope: CommitScope) -> CommitPlan {
         let is_due = |data: Option<&Bytes>| {
-            scope == CommitScope::All || data.is_some_and(|data| is_pool(data))
+            scope == CommitScope::All || data.is_some_and(|data| RuleVersion::oldest(data).is_pool)
         };
         let source = self.shared.source.kind;
         let published = held.iter().filter_map(|it| Some((it.id.as_str(), it.data.as_ref()?)));

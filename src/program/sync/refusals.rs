@@ -17,6 +17,7 @@ use tradewind_model::rule::HostPattern;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::hosts_of;
 use tradewind_rules::wire::port_claims::PortClaim;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{Denied, RuleRefusal};
 use super::health::SyncActivity;
@@ -156,7 +157,9 @@ impl RefusalTracker {
 /// named port. Translated rules are valid, but only the orchestrator knows whether a named port
 /// exists and is free.
 pub(super) fn is_refusal(failure: &CommandFailure, writes: &[ClientWrite]) -> bool {
-    let mut claims = writes.iter().filter_map(|it| PortClaim::of(&it.id, it.data.as_ref()?));
+    let mut claims = writes
+        .iter()
+        .filter_map(|it| PortClaim::of(&it.id, &RuleVersion::oldest(it.data.as_ref()?)));
     failure.is_denied() || failure.is_configuration() && claims.any(|it| !it.ports.is_empty())
 }
 

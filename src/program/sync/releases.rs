@@ -29,6 +29,7 @@ use tradewind_rules::filters::{CertificateAuth, kinds};
 use tradewind_rules::wire::document::ParsedRule;
 use tradewind_rules::wire::format::formats_used;
 use tradewind_rules::wire::protection::format_already_lacking;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{RuleRefusal, closed, edited};
 use super::health::SyncActivity;
@@ -114,7 +115,14 @@ impl Releases {
                 || self.lacks(TARGET_TLS_FORMAT) && TargetTrust::of(rule).is_some()
                 || self.obstacle(rule).is_some();
             if would_break && let Some(held) = held.get(id.as_str()) {
-                self.kept.insert(id.clone(), format_already_lacking(id, held, data));
+                self.kept.insert(
+                    id.clone(),
+                    format_already_lacking(
+                        id,
+                        &RuleVersion::newest(held),
+                        &RuleVersion::newest(data),
+                    ),
+                );
             }
         }
     }

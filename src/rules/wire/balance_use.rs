@@ -2,14 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use prost::Message;
 use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_proto::v1 as proto;
 
-use super::protection::newest;
-use crate::schema::descriptor::rule_data;
-use crate::schema::message::has_text;
+use super::version::RuleVersion;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
@@ -20,35 +16,33 @@ pub struct StickyUse {
     pub targets: BTreeSet<String>,
 }
 
-/// Returns the sticky cookie of the newest version of a rule. For most rules without one, this
-/// allocates nothing.
-pub fn sticky_use(data: &Bytes) -> Option<StickyUse> {
-    let data = newest(data);
-    if !has_text(rule_data(), &data, &|name| name == "cookie") {
-        return None;
+impl RuleVersion {
+    /// The rule's sticky cookie, if it has one.
+    pub fn sticky_use(&self) -> Option<StickyUse> {
+        let message = if self.is_sticky { self.message()? } else { return None };
+        let proto::Sticky { cookie, path, .. } = message.balance.as_ref()?.sticky.clone()?;
+        let path = if path.is_empty() { "/".to_owned() } else { path };
+
+        let identity = |target: &proto::Target| {
+            let via = if target.via == "region" { &target.region } else { "" };
+            format!("{} {via} {}", target.url, target.pool)
+        };
+        Some(StickyUse {
+            cookie: (cookie, path),
+            targets: message.targets.iter().map(identity).collect(),
+        })
     }
 
-    let data = proto::RuleData::decode(data).ok()?;
-    let proto::Sticky { cookie, path, .. } = data.balance?.sticky?;
-    let path = if path.is_empty() { "/".to_owned() } else { path };
+    /// The entries of `balance.regions`.
+    pub fn region_preferences(&self) -> Vec<RegionPreference> {
+        let step =
+            |step: &proto::RegionStep| step.regions.iter().map(|it| RegionName::of(it)).collect();
+        let entry = |entry: &proto::RegionPreference| RegionPreference {
+            steps: entry.r#use.iter().map(step).collect(),
+            from: entry.from.clone(),
+        };
 
-    let identity = |target: proto::Target| {
-        let via = if target.via == "region" { &target.region } else { "" };
-        format!("{} {via} {}", target.url, target.pool)
-    };
-    Some(StickyUse {
-        cookie: (cookie, path),
-        targets: data.targets.into_iter().map(identity).collect(),
-    })
-}
-
-/// The entries of `balance.regions`.
-pub fn region_preferences(balance: proto::Balance) -> Vec<RegionPreference> {
-    let step =
-        |step: &proto::RegionStep| step.regions.iter().map(|it| RegionName::of(it)).collect();
-    let entry = |entry: proto::RegionPreference| RegionPreference {
-        steps: entry.r#use.iter().map(step).collect(),
-        from: entry.from,
-    };
-    balance.regions.into_iter().map(entry).collect()
+        let balance = self.message().and_then(|message| message.balance.as_ref());
+        balance.iter().flat_map(|balance| &balance.regions).map(entry).collect()
+    }
 }

@@ -14,9 +14,11 @@ use prost::Message;
 use serde_json::Value;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::limits::{PROBLEMS, RULE_BYTES};
+use tradewind_model::rule::rollout::{Rollout, Stage};
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proto::v1 as proto;
 
+use super::version::RuleVersion;
 use super::yaml::document_to_yaml;
 use crate::schema::descriptor::{self, rule_data};
 use crate::schema::empty_list::EmptyList;
@@ -120,7 +122,10 @@ fn read_entries(
     }
 
     // Report rules that cannot share their port.
-    let claims: Vec<_> = rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)).collect();
+    let claims: Vec<_> = rules
+        .iter()
+        .filter_map(|it| PortClaim::of(&it.id, &RuleVersion::oldest(&it.data)))
+        .collect();
     for conflict in PortConflict::among(claims.iter()) {
         let detail = format!("{conflict}; {}", PortConflict::REMEDY);
         findings.note(&pointers[&conflict.other], ProblemCode::Conflict, detail);
@@ -224,18 +229,18 @@ pub fn has_expressions(bytes: &Bytes) -> bool {
         .any(|bytes| message::has_text(rule_data(), bytes, &|field| REGEX_FIELDS.contains(&field)))
 }
 
-/// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
-pub fn maintenance_hosts(bytes: &[u8]) -> Option<Vec<String>> {
-    // Look at the top-level field names first, so that most rules need not be decoded.
-    let bytes = &*shown(bytes);
-    let fields = rule_data().fields(bytes);
-    let mut names = fields.filter_map(|(field, _)| Some(field.ok()?.name.as_str()));
-    if !names.any(|name| name == "maintenance") {
-        return None;
-    }
-
-    let hosts = decode(bytes).ok()?.r#match.unwrap_or_default().hosts;
-    Some(if hosts.is_empty() { vec!["*".to_owned()] } else { hosts })
+/// The JSON form of a rollout, which is shown beside the old version of its rule.
+pub fn rollout_json(rollout: &Rollout) -> Value {
+    serde_json::json!({
+        "id": rollout.id,
+        "stage": rollout.stage(),
+        "stages": rollout.stages.iter().map(Stage::to_string).collect::<Vec<_>>(),
+        "paused": rollout.paused,
+        "beganMs": rollout.began.0,
+        "author": rollout.author,
+        "message": rollout.message,
+        "data": rule_data_to_json(&rollout.next).unwrap_or(Value::Null),
+    })
 }
 
 /// Whether an encoded rule may match this host. The check is cheap and has no false negatives.

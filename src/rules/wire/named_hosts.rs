@@ -6,12 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use prost::Message;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::ports::DEFAULT_PORT;
-use tradewind_proto::v1 as proto;
 
-use super::rollout_proto;
+use super::version::{RuleVersion, RuleVersions};
 use crate::schema::text;
 
 /// The hosts of one version of a rule. Undecodable bytes are treated as a rule for every host.
@@ -42,12 +40,12 @@ pub struct NamedHosts {
 impl NamedHosts {
     /// The hosts of each version of a rule, newest last. A rollout has up to two versions.
     pub fn of_versions(data: &Bytes) -> Vec<NamedHosts> {
-        rollout_proto::versions(data).iter().map(NamedHosts::of).collect()
+        RuleVersions::of(data).iter().map(NamedHosts::of).collect()
     }
 
     /// The hosts of the newest version in the data of a rule.
     pub fn of_newest(data: &Bytes) -> NamedHosts {
-        rollout_proto::versions(data).last().map(NamedHosts::of).unwrap_or_default()
+        RuleVersions::of(data).iter().last().map(NamedHosts::of).unwrap_or_default()
     }
 
     /// The patterns under which the host index lists the rule. `None` means every host.
@@ -58,31 +56,29 @@ impl NamedHosts {
         self.patterns.iter().map(Some).collect()
     }
 
-    fn of(version: &Bytes) -> NamedHosts {
-        let Ok(data) = proto::RuleData::decode(&version[..]) else { return NamedHosts::default() };
-
-        let proto::Match { hosts, any, mut ports } = data.r#match.unwrap_or_default();
-        ports.retain(|name| name != DEFAULT_PORT);
-        let takes_whole_ports = hosts.is_empty() && data.filters.iter().any(|it| it.tcp.is_some());
-
-        let patterns = hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
-        let mut expressions = Vec::new();
-        if hosts.is_empty() {
-            let all = any.into_iter().map(|alternative| alternative.host_regex);
-            expressions.extend(all.filter(|expression| !expression.is_empty()));
+    /// The hosts of one version.
+    pub fn of(version: &RuleVersion) -> NamedHosts {
+        if version.message().is_none() {
+            return NamedHosts::default();
         }
 
-        let takes_precedence = data.maintenance.is_some() || data.ready.is_some();
+        let matching = version.matching().into_iter();
+        let hosts = version.matching().map_or(&[][..], |it| &it.hosts);
+        let alternatives = matching.clone().filter(|_| hosts.is_empty()).flat_map(|it| &it.any);
+        let expressions = alternatives.map(|it| &it.host_regex).filter(|it| !it.is_empty());
+        let ports = matching.flat_map(|it| &it.ports).filter(|name| *name != DEFAULT_PORT);
+        let filters = || version.filters().iter();
+
         NamedHosts {
-            patterns,
-            expressions,
-            takes_precedence,
-            is_site: data.site.is_some(),
-            ports,
-            takes_whole_ports,
-            terminates_tls: data.filters.iter().flat_map(|it| &it.tcp).any(|tcp| tcp.terminate_tls),
-            is_sticky: data.balance.is_some_and(|balance| balance.sticky.is_some()),
-            mirrors: data.filters.into_iter().filter_map(|it| Some(it.mirror?.rule)).collect(),
+            patterns: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
+            expressions: expressions.cloned().collect(),
+            takes_precedence: version.is_maintenance || version.is_ready,
+            is_site: version.is_site,
+            ports: ports.cloned().collect(),
+            takes_whole_ports: hosts.is_empty() && version.has_tcp,
+            terminates_tls: filters().flat_map(|it| &it.tcp).any(|tcp| tcp.terminate_tls),
+            is_sticky: version.is_sticky,
+            mirrors: filters().flat_map(|it| &it.mirror).map(|it| it.rule.clone()).collect(),
         }
     }
 }

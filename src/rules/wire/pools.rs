@@ -1,20 +1,15 @@
-//! Extracts pools and `home` from encoded rules, for the control plane.
-//!
-//! Nothing here compiles an expression. Most rules have none of these fields, and are recognised
-//! without being decoded.
+//! The pools and the `home` of one version of a rule, for the control plane.
 
 use bytes::Bytes;
 use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
+use tradewind_model::rule::pool::{Pool, PoolName};
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_proto::v1 as proto;
 
 use super::document::decode_rule_data;
-use super::protection::newest;
-use super::rollout_proto::{shown, versions};
-use crate::schema::descriptor::{WireValue, rule_data};
+use super::version::RuleVersion;
 
 /// A summary of the targets of a rule that uses pools, or that represents a service without
 /// endpoints.
@@ -56,108 +51,93 @@ pub struct PoolTarget {
     pub added_by: String,
 }
 
-/// Whether a rule adds targets to a pool.
-pub fn is_pool(data: &[u8]) -> bool {
-    has_field(&shown(data), "pool")
-}
-
-/// The pool name and targets of a valid pool rule.
-pub fn pool(data: &[u8]) -> Option<Pool> {
-    if !is_pool(data) {
-        return None;
-    }
-    match decode_rule_data(data).ok()?.action {
-        Action::Pool(pool) => Some(pool),
-        _ => None,
-    }
-}
-
-/// The names of the pools that one version of a rule adds to or uses, as they are written.
-pub fn named_pools(version: &[u8]) -> Vec<String> {
-    if !has_field(version, "pool") && !uses_pools(version) {
-        return Vec::new();
+impl RuleVersion {
+    /// The pool name and targets of a valid pool rule.
+    pub fn pool(&self) -> Option<Pool> {
+        if !self.is_pool {
+            return None;
+        }
+        match decode_rule_data(self.bytes()).ok()?.action {
+            Action::Pool(pool) => Some(pool),
+            _ => None,
+        }
     }
 
-    let data = proto::RuleData::decode(version).unwrap_or_default();
-    let used = data.targets.into_iter().map(|target| target.pool).filter(|name| !name.is_empty());
-    data.pool.map(|pool| pool.name).into_iter().chain(used).collect()
-}
+    /// The names of the pools that the rule adds to or uses, as they are written.
+    pub fn named_pools(&self) -> Vec<String> {
+        let message = if self.is_pool || self.uses_pools { self.message() } else { None };
+        let Some(message) = message else { return Vec::new() };
 
-/// The name of the first pool-related field in any version of the rule. Releases from before pools
-/// reject all of these fields.
-pub fn pool_field(data: &Bytes) -> Option<&'static str> {
-    versions(data).iter().find_map(|version| {
-        let outer = ["pool", "home"].into_iter().find(|name| has_field(version, name));
-        outer.or_else(|| uses_pools(version).then_some("targets[].pool"))
-    })
-}
-
-/// Returns a `PoolUse` for each version of a rule that uses pools, or that has the placeholder for
-/// a service without endpoints. A rule has two versions during a rollout.
-pub fn pool_uses(data: &Bytes) -> Vec<PoolUse> {
-    versions(data).iter().filter_map(|version| pool_use(version)).collect()
-}
-
-fn pool_use(data: &[u8]) -> Option<PoolUse> {
-    let is_placeholder = |url: &str| url.contains(NO_ENDPOINTS_HOST);
-    if !uses_pools(data) && !has_target_with(data, "url", is_placeholder) {
-        return None;
+        let used = message.targets.iter().map(|it| &it.pool).filter(|name| !name.is_empty());
+        message.pool.iter().map(|pool| &pool.name).chain(used).cloned().collect()
     }
 
-    let data = proto::RuleData::decode(data).ok().filter(|data| data.pool.is_none())?;
-    let has_weight = |target: &proto::Target| target.weight != Some(0);
-    let (own, entries): (Vec<_>, Vec<_>) = data.targets.iter().partition(|it| it.pool.is_empty());
-    let entry = |target: &proto::Target| Some((PoolName::parse(&target.pool)?, has_weight(target)));
-
-    Some(PoolUse {
-        pools: entries.into_iter().filter_map(entry).collect(),
-        is_mirror: data
-            .r#match
-            .iter()
-            .flat_map(|it| &it.hosts)
-            .any(|host| host.ends_with(MIRROR_HOST_SUFFIX)),
-        waits_for_target: !data.wait_for_target.is_empty(),
-        own: own.len(),
-        has_own_weight: own.into_iter().any(has_weight),
-    })
-}
-
-/// Summarises the newest version of a rule, if it has `home`.
-pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
-    let data = newest(data);
-    if !has_field(&data, "home") {
-        return None;
+    /// The name of the rule's first field that releases from before pools reject.
+    pub fn pool_field(&self) -> Option<&'static str> {
+        let fields =
+            [(self.is_pool, "pool"), (self.has_home, "home"), (self.uses_pools, "targets[].pool")];
+        fields.into_iter().find_map(|(is_present, name)| is_present.then_some(name))
     }
 
-    let mut data = proto::RuleData::decode(data).ok()?;
-    let region = std::mem::take(&mut data.home);
-    let requests = proto::RuleData {
-        r#match: data.r#match.clone(),
-        nodes: data.nodes.clone(),
-        site: data.site.as_ref().map(|_| Default::default()),
-        maintenance: data.maintenance.as_ref().map(|_| Default::default()),
-        ready: data.ready.as_ref().map(|_| Default::default()),
-        ..proto::RuleData::default()
-    };
+    /// Summarises the targets of a rule that uses pools, or that has the placeholder for a service
+    /// without endpoints.
+    pub fn pool_use(&self) -> Option<PoolUse> {
+        if self.is_pool || !self.uses_pools && !self.has_placeholder {
+            return None;
+        }
 
-    let digest = |data: &proto::RuleData| *blake3::hash(&data.encode_to_vec()).as_bytes();
-    Some(HomeRule { region, requests: digest(&requests), settings: digest(&comparable(data)) })
+        let message = self.message()?;
+        let has_weight = |target: &proto::Target| target.weight != Some(0);
+        let (own, entries): (Vec<_>, Vec<_>) =
+            message.targets.iter().partition(|it| it.pool.is_empty());
+        let entry = |it: &proto::Target| Some((PoolName::parse(&it.pool)?, has_weight(it)));
+        let mut hosts = message.r#match.iter().flat_map(|it| &it.hosts);
+
+        Some(PoolUse {
+            pools: entries.into_iter().filter_map(entry).collect(),
+            is_mirror: hosts.any(|host| host.ends_with(MIRROR_HOST_SUFFIX)),
+            waits_for_target: !message.wait_for_target.is_empty(),
+            own: own.len(),
+            has_own_weight: own.into_iter().any(has_weight),
+        })
+    }
+
+    /// Summarises the rule, if it has `home`.
+    pub fn home_rule(&self) -> Option<HomeRule> {
+        let message = if self.has_home { self.message()? } else { return None };
+        let requests = proto::RuleData {
+            r#match: message.r#match.clone(),
+            nodes: message.nodes.clone(),
+            site: message.site.as_ref().map(|_| Default::default()),
+            maintenance: message.maintenance.as_ref().map(|_| Default::default()),
+            ready: message.ready.as_ref().map(|_| Default::default()),
+            ..proto::RuleData::default()
+        };
+
+        let digest = |data: &proto::RuleData| *blake3::hash(&data.encode_to_vec()).as_bytes();
+        Some(HomeRule {
+            region: message.home.clone(),
+            requests: digest(&requests),
+            settings: digest(&comparable(message)),
+        })
+    }
 }
 
-/// Whether two rules are copies of one route, which two sources have written. That is so if they
-/// differ only in `home`, or if they are equal and use pools. Such rules do not conflict.
+/// Whether the newest versions of two rules are copies of one route, which two sources have
+/// written. That is so if they differ only in `home`, or if they are equal and use pools. Such
+/// rules do not conflict.
 pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
-    let one = newest(one);
-    let other = newest(other);
-    if one == other {
-        return uses_pools(&one);
+    let one = RuleVersion::newest(one);
+    let other = RuleVersion::newest(other);
+    if one.bytes() == other.bytes() {
+        return one.uses_pools;
     }
-    if !has_field(&one, "home") && !has_field(&other, "home") && !uses_pools(&one) {
+    if !one.has_home && !other.has_home && !one.uses_pools {
         return false;
     }
 
-    let read = |data: Bytes| proto::RuleData::decode(data).ok().map(comparable);
-    read(one).is_some_and(|one| Some(one) == read(other))
+    let messages = one.message().zip(other.message());
+    messages.is_some_and(|(one, other)| comparable(one) == comparable(other))
 }
 
 /// The targets that a rule gained by being joined with its pools, each with the rule that added it.
@@ -176,30 +156,11 @@ pub fn pool_targets(joined: &Rule) -> Vec<PoolTarget> {
 
 /// Clears the fields that differ between copies of one route: `home` and `forwardAuth.rule`. The
 /// latter differs because each source writes its own rule for an auth service.
-fn comparable(mut data: proto::RuleData) -> proto::RuleData {
+fn comparable(data: &proto::RuleData) -> proto::RuleData {
+    let mut data = data.clone();
     data.home.clear();
     for auth in data.filters.iter_mut().filter_map(|filter| filter.forward_auth.as_mut()) {
         auth.rule.clear();
     }
     data
-}
-
-fn uses_pools(version: &[u8]) -> bool {
-    has_target_with(version, "pool", |_| true)
-}
-
-fn has_field(version: &[u8], name: &str) -> bool {
-    rule_data().fields(version).any(|(field, _)| field.is_ok_and(|field| field.name == name))
-}
-
-/// Whether a target has a text field with this name and a value that is `wanted`.
-fn has_target_with(version: &[u8], name: &str, wanted: impl Fn(&str) -> bool) -> bool {
-    rule_data().fields(version).any(|(field, content)| {
-        let target = field.ok().filter(|field| field.name == "targets").and_then(|it| it.message());
-        let (Some(target), WireValue::Bytes(bytes)) = (target, content) else { return false };
-        target.fields(bytes).any(|(field, content)| {
-            let WireValue::Bytes(text) = content else { return false };
-            field.is_ok_and(|field| field.name == name) && str::from_utf8(text).is_ok_and(&wanted)
-        })
-    })
 }

@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use prost::Message;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::ports::{DEFAULT_PORT, RulePorts};
-use tradewind_proto::v1 as proto;
 
 use super::pools::is_same_route;
-use super::protection::{has_tcp, newest, ports_of};
-use super::rollout_proto::versions;
+use super::version::{RuleVersion, RuleVersions};
 
 /// The named ports that one version of a rule uses.
 #[derive(Clone, Debug)]
@@ -47,35 +44,31 @@ pub struct PortConflict {
 
 impl PortClaim {
     /// Reads the claim of one version of a rule. Returns `None` if it names no port.
-    pub fn of(id: &RuleId, version: &Bytes) -> Option<PortClaim> {
-        let RulePorts::Named(mut ports) = ports_of(version) else { return None };
+    pub fn of(id: &RuleId, version: &RuleVersion) -> Option<PortClaim> {
+        let RulePorts::Named(mut ports) = version.ports() else { return None };
         ports.retain(|name| name != DEFAULT_PORT);
 
-        let rule = proto::RuleData::decode(&version[..]).ok()?;
-        let share = if rule.site.is_some() || rule.maintenance.is_some() {
+        let share = if version.is_site || version.is_maintenance {
             Share::Nothing
-        } else if has_tcp(version) && rule.r#match?.hosts.is_empty() {
+        } else if version.has_tcp && version.matching()?.hosts.is_empty() {
             Share::Whole
         } else {
             Share::Part
         };
 
-        let nodes = rule.nodes.unwrap_or_default();
-        let nodes =
-            NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
         Some(PortClaim {
             id: id.clone(),
             ports,
-            nodes,
+            nodes: version.nodes(),
             share,
-            home: rule.home,
-            data: version.clone(),
+            home: version.message()?.home.clone(),
+            data: version.bytes().clone(),
         })
     }
 
-    /// The claims of all versions of a rule. A rollout has two versions.
-    pub fn of_versions(id: &RuleId, data: &Bytes) -> Vec<PortClaim> {
-        versions(data).iter().filter_map(|version| PortClaim::of(id, version)).collect()
+    /// The claims of all versions of a rule.
+    pub fn of_versions(id: &RuleId, versions: &RuleVersions) -> Vec<PortClaim> {
+        versions.iter().filter_map(|version| PortClaim::of(id, version)).collect()
     }
 
     /// Whether this TCP rule conflicts with another rule on its port. Copies of one route do not
@@ -133,8 +126,10 @@ impl PortConflict {
         written: &BTreeMap<&RuleId, Option<&Bytes>>,
         held: impl FnOnce() -> Vec<PortClaim>,
     ) -> Option<PortConflict> {
-        let new: Vec<_> =
-            written.iter().filter_map(|(id, data)| PortClaim::of(id, &newest((*data)?))).collect();
+        let new: Vec<_> = written
+            .iter()
+            .filter_map(|(id, data)| PortClaim::of(id, &RuleVersion::newest((*data)?)))
+            .collect();
         if new.is_empty() {
             return None;
         }

@@ -1,24 +1,20 @@
-//! Extracts outlines (the part of a rule that the control plane reads) from encoded rules, without
-//! validating them or compiling expressions.
+//! The protection in one version of a rule, and its outline: the part that the engine reads.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::outline::{
-    Outline, OutlineReader, Protection, ProtectionKind, RuleChange, is_compared_differently,
+    Outline, OutlineReader, Protection, RuleChange, is_compared_differently,
 };
-use tradewind_model::rule::ports::RulePorts;
 use tradewind_proto::v1 as proto;
 
+use super::encoded::Encoded;
 use super::format::newest_feature;
-use super::pools::{is_pool, pool};
-use super::rollout_proto::{rollout_of, shown};
+use super::version::RuleVersion;
 use crate::filters;
 use crate::filters::kinds::authorities::certificates;
-use crate::schema::descriptor::{FieldDescriptor, MessageType, WireValue, rule_data};
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
@@ -26,8 +22,7 @@ use crate::schema::text;
 /// requests. From the number alone, a node can tell that an unknown filter protects nothing.
 pub(super) const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 
-/// Reads the outlines of stored rules, which are the parts that the control plane needs. During a
-/// rollout it reads the old version, if there is one.
+/// Lets the engine read the outlines of stored rules. It reads `RuleVersion::oldest`.
 pub struct StoredRules;
 
 /// The restrictions by which a rule's `clientCertificate` filters refuse certificates of trusted
@@ -40,176 +35,127 @@ pub struct CertificateLimits {
     pub revoked: BTreeSet<String>,
 }
 
-/// An encoded message with its type.
-#[derive(Clone, Copy)]
-struct Encoded<'b> {
-    message: &'static MessageType,
-    bytes: &'b [u8],
-}
-
 impl OutlineReader for StoredRules {
     fn protects(&self, data: &[u8]) -> bool {
-        let data = shown(data);
-        Encoded::rule(&data).all("filters").any(|filter| protecting(filter).is_some())
+        RuleVersion::oldest(&Bytes::copy_from_slice(data)).protects
     }
 
     fn outline(&self, data: &[u8]) -> Option<Outline> {
-        let data = shown(data);
-        let rule = Encoded::rule(&data);
-        let decoded = proto::RuleData::decode(&*data).ok()?;
-        if decoded.pool.is_some() {
-            return None;
-        }
+        RuleVersion::oldest(&Bytes::copy_from_slice(data)).outline()
+    }
+}
 
-        let proto::Match { hosts, ports, .. } = decoded.r#match.unwrap_or_default();
-        let nodes = decoded.nodes.unwrap_or_default();
-        let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
+impl RuleVersion {
+    /// The rule's outline. Returns `None` for a pool, and for undecodable bytes.
+    pub fn outline(&self) -> Option<Outline> {
+        let message = if self.is_pool { return None } else { self.message()? };
+        let hosts = self.matching().into_iter().flat_map(|matching| &matching.hosts);
+        let alternatives = self.encoded().all("match").flat_map(|matching| matching.all("any"));
 
-        let filters = &decoded.filters;
+        let filters = self.filters();
         let auth_rule = |filter: &proto::Filter| RuleId::parse(&filter.forward_auth.as_ref()?.rule);
         let of_all_urls = filters.iter().filter(|filter| applies_to_all_urls(filter));
         let mut claims =
             filters.iter().flat_map(|filter| &filter.jwt).flat_map(|jwt| jwt.claims.keys());
 
         let outline = Outline {
-            hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
+            hosts: hosts.filter_map(|host| text::host_pattern(host).ok()).collect(),
             alternatives: alternatives.map(Encoded::copy).collect(),
-            nodes: NodeSelector {
-                regions: nodes.regions,
-                labels: nodes.labels.into_iter().collect(),
-            },
-            is_site: decoded.site.is_some(),
-            has_limits: decoded.limits.is_some(),
-            has_cache: filters.iter().any(|filter| filter.cache.is_some()),
-            protections: rule.all("filters").filter_map(protection_of).collect(),
+            nodes: self.nodes(),
+            is_site: self.is_site,
+            has_limits: message.limits.is_some(),
+            has_cache: self.has_cache,
+            protections: self.encoded().all("filters").filter_map(protection_of).collect(),
             auth_rules: filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
-            format: newest_feature(&data).format,
+            format: newest_feature(self.bytes()).format,
             newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
         };
-        Some(outline.with_ports(&ports))
-    }
-}
-
-pub fn is_site(data: &[u8]) -> bool {
-    Encoded::rule(&shown(data)).has("site")
-}
-
-pub fn has_cache(data: &[u8]) -> bool {
-    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
-}
-
-pub fn has_passthrough(data: &[u8]) -> bool {
-    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("passthrough"))
-}
-
-pub fn has_tcp(data: &[u8]) -> bool {
-    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("tcp"))
-}
-
-/// The ports at which one version of a rule applies.
-pub fn ports_of(data: &[u8]) -> RulePorts {
-    let data = shown(data);
-    let rule = Encoded::rule(&data);
-    let matching = rule.all("match").find(|matching| matching.has("ports"));
-    let names =
-        matching.and_then(|it| proto::Match::decode(it.bytes).ok()).unwrap_or_default().ports;
-    RulePorts::new(names, rule.has("site") || rule.has("maintenance"))
-}
-
-/// Whether one version of a rule has a condition `peerAddress`.
-pub fn names_peer(data: &[u8]) -> bool {
-    Encoded::rule(&shown(data)).has_anywhere("peerAddress")
-}
-
-/// Whether one version of a rule has `forwardAuth.remember` without `rememberBy`.
-pub fn remembers_by_url(data: &[u8]) -> bool {
-    let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
-    filters.iter().flat_map(|filter| &filter.forward_auth).any(|auth| {
-        auth.remember_by.is_none() && parse_duration(&auth.remember).is_ok_and(|it| !it.is_zero())
-    })
-}
-
-/// The CAs of each `clientCertificate` filter in one version of a rule, in DER.
-pub fn client_authorities(data: &[u8]) -> Vec<Vec<Vec<u8>>> {
-    let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
-    let settings = filters.iter().flat_map(|filter| &filter.client_certificate);
-    settings.filter_map(|it| certificates(&it.ca).ok()).collect()
-}
-
-/// The name restrictions and revocations of the `clientCertificate` filters in one version of a
-/// rule, if it has such a filter.
-pub fn certificate_limits(data: &[u8]) -> Option<CertificateLimits> {
-    let filters = proto::RuleData::decode(&*shown(data)).ok()?.filters;
-    let settings = Vec::from_iter(filters.iter().flat_map(|filter| &filter.client_certificate));
-    if settings.is_empty() {
-        return None;
+        Some(outline.with_ports(self.matching().map_or(&[], |matching| &matching.ports)))
     }
 
-    let lists = settings.iter().flat_map(|it| [&it.names, &it.common_names]);
-    let revoked =
-        settings.iter().flat_map(|it| it.revoked_serials.iter().chain(&it.revoked_fingerprints));
-    Some(CertificateLimits {
-        name_lists: lists.filter(|names| !names.is_empty()).count(),
-        revoked: revoked.map(|digits| digits.trim_start_matches('0').to_owned()).collect(),
-    })
-}
+    /// Whether the rule has a condition `peerAddress`.
+    pub fn names_peer(&self) -> bool {
+        self.encoded().has_anywhere("peerAddress")
+    }
 
-/// Whether one version of a rule is a route that takes requests over HTTPS.
-pub fn serves_https(data: &[u8]) -> bool {
-    let Ok(rule) = proto::RuleData::decode(&*shown(data)) else { return false };
-    let alternatives = rule.r#match.unwrap_or_default().any;
-    let is_route = rule.site.is_none()
-        && rule.maintenance.is_none()
-        && !has_tcp(data)
-        && !has_passthrough(data);
-    is_route && (alternatives.is_empty() || alternatives.iter().any(|it| it.scheme != "http"))
-}
+    /// Whether the rule has `forwardAuth.remember` without `rememberBy`.
+    pub fn remembers_by_url(&self) -> bool {
+        self.filters().iter().flat_map(|filter| &filter.forward_auth).any(|auth| {
+            auth.remember_by.is_none()
+                && parse_duration(&auth.remember).is_ok_and(|it| !it.is_zero())
+        })
+    }
 
-/// The highest rule format among the rule's filters outside `UNPROTECTING_FILTERS`.
-///
-/// A node with a lower format does not know one of these filters. It assumes that the filter
-/// protects, and so refuses the requests that it covers.
-pub fn format_of_closing_filters(data: &[u8]) -> u32 {
-    let data = shown(data);
-    let fields = Encoded::rule(&data).all("filters").flat_map(Encoded::messages);
-    let closing = fields.filter(|(field, _)| !UNPROTECTING_FILTERS.contains(&field.number.into()));
-    closing
-        .filter_map(|(field, _)| Some(filters::named(&field.name)?.format))
-        .max()
-        .unwrap_or_default()
+    /// The CAs of each `clientCertificate` filter, in DER.
+    pub fn client_authorities(&self) -> Vec<Vec<Vec<u8>>> {
+        self.certificate_filters().filter_map(|it| certificates(&it.ca).ok()).collect()
+    }
+
+    /// The name restrictions and revocations of the `clientCertificate` filters, if there are any.
+    pub fn certificate_limits(&self) -> Option<CertificateLimits> {
+        let settings = || self.certificate_filters();
+        settings().next()?;
+
+        let lists = settings().flat_map(|it| [&it.names, &it.common_names]);
+        let revoked =
+            settings().flat_map(|it| it.revoked_serials.iter().chain(&it.revoked_fingerprints));
+        Some(CertificateLimits {
+            name_lists: lists.filter(|names| !names.is_empty()).count(),
+            revoked: revoked.map(|digits| digits.trim_start_matches('0').to_owned()).collect(),
+        })
+    }
+
+    fn certificate_filters(&self) -> impl Iterator<Item = &proto::ClientCertificate> {
+        let filters = if self.protects { self.filters() } else { &[] };
+        filters.iter().flat_map(|filter| &filter.client_certificate)
+    }
+
+    /// Whether the rule is a route that takes requests over HTTPS.
+    pub fn serves_https(&self) -> bool {
+        let is_route =
+            !self.is_site && !self.is_maintenance && !self.has_tcp && !self.has_passthrough;
+        let alternatives = self.matching().map_or(&[][..], |matching| &matching.any);
+
+        is_route
+            && self.message().is_some()
+            && (alternatives.is_empty() || alternatives.iter().any(|it| it.scheme != "http"))
+    }
+
+    /// The highest rule format among the rule's filters outside `UNPROTECTING_FILTERS`.
+    ///
+    /// A node with a lower format does not know one of these filters. It assumes that the filter
+    /// protects, and so refuses the requests that it covers.
+    pub fn format_of_closing_filters(&self) -> u32 {
+        let fields = self.encoded().all("filters").flat_map(Encoded::messages);
+        let closing =
+            fields.filter(|(field, _)| !UNPROTECTING_FILTERS.contains(&field.number.into()));
+        closing
+            .filter_map(|(field, _)| Some(filters::named(&field.name)?.format))
+            .max()
+            .unwrap_or_default()
+    }
 }
 
 /// Returns the format that the stored version (`held`) already needs. Nodes below that format
 /// cannot use the rule anyway, so they need not block the update to `new`.
 ///
 /// Returns 0, which exempts no node, if the update adds protection or matches by `peerAddress`.
-pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
-    let held = newest(held);
-    let change = RuleChange {
-        id: id.clone(),
-        before: StoredRules.outline(&held),
-        after: StoredRules.outline(new),
-    };
-
+pub fn format_already_lacking(id: &RuleId, held: &RuleVersion, new: &RuleVersion) -> u32 {
+    let change = RuleChange { id: id.clone(), before: held.outline(), after: new.outline() };
     if change.tightened().is_some()
-        || names_peer(new)
-        || format_of_closing_filters(new) > format_of_closing_filters(&held)
+        || new.names_peer()
+        || new.format_of_closing_filters() > held.format_of_closing_filters()
     {
         return 0;
     }
 
     // Assume that an empty pool already needs the format of `tcp`. A TCP rule's pool is empty while
     // its pods are replaced, and then only appears to need an older format.
-    if is_pool(new) && pool(&held).is_some_and(|it| it.targets.is_empty()) {
+    if new.is_pool && held.pool().is_some_and(|it| it.targets.is_empty()) {
         return filters::kinds::tcp::KIND.format;
     }
-    newest_feature(&held).format
-}
-
-/// The newest version of a rule, which during a rollout is the version being rolled out.
-pub fn newest(data: &Bytes) -> Bytes {
-    rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next)
+    newest_feature(held.bytes()).format
 }
 
 /// Whether a filter applies to at least some clients regardless of host and path.
@@ -223,19 +169,12 @@ fn applies_to_all_urls(filter: &proto::Filter) -> bool {
 }
 
 fn protection_of(filter: Encoded<'_>) -> Option<Protection> {
-    let (kind, settings) = protecting(filter)?;
+    let (kind, settings) = filter.protection()?;
     let when = filter.all("when").map(Encoded::copy).collect();
     let protection = Protection { kind, when, settings: settings.copy() };
 
     let is_open = settings.has("optional") || only_denies_some(filter);
     Some(if is_open { protection.open_to_strangers() } else { protection })
-}
-
-/// The kind and the settings of a filter, if it refuses requests.
-fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
-    filter.messages().find_map(|(field, settings)| {
-        Some((filters::named(&field.name)?.protection(settings.has("dryRun"))?, settings))
-    })
 }
 
 /// Whether this is an `access` filter that only blocks some addresses and admits everyone else.
@@ -246,39 +185,6 @@ fn only_denies_some(filter: Encoded<'_>) -> bool {
     access.is_some_and(|it| {
         it.allow.is_empty() && it.deny.iter().all(|one| is_some(&one.client_address))
     })
-}
-
-impl<'b> Encoded<'b> {
-    fn rule(bytes: &'b [u8]) -> Encoded<'b> {
-        Encoded { message: rule_data(), bytes }
-    }
-
-    /// Iterates over the fields that hold nested messages.
-    fn messages(self) -> impl Iterator<Item = (&'static FieldDescriptor, Encoded<'b>)> {
-        self.message.fields(self.bytes).filter_map(|(field, content)| {
-            let field = field.ok()?;
-            let WireValue::Bytes(bytes) = content else { return None };
-            Some((field, Encoded { message: field.message()?, bytes }))
-        })
-    }
-
-    /// The messages in the field with this name.
-    fn all(self, name: &'static str) -> impl Iterator<Item = Encoded<'b>> {
-        self.messages().filter(move |(field, _)| field.name == name).map(|(_, inner)| inner)
-    }
-
-    /// Whether the field is present. A flag that is false is not encoded.
-    fn has(self, name: &str) -> bool {
-        self.message.fields(self.bytes).any(|(field, _)| field.is_ok_and(|it| it.name == name))
-    }
-
-    fn has_anywhere(self, name: &str) -> bool {
-        self.has(name) || self.messages().any(|(_, inner)| inner.has_anywhere(name))
-    }
-
-    fn copy(self) -> Bytes {
-        Bytes::copy_from_slice(self.bytes)
-    }
 }
 
 #[cfg(test)]
@@ -292,22 +198,20 @@ mod tests {
     use crate::wire::document::{rule_data_from_json, rules_from_yaml_or_json};
 
     proptest! {
-            /// Fails when a filter's `FilterEffect` and its `FilterSettings::protects` disagree.
-            #[test]
-            fn an_outline_agrees_with_its_rule(document in any_rule()) {
-                let parsed = rule_data_from_json("a", &document).unwrap();
-                let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
-                prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
-                let outline = outline.unwrap_or_default();
-                let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
-                prop_assert_eq!(outline.protections.len(), protecting.count());
-                prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
-                prop_assert_eq!(outline.is_site, rule.action == Action::Site);
-                prop_assert_eq!(is_site(&parsed.data), outline.is_site);
-                prop_assert_eq!(ports_of(&parsed.data), RulePorts::of(&rule));
-    prop_assert_eq!(outline.hosts, rule.hosts);
-            }
+        /// Fails when a filter's `FilterEffect` and its `FilterSettings::protects` disagree.
+        #[test]
+        fn an_outline_agrees_with_its_rule(document in any_rule()) {
+            let parsed = rule_data_from_json("a", &document).unwrap();
+            let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
+            prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
+            let outline = outline.unwrap_or_default();
+            let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
+            prop_assert_eq!(outline.protections.len(), protecting.count());
+            prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
+            prop_assert_eq!(outline.is_site, rule.action == Action::Site);
+            prop_assert_eq!(outline.hosts, rule.hosts);
         }
+    }
 
     #[test]
     fn a_rate_limit_protects_unless_it_is_a_dry_run() {
@@ -323,7 +227,7 @@ mod tests {
     fn a_peer_address_is_found_at_any_depth() {
         let names = |alternative: Value| {
             let data = json!({ "match": { "any": [alternative] }, "respond": { "status": 403 } });
-            names_peer(&rule_data_from_json("a", &data).unwrap().data)
+            RuleVersion::newest(&rule_data_from_json("a", &data).unwrap().data).names_peer()
         };
         assert!(names(json!({ "peerAddress": ["10.0.0.0/8"] })));
         assert!(names(json!({ "not": [{ "peerAddress": ["10.0.0.0/8"] }] })));

@@ -7,12 +7,14 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
-use super::protection::{UNPROTECTING_FILTERS, ports_of};
+use super::protection::UNPROTECTING_FILTERS;
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
+use super::version::RuleVersion;
 use crate::filters::{FilterKind, KINDS};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::Findings;
@@ -44,7 +46,7 @@ struct PartlyKnownRule {
 impl ReadablePart {
     /// Reads one encoded version of a rule. Returns `None` if the bytes are not a `RuleData`
     /// message.
-    pub fn read(bytes: &[u8]) -> Option<ReadablePart> {
+    pub fn read(bytes: &Bytes) -> Option<ReadablePart> {
         let tree = message::decode(rule_data(), bytes).ok()?;
         let stored = PartlyKnownRule { tree, unknown: later_fields(bytes).into_iter().collect() };
 
@@ -62,7 +64,7 @@ impl ReadablePart {
             rule.alternatives = stored.alternatives("/match/any");
         }
 
-        if let RulePorts::Named(ports) = ports_of(bytes) {
+        if let RulePorts::Named(ports) = RuleVersion::oldest(bytes).ports() {
             rule.ports = ports;
         }
         let nodes = stored.part(&["nodes"]).and_then(read_part);

@@ -11,14 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use serde_json::{Value, json};
 use tradewind_model::ledger::record::Body;
-use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
+use tradewind_model::rule::rollout::{Rollout, Unclear};
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
-use super::document::rule_data_to_json;
 use super::unknown_fields::has_later_fields;
 use crate::schema::quantity::parse_duration;
 
@@ -112,6 +110,19 @@ pub fn versions(bytes: &Bytes) -> Vec<Bytes> {
     old_version(bytes).into_iter().chain(rollout.map(|rollout| rollout.next)).collect()
 }
 
+/// The newest version of a rule, which during a rollout is the version being rolled out.
+pub fn newest(data: &Bytes) -> Bytes {
+    rollout_of(data).map_or_else(|| data.clone(), |rollout| rollout.next)
+}
+
+/// Like `shown`, but shares the bytes.
+pub(super) fn oldest(bytes: &Bytes) -> Bytes {
+    match shown(bytes) {
+        Cow::Borrowed(version) => bytes.slice_ref(version),
+        Cow::Owned(version) => version.into(),
+    }
+}
+
 /// The old version of a rule in a rollout.
 pub fn old_version(bytes: &Bytes) -> Option<Bytes> {
     end_of_old(bytes).filter(|end| *end > 0).map(|end| bytes.slice(..end))
@@ -139,20 +150,6 @@ pub fn without_rollout(body: Body) -> Body {
         },
         Body::Retired => Body::Retired,
     }
-}
-
-/// The JSON form of a rollout, which is shown beside the old version of its rule.
-pub fn rollout_json(rollout: &Rollout) -> Value {
-    json!({
-        "id": rollout.id,
-        "stage": rollout.stage(),
-        "stages": rollout.stages.iter().map(Stage::to_string).collect::<Vec<_>>(),
-        "paused": rollout.paused,
-        "beganMs": rollout.began.0,
-        "author": rollout.author,
-        "message": rollout.message,
-        "data": rule_data_to_json(&rollout.next).unwrap_or(Value::Null),
-    })
 }
 
 /// The rollout in a rule's data, or `None` if there is no readable rollout.
@@ -186,7 +183,7 @@ fn message_bytes(field: &[u8]) -> Vec<u8> {
 mod tests {
     use tradewind_model::ids::NodeId;
     use tradewind_model::moment::WallTime;
-    use tradewind_model::rule::rollout::Scope;
+    use tradewind_model::rule::rollout::{Scope, Stage};
 
     use super::*;
     use crate::wire::document::{decode_rule_data, rules_from_yaml_or_json};

@@ -10,7 +10,7 @@ use prost::Message;
 use serde_json::Value;
 use tradewind_proto::v1 as proto;
 
-use super::rollout_proto;
+use super::version::{RuleVersion, RuleVersions};
 use crate::filters::kinds::passwords::HIDDEN;
 
 /// Replaces each secret in a rule with `…`. `sees` receives the rule's id and the data of one
@@ -62,9 +62,7 @@ pub fn hide_json(value: &mut Value) {
 
 /// Whether there is anything to hide in the data of a rule, in either version of a rollout.
 pub fn has_secrets(data: &Bytes) -> bool {
-    let has_any =
-        |version: Bytes| proto::RuleData::decode(version).is_ok_and(|data| has_secret(&data));
-    rollout_proto::versions(data).into_iter().any(has_any)
+    RuleVersions::of(data).iter().filter_map(RuleVersion::message).any(has_secret)
 }
 
 /// Whether the data of a rule has `…` in place of its secrets.

@@ -265,6 +265,7 @@ mod tests {
 
     use super::*;
     use crate::wire::rules::scope::rule_scope;
+    use tradewind_rules::wire::version::RuleVersion;
 
     const RULES: &str = "
 - { id: all, data: { site: {}, filters: [{ rateLimit: { rate: 100/min } }, { compression: {} }] } }
@@ -318,7 +319,7 @@ mod tests {
     fn a_row_has_the_sites_and_the_protection_that_apply_to_its_rule() {
         let parsed = rules_from_yaml_or_json(RULES).unwrap();
         let sites = parsed.iter().filter(|it| it.rule.action == Action::Site);
-        let scopes = parsed.iter().filter_map(|it| rule_scope(&it.data));
+        let scopes = parsed.iter().filter_map(|it| rule_scope(&RuleVersion::oldest(&it.data)));
         let summary = SiteSummary::new(
             sites.map(|it| (WallTime(1), &it.id, &it.rule)),
             scopes.map(|it| (it, RulePorts::Ordinary)),

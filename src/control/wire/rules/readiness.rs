@@ -4,15 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::Message;
 use tradewind_engine::problems::readiness::{ReadyRule, RequiredRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{Drain, drain_rule_id, is_drain_rule_id};
-use tradewind_model::rule::NodeSelector;
 use tradewind_proto::v1 as proto;
-use tradewind_rules::schema::descriptor::rule_data;
-use tradewind_rules::wire::protection::newest;
-use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 /// The error for a write after which a `ready` rule would depend on a rule without health checks.
 /// Nothing was written.
@@ -27,36 +24,29 @@ pub struct NoHealthCheck {
     required: RuleId,
 }
 
-/// The newest version of a rule, if it is a `ready` rule.
-pub fn ready_rule(id: &RuleId, data: &Bytes) -> Option<ReadyRule> {
-    let data = newest(data);
-    // Look for the field `ready` first, which saves decoding all other rules.
-    let mut fields = rule_data().fields(&data);
-    if !fields.any(|(field, _)| field.is_ok_and(|field| field.name == "ready")) {
-        return None;
-    }
-
-    let decoded = proto::RuleData::decode(&data[..]).ok()?;
-    let rules = decoded.ready?.rules.iter().filter_map(|id| RuleId::parse(id)).collect();
-    Some(ReadyRule { id: id.clone(), nodes: selector(decoded.nodes), rules })
+/// Reads a version of a rule, if it is a `ready` rule.
+pub fn ready_rule(id: &RuleId, version: &RuleVersion) -> Option<ReadyRule> {
+    let ready = if version.is_ready { version.message()?.ready.as_ref()? } else { return None };
+    let rules = ready.rules.iter().filter_map(|id| RuleId::parse(id)).collect();
+    Some(ReadyRule { id: id.clone(), nodes: version.nodes(), rules })
 }
 
 /// Reads a rule that a `ready` rule requires. During a rollout, both versions need health checks.
 pub fn required_rule(data: &Bytes) -> RequiredRule {
-    let decode = |data: &Bytes| proto::RuleData::decode(&data[..]).unwrap_or_default();
-    let is_checked = |data: &Bytes| decode(data).health.is_some_and(|it| it.active.is_some());
-    RequiredRule {
-        nodes: selector(decode(&newest(data)).nodes),
-        has_health_check: versions(data).iter().all(is_checked),
-    }
+    let versions = RuleVersions::of(data);
+    let is_checked = |version: &RuleVersion| {
+        version.message().and_then(|it| it.health.as_ref()).is_some_and(|it| it.active.is_some())
+    };
+    let has_health_check = versions.iter().all(is_checked);
+    RequiredRule { nodes: versions.newest().nodes(), has_health_check }
 }
 
-/// The drain that a rule puts in force, if any.
-pub fn drain(id: &RuleId, data: &Bytes) -> Option<Drain> {
+/// The drain that a version of a rule puts in force, if any.
+pub fn drain(id: &RuleId, version: &RuleVersion) -> Option<Drain> {
     if !is_drain_rule_id(id.as_str()) {
         return None;
     }
-    let proto::Drain { region, message } = proto::RuleData::decode(newest(data)).ok()?.drain?;
+    let proto::Drain { region, message } = version.message()?.drain.clone()?;
     (drain_rule_id(&region).as_ref() == Some(id)).then_some(Drain { region, message })
 }
 
@@ -70,7 +60,8 @@ pub fn check_health_checks(
     held: impl Fn(&RuleId) -> Option<Bytes>,
 ) -> Result<(), NoHealthCheck> {
     let is_changed = |id: &RuleId| written.get(id).is_some_and(|data| *data != held(id).as_ref());
-    let new_ready = written.iter().filter_map(|(id, data)| ready_rule(id, (*data)?));
+    let new_ready =
+        written.iter().filter_map(|(id, data)| ready_rule(id, &RuleVersion::newest((*data)?)));
     let kept_ready = held_ready.iter().filter(|ready| !written.contains_key(&ready.id)).cloned();
 
     for ready in new_ready.chain(kept_ready) {
@@ -84,11 +75,6 @@ pub fn check_health_checks(
         }
     }
     Ok(())
-}
-
-fn selector(nodes: Option<proto::NodeSelector>) -> NodeSelector {
-    let proto::NodeSelector { regions, labels } = nodes.unwrap_or_default();
-    NodeSelector { regions, labels }
 }
 
 #[cfg(test)]
@@ -110,7 +96,10 @@ mod tests {
             rules.map(|rule| (rule.id, rule.data)).collect()
         };
         let (held, written) = (read(held), read(written));
-        let ready: Vec<_> = held.iter().filter_map(|(id, data)| ready_rule(id, data)).collect();
+        let ready: Vec<_> = held
+            .iter()
+            .filter_map(|(id, data)| ready_rule(id, &RuleVersion::newest(data)))
+            .collect();
         let written = written.iter().map(|(id, data)| (id, Some(data))).collect();
         check_health_checks(&written, &ready, |id| held.get(id).cloned()).is_err()
     }

@@ -3,26 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use prost::Message;
 use tradewind_engine::protection::scope::{Scope, ServedHosts};
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::NodeSelector;
-use tradewind_proto::v1 as proto;
 use tradewind_rules::schema::text;
-use tradewind_rules::wire::protection::{newest, ports_of};
-use tradewind_rules::wire::rollout_proto::{shown, versions};
+use tradewind_rules::wire::rollout_proto::{newest, versions};
+use tradewind_rules::wire::version::RuleVersion;
 
 /// Returns the hosts and nodes that a site applies to, or `None` for any other rule.
-pub fn site_scope(data: &[u8]) -> Option<Scope> {
-    decode(data).filter(|rule| rule.site.is_some()).map(scope)
+pub fn site_scope(version: &RuleVersion) -> Option<Scope> {
+    if version.is_site { scope(version) } else { None }
 }
 
 /// Returns the hosts and nodes of a rule that sites can protect. Returns `None` for a site, and for
 /// a maintenance, `ready`, drain or pool rule.
-pub fn rule_scope(data: &[u8]) -> Option<Scope> {
-    let rule = decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none());
-    rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none() && rule.pool.is_none())
-        .map(scope)
+pub fn rule_scope(version: &RuleVersion) -> Option<Scope> {
+    let is_other = version.is_site || version.is_maintenance || version.is_ready || version.is_pool;
+    if is_other || version.message()?.drain.is_some() { None } else { scope(version) }
 }
 
 /// Determines which hosts have rules before and after a write. `None` in `written` deletes a rule.
@@ -42,35 +38,40 @@ pub fn served_hosts(
     remaining.extend(written.values().flatten().map(|data| newest(data)));
 
     // Ignore rules on other ports, which cannot receive the requests of the replaced rules.
-    let changed: BTreeSet<_> = replaced.iter().map(|data| ports_of(data)).collect();
-    remaining.retain(|data| changed.iter().any(|ports| ports.overlaps(&ports_of(data))));
+    let read = |all: Vec<Bytes>| all.into_iter().map(|data| RuleVersion::newest(&data));
+    let changed: BTreeSet<_> = read(replaced.clone()).map(|version| version.ports()).collect();
+    let remaining =
+        read(remaining).filter(|it| changed.iter().any(|own| own.overlaps(&it.ports())));
 
-    let scopes = |rules: Vec<Bytes>| rules.into_iter().filter_map(|data| rule_scope(&data));
-    ServedHosts::new(scopes(replaced), scopes(remaining))
+    ServedHosts::new(
+        read(replaced).filter_map(|version| rule_scope(&version)),
+        remaining.filter_map(|version| rule_scope(&version)),
+    )
 }
 
-fn decode(data: &[u8]) -> Option<proto::RuleData> {
-    proto::RuleData::decode(&*shown(data)).ok()
-}
-
-fn scope(rule: proto::RuleData) -> Scope {
-    let hosts = rule.r#match.unwrap_or_default().hosts;
-    let nodes = rule.nodes.unwrap_or_default();
-    let nodes = NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
-
-    if rule.filters.iter().flat_map(|filter| &filter.tcp).any(|tcp| !tcp.terminate_tls) {
-        return Scope::of_plain_tcp(nodes);
+fn scope(version: &RuleVersion) -> Option<Scope> {
+    let message = version.message()?;
+    if message.filters.iter().flat_map(|filter| &filter.tcp).any(|tcp| !tcp.terminate_tls) {
+        return Some(Scope::of_plain_tcp(version.nodes()));
     }
-    Scope { hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(), nodes }
+
+    let hosts = message.r#match.iter().flat_map(|matching| &matching.hosts);
+    let hosts = hosts.filter_map(|host| text::host_pattern(host).ok()).collect();
+    Some(Scope { hosts, nodes: version.nodes() })
 }
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+    use tradewind_proto::v1 as proto;
+
     use super::*;
 
     #[test]
     fn ready_rules_and_drains_do_not_count_as_rules_that_a_site_affects() {
-        let counts = |rule: proto::RuleData| rule_scope(&rule.encode_to_vec()).is_some();
+        let counts = |rule: proto::RuleData| {
+            rule_scope(&RuleVersion::newest(&rule.encode_to_vec().into())).is_some()
+        };
         let plain = || proto::RuleData { r#match: Some(Default::default()), ..Default::default() };
         assert!(counts(plain()));
         assert!(!counts(proto::RuleData { ready: Some(proto::Ready::default()), ..plain() }));

@@ -1,17 +1,17 @@
 //! Decisions of the engine and of tokens about rules as people write them.
 
 use tradewind_engine::protection::auth_services::protected_auth_service;
-use tradewind_model::rule::outline::{Outline, OutlineReader};
+use tradewind_model::rule::outline::Outline;
 use tradewind_platform::identity::pools::with_pools;
 use tradewind_rules::schema::text::host_pattern;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 #[test]
 fn a_site_that_protects_its_own_auth_service_is_found() {
     let outline = |data: String| {
         let rule = rules_from_yaml_or_json(&format!("{{ id: a, data: {data} }}")).unwrap();
-        StoredRules.outline(&rule[0].data)
+        RuleVersion::oldest(&rule[0].data).outline()
     };
     for (site_hosts, when, service_hosts, is_found) in [
         ("'*.a.example'", "", "auth.a.example", true),

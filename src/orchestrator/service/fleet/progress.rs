@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
@@ -15,11 +16,10 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::grpc_timeout;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::words;
 use tradewind_proto::v1::{GetPropagationResponse, WaitForRulesRequest, WaitForRulesResponse};
-use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::fleet::state::FleetState;
 use crate::records::LedgerRecords;
@@ -153,8 +153,8 @@ impl AwaitedRules {
             .iter()
             .map(|it| (it.hello.region.clone(), it.hello.labels.clone()))
             .collect();
-        let has_node = |version: &[u8]| {
-            let Some(outline) = StoredRules.outline(version) else { return true };
+        let has_node = |version: &Bytes| {
+            let Some(outline) = RuleVersion::oldest(version).outline() else { return true };
             kinds_of_nodes.iter().any(|(region, labels)| outline.nodes.selects(region, labels))
         };
 
@@ -176,7 +176,7 @@ impl AwaitedRules {
             awaited.insert(id, record.version);
             if let Some(data) = record.body.data()
                 && !kinds_of_nodes.is_empty()
-                && !versions(data).iter().any(|version| has_node(version))
+                && !versions(data).iter().any(has_node)
             {
                 without_nodes.push(name.clone());
             }

@@ -16,6 +16,7 @@ use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
 use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::drain_arguments::{DrainArguments, SubjectArguments};
 use super::nodes;
@@ -272,12 +273,15 @@ fn rule_id(region: &str) -> Result<RuleId, CommandFailure> {
 }
 
 fn drained_regions(held: &HeldRules) -> Vec<String> {
-    held.iter().filter_map(|(id, data)| Some(readiness::drain(id, data)?.region)).collect()
+    held.iter()
+        .filter_map(|(id, data)| Some(readiness::drain(id, &RuleVersion::newest(data))?.region))
+        .collect()
 }
 
 /// Warns unless a `ready` rule applies in the region, and returns whether one does.
 fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
-    let mut rules = held.iter().filter_map(|(id, data)| readiness::ready_rule(id, data));
+    let mut rules =
+        held.iter().filter_map(|(id, data)| readiness::ready_rule(id, &RuleVersion::newest(data)));
     let applies = rules.any(|rule| rule.nodes.selects(region, &rule.nodes.labels));
     if !applies {
         eprintln!(

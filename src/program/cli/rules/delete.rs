@@ -6,8 +6,7 @@ use clap::Args;
 use http::Method;
 use serde_json::{Map, Value};
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::outline::OutlineReader;
-use tradewind_rules::wire::protection::{StoredRules, is_site};
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::apply::{condition, print_written};
 use super::commit::{CommitOptions, WaitArguments, commit};
@@ -96,6 +95,9 @@ fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Comma
         )));
     }
 
-    ids.sort_by_key(|id| (is_site(held[id]), StoredRules.protects(held[id])));
+    ids.sort_by_cached_key(|id| {
+        let version = RuleVersion::oldest(held[id]);
+        (version.is_site, version.protects)
+    });
     Ok(())
 }

@@ -14,6 +14,7 @@ use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
+use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::yaml::to_yaml;
 
 use super::rule_files::{ParsedFiles, RulePaths};
@@ -85,7 +86,9 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     // Warn about protection that would be lost, and about conflicts over ports.
     let writes = data_by_id(&rules, &gone);
     lost_protection::warn(&held.iter().collect(), &writes);
-    let claims = || held.iter().filter_map(|(id, data)| PortClaim::of(id, data)).collect();
+    let claims = || {
+        held.iter().filter_map(|(id, data)| PortClaim::of(id, &RuleVersion::oldest(data))).collect()
+    };
     if let Some(conflict) = PortConflict::of_write(&writes, claims) {
         eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
     }

@@ -11,7 +11,8 @@ use tradewind_model::rule::{Action, Rule};
 use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::empty_list::EmptyList;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
-use tradewind_rules::wire::protection::{is_site, newest};
+use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::differences::HeldRules;
 use crate::console::client::ClientWrite;
@@ -35,7 +36,7 @@ pub(super) fn check(
     let kept = held.iter().filter(|(id, _)| !written.contains_key(id) && !gone.contains(id));
     let sites: BTreeMap<&RuleId, Rule> = kept
         .chain(rules.iter().map(|rule| (&rule.id, &rule.data)))
-        .filter(|(_, data)| is_site(data))
+        .filter(|(_, data)| RuleVersion::oldest(data).is_site)
         .filter_map(|(id, data)| Some((id, decode_rule_data(&newest(data)).ok()?)))
         .collect();
     let index =

@@ -10,9 +10,9 @@ use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::document::rollout_json;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::protection::is_site;
-use tradewind_rules::wire::rollout_proto::rollout_json;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, Wait, commit};
 use super::differences::HeldRules;
@@ -169,7 +169,10 @@ pub(super) async fn roll_back(
     let client = arguments.connect_to_write().await?.with_note(note.note());
 
     let versions = client.history(id).await?;
-    let was_site = versions.iter().filter_map(|one| one.data.as_ref()).any(|data| is_site(data));
+    let was_site = versions
+        .iter()
+        .filter_map(|one| one.data.as_ref())
+        .any(|data| RuleVersion::oldest(data).is_site);
     let current = versions.iter().find(|one| was_in_force(one));
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
 

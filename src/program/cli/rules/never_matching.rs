@@ -6,11 +6,10 @@ use bytes::Bytes;
 use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::text::plural::plural;
 use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
@@ -35,8 +34,9 @@ pub(super) async fn check_after(
         let protecting = rules.iter().find(|rule| rule.id.as_str() == id && rule.rule.protects());
         let Some(rule) = protecting else { continue };
         let taker = client.get(&by).await.ok().and_then(|taker| taker.data);
-        let outlines =
-            StoredRules.outline(&rule.data).zip(taker.and_then(|it| StoredRules.outline(&it)));
+        let outlines = RuleVersion::oldest(&rule.data)
+            .outline()
+            .zip(taker.and_then(|it| RuleVersion::oldest(&it).outline()));
         if let Some(kinds) = outlines.and_then(|(rule, taker)| unenforced_protection(&rule, &taker))
         {
             open.push(format!("  {id}: rule {by} takes its requests without {kinds}"));

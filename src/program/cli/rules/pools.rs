@@ -8,7 +8,8 @@ use tradewind_model::rule::pool::{PoolEntry, UsedPools};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::explanation::TargetEntry;
-use tradewind_rules::wire::pools::{PoolTarget, pool, pool_targets};
+use tradewind_rules::wire::pools::{PoolTarget, pool_targets};
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::cli::json::{or_dash, word};
 use crate::console::client::FetchedRule;
@@ -33,7 +34,7 @@ pub(super) fn effective_targets(rule: &Rule, all: &[FetchedRule]) -> Vec<PoolTar
         if let Some(id) = RuleId::parse(&stored.id)
             && let Some(data) = &stored.data
         {
-            pools.set(&id, pool(data).as_ref());
+            pools.set(&id, RuleVersion::oldest(data).pool().as_ref());
         }
     }
     pools.join(&user, "").map(|joined| pool_targets(&joined)).unwrap_or_default()

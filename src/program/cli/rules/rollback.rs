@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_model::readiness::is_drain_rule_id;
-use tradewind_rules::wire::pools::is_pool;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::{difference, print_difference};
@@ -134,7 +134,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
 /// exists, that one decides.
 fn is_only_a_pool(earlier: &RuleChangedSince, current: Option<&FetchedRule>) -> bool {
     let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
-    let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
+    let kinds: Vec<bool> = versions.map(|data| RuleVersion::oldest(data).is_pool).collect();
     !kinds.is_empty() && !kinds.contains(&false)
 }
 

@@ -12,7 +12,6 @@ use clap::Args;
 use tradewind_engine::protection::auth_services::auth_service_warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Action;
-use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::text::file_text;
 use tradewind_rules::schema::empty_list::EmptyList;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
@@ -20,7 +19,7 @@ use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::warnings::warnings;
 
 use super::rule_folders::RuleFolder;
@@ -168,10 +167,11 @@ pub(crate) fn warn(rules: &[ParsedRule]) {
 /// Only `validate` needs this. A write gets the warning from the server, which also knows the rules
 /// that are not in these files.
 pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
-    let outline_of =
-        |id: &RuleId| StoredRules.outline(&rules.iter().find(|rule| rule.id == *id)?.data);
+    let outline_of = |id: &RuleId| {
+        RuleVersion::oldest(&rules.iter().find(|rule| rule.id == *id)?.data).outline()
+    };
     for site in rules.iter().filter(|rule| rule.rule.action == Action::Site) {
-        let outline = StoredRules.outline(&site.data);
+        let outline = RuleVersion::oldest(&site.data).outline();
         if let Some(warning) = outline.and_then(|it| auth_service_warning(&it, outline_of)) {
             eprintln!("warning: {}: {warning}", site.id);
         }
@@ -221,7 +221,9 @@ fn parse(
     }
 
     // Check for conflicts over ports, across all files.
-    let claims = Vec::from_iter(rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)));
+    let claims = Vec::from_iter(
+        rules.iter().filter_map(|it| PortClaim::of(&it.id, &RuleVersion::oldest(&it.data))),
+    );
     for conflict in PortConflict::among(claims.iter()) {
         wrong.push(format!("{}: {conflict}; {}", locations[&conflict.other], PortConflict::REMEDY));
     }

@@ -8,7 +8,7 @@ use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::protection::{is_site, ports_of};
+use tradewind_rules::wire::version::RuleVersion;
 
 use crate::console::output::{Format, say};
 
@@ -45,7 +45,9 @@ impl SiteEffects {
                 Some(data) => after.insert(id, data),
                 None => after.remove(id),
             };
-            if before != *data && before.iter().chain(data).any(|data| is_site(data)) {
+            if before != *data
+                && before.iter().chain(data).any(|data| RuleVersion::oldest(data).is_site)
+            {
                 changed.push(*id);
             }
         }
@@ -124,15 +126,18 @@ impl SiteEffect {
 
 /// Computes the effect of each site in `ids`. The ids of other rules are ignored.
 fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, SiteEffect> {
-    let site = |id: &&RuleId| Some(((*id).clone(), site_scope(rules.get(id)?)?));
+    let site =
+        |id: &&RuleId| Some(((*id).clone(), site_scope(&RuleVersion::oldest(rules.get(id)?))?));
     let sites: Vec<(RuleId, Scope)> =
         ids.iter().filter_map(site).filter(|(_, scope)| !is_marker(scope)).collect();
     if sites.is_empty() {
         return BTreeMap::new();
     }
 
-    let scopes: Vec<(&RuleId, Scope)> =
-        rules.iter().filter_map(|(id, data)| Some((*id, rule_scope(data)?))).collect();
+    let scopes: Vec<(&RuleId, Scope)> = rules
+        .iter()
+        .filter_map(|(id, data)| Some((*id, rule_scope(&RuleVersion::oldest(data))?)))
+        .collect();
     let effect = |site: &Scope| SiteEffect {
         hosts: site.hosts.iter().map(|host| host.text()).collect(),
         rules: Vec::new(),
@@ -145,7 +150,9 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     for (rule, scope) in &scopes {
         for (site, _) in index.sites_of(scope) {
             if let Some(effect) = effects.get_mut(site)
-                && ports_of(rules[site]).overlaps(&ports_of(rules[*rule]))
+                && RuleVersion::oldest(rules[site])
+                    .ports()
+                    .overlaps(&RuleVersion::oldest(rules[*rule]).ports())
             {
                 effect.rules.push(rule.to_string());
             }

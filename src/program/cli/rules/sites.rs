@@ -11,7 +11,7 @@ use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern};
 use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
-use tradewind_rules::wire::protection::is_site;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::pools;
 use crate::console::client::{FetchedRule, OrchestratorClient};
@@ -95,7 +95,9 @@ fn settings_table(settings: &[Setting]) -> String {
 
 /// The sites among these rules, each with the time of its creation.
 fn sites(rules: &[FetchedRule]) -> BTreeMap<RuleId, (WallTime, SettingsLevel)> {
-    let sites = rules.iter().filter(|stored| stored.data.as_deref().is_some_and(is_site));
+    let sites = rules
+        .iter()
+        .filter(|stored| stored.data.as_ref().is_some_and(|it| RuleVersion::oldest(it).is_site));
     sites
         .filter_map(|it| Some((RuleId::parse(&it.id)?, (WallTime(it.created_ms), level(it)?))))
         .collect()

@@ -60,7 +60,9 @@ fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules 
     let all: BTreeSet<&RuleId> = held.keys().chain(wanted.keys()).collect();
     let changed = all.into_iter().filter(|id| held.get(*id) != wanted.get(*id));
     let writes = changed.map(|id| ClientWrite::new(id.clone(), wanted.get(id).cloned())).collect();
-    let is_due = |data: Option<&Bytes>| has_routes || data.is_some_and(|data| is_pool(data));
+    let is_due = |data: Option<&Bytes>| {
+        has_routes || data.is_some_and(|data| RuleVersion::oldest(data).is_pool)
+    };
     let plan = denied.plan(writes, &held.iter().map(stored).collect::<Vec<_>>(), is_due);
     assert!(ids.iter().all(|text| plan.refused.contains_key(&id(text))));
     let mut result = held.clone();

@@ -3,11 +3,10 @@
 use tradewind_import::choices::Choices;
 use tradewind_import::documents::Documents;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::*;
 use crate::sync::disk::LocalMachine;
-use tradewind_model::rule::outline::OutlineReader;
 
 /// The rule with this id as it is written for the current release, and without these formats.
 fn forms(text: &str, id: &str, lacking: &[u32]) -> [Value; 2] {
@@ -87,7 +86,11 @@ tcp:
     let mut written = Vec::new();
     for one in import.rules.iter().filter(|one| !left_out.contains_key(&one.rule.id)) {
         let data = older.data_of(one, SourceKind::Docker);
-        assert!(StoredRules.outline(&data).unwrap().format < PORTS_FORMAT, "{}", one.source);
+        assert!(
+            RuleVersion::oldest(&data).outline().unwrap().format < PORTS_FORMAT,
+            "{}",
+            one.source
+        );
         written.push(one.rule.id.as_str());
     }
     assert_eq!(written, ["tcp-db", "entry-point-web"]);
@@ -133,7 +136,7 @@ http:
     for one in &import.rules {
         assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);
         let data = older.data_of(one, SourceKind::Docker);
-        assert!(StoredRules.outline(&data).unwrap().format < 10, "{}", one.source);
+        assert!(RuleVersion::oldest(&data).outline().unwrap().format < 10, "{}", one.source);
         let is_served = rule_data_to_json(&data).unwrap().get("targets").is_some();
         assert_eq!(is_served, one.source.contains("plain"), "{}", one.source);
     }
