@@ -7,13 +7,14 @@ use prost::Message;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::RuleCookies;
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
-use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::places::{
     Dimension, ReplicaFault, ReplicaSet, RuleSymptomPlaces, SymptomPlace,
 };
+use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::Attempts;
 use tradewind_model::reports::tunnels::Tunnels;
 
@@ -23,6 +24,8 @@ use crate::{field, fields, message, v1 as proto};
 
 /// What a node counts that does not say so: release 0.3.0.
 const FIRST_SYMPTOMS: u32 = 6;
+/// The first rows of `RuleCounter`, which have a field of their own.
+const HEDGE_COUNTERS: usize = HedgeResult::ALL.len();
 const RULE_BYTES: usize = 48 << 10;
 const REFUSAL_BYTES: usize = 16 << 10;
 const ATTEMPT_BYTES: usize = 16 << 10;
@@ -65,11 +68,17 @@ message!(
     read = |_, message| field::at_most(message.encoded_len(), MAX_BYTES, "outcomes")
 );
 message!(
-    RuleOutcomes { rule, outcomes: counts, ended: _, rejected_with, rejected_at, hedges },
-    written = |rule, message| message.ended =
-        (rule.ended != rule.outcomes.requests).then_some(rule.ended),
+    RuleOutcomes { rule, outcomes: counts, ended: _, rejected_with, rejected_at, events: _ },
+    written = |rule, message| {
+        message.ended = (rule.ended != rule.outcomes.requests).then_some(rule.ended);
+        let (hedges, others) = rule.events.0.split_at(HEDGE_COUNTERS);
+        message.hedges = without_last_zeros(hedges.to_vec());
+        message.events = without_last_zeros(others.to_vec());
+    },
     read = |rule, message| {
         rule.ended = field::number(message.ended.unwrap_or(rule.outcomes.requests), "ended")?;
+        let hedges = (0..HEDGE_COUNTERS).map(|at| message.hedges.get(at).copied().unwrap_or(0));
+        rule.events = RuleCounts::from_counts(hedges.chain(message.events.iter().copied()));
         Ok(())
     }
 );
@@ -105,9 +114,6 @@ fields! {
     Outcomes as Vec<u64>:
         |it| without_last_zeros(it.counts().collect()),
         |wire, name| Ok(Outcomes::from_counts(&Vec::from_wire(wire, name)?));
-    HedgeCounts as Vec<u64>:
-        |it| without_last_zeros(it.0.to_vec()),
-        |wire, _| Ok(HedgeCounts(std::array::from_fn(|at| wire.get(at).copied().unwrap_or(0))));
     Vec<(u32, u64)> as BTreeMap<u32, u64>:
         |it| it.iter().copied().collect(),
         |wire, _| Ok(wire.clone().into_iter().collect());

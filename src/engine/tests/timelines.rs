@@ -85,7 +85,7 @@ fn each_request_has_one_outcome() {
         ended: 200,
         rejected_with: 0,
         rejected_at: Vec::new(),
-        hedges: Default::default(),
+        events: Default::default(),
     };
     let report = OutcomeSummary { total: outcomes, rules: vec![rule], ..Default::default() };
     let mut traffic = FleetTraffic::default();

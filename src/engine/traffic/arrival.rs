@@ -1,17 +1,16 @@
-//! Splits a received summary by rule and by target, so that each row is looked up only once.
+//! A received summary, and its parts for each target, so that each row is looked up only once.
 
 use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
-use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::cache_traffic::{RuleCacheTraffic, RuleCookies};
 use tradewind_model::reports::outcome_counts::{
-    OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+    OtherAttempts, OutcomeSummary, Outcomes, TargetError,
 };
-use tradewind_model::reports::places::{ReplicaSet, SymptomPlace};
-use tradewind_model::reports::refusal::{RuleRefusals, SiteRequests};
-use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition, TrafficSummary};
+use tradewind_model::reports::places::ReplicaSet;
+use tradewind_model::reports::traffic::TrafficSummary;
+
+use super::rule_lists::RuleLists;
 
 /// The maximum number of distinct regions. Further regions share the last index.
 const MAX_REGIONS: usize = 4_096;
@@ -33,19 +32,6 @@ pub(crate) struct ReceivedSummary<'a> {
     pub(crate) outcomes: Option<&'a OutcomeSummary>,
     pub(crate) now: Moment,
     pub(crate) second: u64,
-}
-
-/// The parts of a summary that concern one rule.
-#[derive(Default)]
-pub(crate) struct RuleReport<'a> {
-    pub(crate) traffic: SmallVec<[&'a RuleTraffic; 1]>,
-    pub(crate) outcomes: SmallVec<[&'a RuleOutcomes; 1]>,
-    pub(crate) refusals: Option<&'a RuleRefusals>,
-    pub(crate) auth_failure: Option<&'a str>,
-    pub(crate) site: Option<&'a SiteRequests>,
-    pub(crate) cache: Option<&'a RuleCacheTraffic>,
-    pub(crate) cookies: Option<&'a RuleCookies>,
-    pub(crate) places: Option<&'a [SymptomPlace]>,
 }
 
 /// The parts of a summary that concern one target, independent of rules.
@@ -78,47 +64,9 @@ impl RegionNames {
 }
 
 impl<'a> ReceivedSummary<'a> {
-    /// The traffic of all listed rules. A rule with many targets in trouble has several entries.
-    pub(super) fn rules(&self) -> impl Iterator<Item = &'a RuleTraffic> + use<'a> {
-        self.summary.rules.iter().chain(self.outcomes.into_iter().flat_map(|it| &it.more_rules))
-    }
-
-    pub(super) fn by_rule(&self) -> BTreeMap<&'a RuleId, RuleReport<'a>> {
-        let mut rules: BTreeMap<_, RuleReport<'a>> = BTreeMap::new();
-        for traffic in self.rules() {
-            rules.entry(&traffic.rule).or_default().traffic.push(traffic);
-        }
-        for cache in self.summary.cache.iter().flat_map(|it| &it.rules) {
-            rules.entry(&cache.rule).or_default().cache = Some(cache);
-        }
-
-        if let Some(all) = &self.summary.refusals {
-            for refusals in &all.rules {
-                rules.entry(&refusals.rule).or_default().refusals = Some(refusals);
-            }
-            for (site, requests) in &all.sites {
-                rules.entry(site).or_default().site = Some(requests);
-            }
-        }
-
-        let Some(all) = self.outcomes else { return rules };
-        for refusals in &all.more_refusals {
-            rules.entry(&refusals.rule).or_default().refusals = Some(refusals);
-        }
-        for outcomes in &all.rules {
-            rules.entry(&outcomes.rule).or_default().outcomes.push(outcomes);
-        }
-        for (rule, reason) in &all.auth_failures {
-            rules.entry(rule).or_default().auth_failure = Some(reason);
-        }
-        for cookies in &all.cookies {
-            rules.entry(&cookies.rule).or_default().cookies = Some(cookies);
-        }
-        for found in &all.places {
-            rules.entry(&found.rule).or_default().places = Some(&found.places);
-        }
-
-        rules
+    /// The data of the rules that the summary lists.
+    pub(super) fn rule_lists(&self) -> RuleLists<'a> {
+        RuleLists { summary: self.summary, outcomes: self.outcomes }
     }
 
     /// Splits the summary by target URL. `failed_before` lists the failing checks of the node's
@@ -156,24 +104,5 @@ impl<'a> ReceivedSummary<'a> {
     /// The outcomes of all requests. Releases up to 0.2.0 report only failures.
     pub(super) fn total(&self) -> Outcomes {
         self.outcomes.map_or(self.summary.total.into(), |it| it.total)
-    }
-}
-
-impl RuleReport<'_> {
-    /// Whether requests or targets of the rule fail, or requests are refused.
-    pub(super) fn has_trouble(&self) -> bool {
-        let mut targets = self.traffic.iter().flat_map(|it| &it.targets);
-        targets.any(|it| it.state != TargetCondition::Used)
-            || self.traffic.iter().any(|it| it.requests.failed > 0)
-            || self.outcomes.iter().any(|it| it.outcomes[Symptom::Failed] > 0)
-            || self.refusals.is_some_and(|it| it.refused() > 0)
-    }
-
-    pub(crate) fn answered(&self) -> u64 {
-        self.traffic.iter().map(|it| it.requests.answered).sum()
-    }
-
-    pub(crate) fn unanswered(&self) -> u64 {
-        self.outcomes.iter().map(|it| it.outcomes.unanswered()).sum()
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::Outcomes;
+use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::{Attempts, Requests};
 
 use super::cache_figures::CacheSums;
@@ -75,13 +75,13 @@ impl FleetTraffic {
         sums
     }
 
-    /// The hedging results of a rule in the last minute. `None` if no request was slow enough for
-    /// hedging.
+    /// The event counts of a rule in the last minute.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
-        let mut sums: Option<HedgeCounts> = None;
-        for counts in self.rules.get(rule)?.hedges.current(second(now)) {
-            sums.get_or_insert_default().add(*counts);
+    pub fn recent_events(&self, rule: &RuleId, now: Moment) -> RuleCounts {
+        let mut sums = RuleCounts::default();
+        for counts in self.rules.get(rule).into_iter().flat_map(|it| it.events.current(second(now)))
+        {
+            sums.add(counts);
         }
         sums
     }

@@ -101,7 +101,7 @@ impl FleetTraffic {
             timeline.add_node(&arrival);
         }
 
-        for (id, report) in &arrival.by_rule() {
+        for (id, report) in &arrival.rule_lists().by_rule() {
             let max_rows = if report.has_trouble() { 2 * MAX_RULES } else { MAX_RULES };
             if let Some((row, timeline)) = self.rules.entry(id, max_rows, RuleRow::default) {
                 row.add(report, &arrival);

@@ -18,6 +18,7 @@ pub mod window;
 pub mod baselines;
 pub mod cache_figures;
 mod cookie_figures;
+pub mod rule_lists;
 pub mod rule_row;
 pub mod rule_target;
 pub(crate) mod rule_watch;

@@ -82,7 +82,7 @@ impl NodeTraffic {
     fn of(arrival: &ReceivedSummary<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
         let ReceivedSummary { region_name: region, summary, now, .. } = *arrival;
         let mut troubled = BTreeMap::new();
-        for rule in arrival.rules() {
+        for rule in arrival.rule_lists().traffic() {
             let targets = rule.targets.iter();
             for target in targets.filter(|target| target.state > TargetCondition::Failing) {
                 let target_key = TargetPlace::of(rule, target);

@@ -79,9 +79,7 @@ impl NodeWatch {
                     refusals().flat_map(|it| &it.causes).filter(|it| it.reason.cause == cause);
                 all.map(|it| it.requests).sum::<u64>()
             });
-        let more = outcomes.iter().flat_map(|it| &it.more_refusals);
-        let of_rules: u64 =
-            refusals().flat_map(|it| &it.rules).chain(more).map(|it| it.unmatched()).sum();
+        let of_rules: u64 = arrival.rule_lists().refusals().map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
 
         // Feed the detectors for lost visitors, overload and unrouted requests.

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
+use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
-use super::arrival::{ReceivedSummary, RegionIndex, RuleReport};
+use super::arrival::{ReceivedSummary, RegionIndex};
 use super::cache_figures::RuleCacheSums;
 use super::cookie_figures::CookieSums;
 use super::flows::{FlowCounts, Flows};
+use super::rule_lists::RuleReport;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
@@ -39,8 +40,8 @@ pub(crate) struct RuleRow {
     /// The cookie figures of the last minute, which is long enough to try a page in a browser and
     /// then run `check`.
     pub(super) cookies: SlidingWindow<CookieSums, 5>,
-    /// The hedging results for each second of the last minute.
-    pub(super) hedges: SlidingWindow<HedgeCounts, 59>,
+    /// The event counts for each second of the last minute.
+    pub(super) events: SlidingWindow<RuleCounts, 59>,
     pub(super) heard: u64,
 }
 
@@ -124,7 +125,7 @@ impl RuleRow {
         self.site.prune(second);
         self.cache.prune(second);
         self.cookies.prune(step(now));
-        self.hedges.prune(second);
+        self.events.prune(second);
         self.watch.take_if(|it| it.last_second() + BLAME_PERIOD.as_secs() < second);
 
         self.heard + BLAME_PERIOD.as_secs() >= second
@@ -179,8 +180,8 @@ impl RuleRow {
             watch.rejected_with = new.rejected_with;
         }
 
-        if new.hedges != HedgeCounts::default() {
-            self.hedges.at(arrival.second).add(new.hedges);
+        if new.events != RuleCounts::default() {
+            self.events.at(arrival.second).add(&new.events);
         }
 
         let second = self.seconds.at(arrival.second);

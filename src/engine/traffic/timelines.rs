@@ -13,7 +13,8 @@ use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition};
 use tradewind_model::words;
 
-use super::arrival::{ReceivedSummary, RuleReport};
+use super::arrival::ReceivedSummary;
+use super::rule_lists::RuleReport;
 use super::window::STEP;
 
 const RETENTION: u32 = 24 * 360;
@@ -94,7 +95,7 @@ impl Timeline {
         counts.add_latencies(&arrival.summary.latencies);
         // Use the rule with the most unusable targets. A sum could count a target twice, because a
         // summary does not show which targets the rules share.
-        for rule in arrival.rules() {
+        for rule in arrival.rule_lists().traffic() {
             counts.note_unusable(rule);
         }
         *counts.covered.get_or_insert_default() += arrival.summary.window;

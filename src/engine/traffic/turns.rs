@@ -213,13 +213,7 @@ impl PendingRule {
         }
 
         let earlier = replace(&mut self.news, new);
-        let sums = &mut self.news.outcomes;
-        sums.outcomes.add(&earlier.outcomes.outcomes);
-        sums.ended += earlier.outcomes.ended;
-        sums.hedges.add(earlier.outcomes.hedges);
-        if sums.rejected_with == 0 {
-            sums.rejected_with = earlier.outcomes.rejected_with;
-        }
+        self.news.outcomes.add_earlier(&earlier.outcomes);
         if self.news.failed_with == 0 {
             self.news.failed_with = earlier.failed_with;
         }

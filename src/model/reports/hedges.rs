@@ -1,10 +1,10 @@
 //! The results of hedging, which sends a copy of a late request (`retry.hedge`).
 
+use super::rule_counts::RuleCounter;
 use crate::words;
 
 words! {
-    /// The result of hedging a late request. The strings are metric labels, and the order of the
-    /// variants is part of the wire format.
+    /// The result of hedging a late request. The strings are metric labels.
     pub enum HedgeResult {
         /// The client got the response to the copy.
         Won = "won",
@@ -15,15 +15,13 @@ words! {
     }
 }
 
-/// The number of late requests with each `HedgeResult`, in the order of the variants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HedgeCounts(pub [u64; HedgeResult::ALL.len()]);
-
-impl HedgeCounts {
-    /// Adds the counts of `more`.
-    pub fn add(&mut self, more: HedgeCounts) {
-        for (sum, count) in self.0.iter_mut().zip(more.0) {
-            *sum = sum.saturating_add(count);
+impl HedgeResult {
+    /// The counter of the requests with this result.
+    pub fn counter(self) -> RuleCounter {
+        match self {
+            HedgeResult::Won => RuleCounter::HedgesWon,
+            HedgeResult::Lost => RuleCounter::HedgesLost,
+            HedgeResult::Withheld => RuleCounter::HedgesWithheld,
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod places;
 pub mod refusal;
 pub mod relay_problem;
 pub mod responses;
+pub mod rule_counts;
 pub mod span;
 pub mod traffic;
 pub mod tunnels;

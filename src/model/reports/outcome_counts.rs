@@ -13,8 +13,8 @@ use super::traffic::{Attempts, RuleTraffic};
 use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
 use crate::reports::connections::Connections;
-use crate::reports::hedges::HedgeCounts;
 use crate::reports::places::{ReplicaSet, RuleSymptomPlaces};
+use crate::reports::rule_counts::RuleCounts;
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
 use crate::reports::tunnels::Tunnels;
 use crate::words;
@@ -69,8 +69,8 @@ words! {
         Broken = "breaks off its responses",
         /// The response cannot be parsed. The target may speak another protocol.
         Malformed = "sends responses that are not valid HTTP, or too large a head",
-/// The target has stopped responding. It stays in service, because slow requests look the same.
-Stalled = "has answered no request for much longer than usual",
+        /// The target has stopped responding. It stays in service, because slow requests look the same.
+        Stalled = "has answered no request for much longer than usual",
     }
 }
 
@@ -159,8 +159,8 @@ pub struct RuleOutcomes {
     /// The number of rejections by each target since the last summary, keyed by target index. Empty
     /// unless the rule has several targets.
     pub rejected_at: Vec<(u32, u64)>,
-    /// The results of hedging, if the rule has `retry.hedge`.
-    pub hedges: HedgeCounts,
+    /// The rule's event counters.
+    pub events: RuleCounts,
 }
 
 /// The attempts at one target that are not reported under any listed rule.
@@ -291,7 +291,22 @@ impl RuleOutcomes {
             ended: 0,
             rejected_with: 0,
             rejected_at: Vec::new(),
-            hedges: HedgeCounts::default(),
+            events: RuleCounts::default(),
+        }
+    }
+
+    /// Adds the counts of an earlier interval that no summary has listed.
+    pub fn add_earlier(&mut self, earlier: &RuleOutcomes) {
+        // Every field is named, so that a new one cannot be forgotten. `rejected_at` covers only
+        // the last interval, like the attempts that it is compared with.
+        let RuleOutcomes { rule: _, outcomes, ended, rejected_with, rejected_at: _, events } =
+            earlier;
+
+        self.outcomes.add(outcomes);
+        self.ended += ended;
+        self.events.add(events);
+        if self.rejected_with == 0 {
+            self.rejected_with = *rejected_with;
         }
     }
 }

@@ -349,13 +349,13 @@ impl Summarizer {
     }
 }
 
-/// Combines a rule's new outcomes with its hedges and rejections.
+/// Combines a rule's new outcomes with its events and rejections.
 fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOutcomes {
     let counters = &route.payload.stats.counters;
     let mut rule = RuleOutcomes {
         outcomes,
         ended,
-        hedges: counters.take_hedges(),
+        events: counters.take_events(),
         ..RuleOutcomes::new(route.id.clone())
     };
     if outcomes[Symptom::Rejected] == 0 {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+use tradewind_engine::traffic::rule_lists::RuleLists;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
@@ -134,8 +135,8 @@ impl Update {
     fn places(&self) -> usize {
         let Update::Summary(arrival) = self else { return 1 };
         let TrafficReport { summary, outcomes } = &arrival.report;
-        let more_rules = outcomes.as_ref().map_or(0, |outcomes| outcomes.more_rules.len());
-        1 + (summary.rules.len() + more_rules) / RULES_PER_PLACE
+        let lists = RuleLists { summary, outcomes: outcomes.as_ref() };
+        1 + lists.traffic().count() / RULES_PER_PLACE
     }
 }
 

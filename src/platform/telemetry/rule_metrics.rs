@@ -13,10 +13,11 @@ use http::Version;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::reports::clients::ClientSample;
-use tradewind_model::reports::hedges::{HedgeCounts, HedgeResult};
+use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
+use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
 use tradewind_model::reports::traffic::{Attempts, Figures};
 use tradewind_model::rule::TargetAddress;
 
@@ -71,10 +72,10 @@ struct ExtraCounters {
     statuses: StatusCounters,
     site: SiteCounters,
     symptoms: SymptomCounters,
-    /// The hedging results since the start.
-    hedges: [AtomicU64; HedgeResult::ALL.len()],
-    /// The hedging results since the last summary.
-    new_hedges: [AtomicU64; HedgeResult::ALL.len()],
+    /// The event counts since the start.
+    events: [AtomicU64; RuleCounter::ALL.len()],
+    /// The event counts that summaries have already reported.
+    summarized_events: [AtomicU64; RuleCounter::ALL.len()],
     limited: OnceLock<Box<LimitedClients>>,
     cache: OnceLock<Box<CacheCounters>>,
 }
@@ -139,7 +140,7 @@ pub(super) struct Sums {
     requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
     pub(super) attempts: [u64; OUTCOMES.len()],
     pub(super) cache: [u64; CacheResult::ALL.len()],
-    hedges: [u64; HedgeResult::ALL.len()],
+    events: RuleCounts,
     pub(super) symptoms: [u64; Symptom::ALL.len()],
     pub(super) statuses: BTreeMap<u16, u64>,
 }
@@ -265,16 +266,19 @@ impl RuleCounters {
         if self.ended.load(Relaxed) == 0 { 0 } else { self.ended.swap(0, Relaxed) }
     }
 
-    /// Counts the hedging result of a slow request.
-    pub fn hedged(&self, result: HedgeResult) {
-        self.others().hedges[result as usize].fetch_add(1, Relaxed);
-        self.others().new_hedges[result as usize].fetch_add(1, Relaxed);
+    /// Counts an event of the rule.
+    pub fn count(&self, counter: RuleCounter) {
+        self.others().events[counter as usize].fetch_add(1, Relaxed);
     }
 
-    /// Returns the hedging results since the last call.
-    pub fn take_hedges(&self) -> HedgeCounts {
-        let Some(others) = self.others.get() else { return HedgeCounts::default() };
-        HedgeCounts(others.new_hedges.each_ref().map(|count| count.swap(0, Relaxed)))
+    /// Returns the events since the last call. Only the task that builds summaries may call this.
+    pub fn take_events(&self) -> RuleCounts {
+        let Some(others) = self.others.get() else { return RuleCounts::default() };
+        let pairs = others.events.iter().zip(&others.summarized_events);
+        RuleCounts::from_counts(pairs.map(|(total, summarized)| {
+            let total = total.load(Relaxed);
+            total - summarized.swap(total, Relaxed)
+        }))
     }
 
     /// The counters for the requests that this site applies to.
@@ -491,7 +495,7 @@ impl ExtraCounters {
             }
         }
         add_counts(&mut sums.attempts, &self.attempts);
-        add_counts(&mut sums.hedges, &self.hedges);
+        add_counts(&mut sums.events.0, &self.events);
 
         for (sum, count) in sums.symptoms.iter_mut().zip(self.symptoms.read().symptoms) {
             *sum += count;
@@ -523,13 +527,13 @@ impl Sums {
             .chain(&mut self.attempts)
             .chain(&mut self.cache)
             .chain(&mut self.symptoms)
-            .chain(&mut self.hedges);
+            .chain(&mut self.events.0);
         let theirs = theirs
             .iter()
             .chain(&by.attempts)
             .chain(&by.cache)
             .chain(&by.symptoms)
-            .chain(&by.hedges);
+            .chain(&by.events.0);
 
         for (mine, by) in all.zip(theirs) {
             *mine = how(*mine, *by);
@@ -559,8 +563,8 @@ pub(super) fn write_requests(name: &str, rule: &str, sums: &Sums, out: &mut Stri
 }
 
 pub(super) fn write_hedges(name: &str, rule: &str, sums: &Sums, out: &mut String) {
-    for (result, count) in HedgeResult::ALL.iter().zip(sums.hedges).filter(|(_, count)| *count > 0)
-    {
+    let counts = HedgeResult::ALL.map(|result| (result, sums.events[result.counter()]));
+    for (result, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
         let _ = writeln!(out, "{name}{{rule=\"{rule}\",result=\"{}\"}} {count}", result.as_str());
     }
 }

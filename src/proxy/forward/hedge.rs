@@ -265,6 +265,6 @@ fn record_error(ended: &mut EndedAttempt<'_>, exchange: &Exchange) {
 impl Drop for LateRequest<'_> {
     fn drop(&mut self) {
         self.exchange.recorder.hedged(self.result);
-        self.rule.stats.counters.hedged(self.result);
+        self.rule.stats.counters.count(self.result.counter());
     }
 }

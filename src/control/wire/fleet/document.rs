@@ -7,6 +7,7 @@
 //! are ignored, and states and kinds are strings.
 
 pub mod changes;
+pub mod events;
 pub mod inventory;
 pub mod nodes;
 pub mod problems;

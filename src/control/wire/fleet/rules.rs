@@ -8,7 +8,7 @@ use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::figures::UnansweredRequests;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
@@ -18,7 +18,8 @@ use tradewind_model::rule::{
 use tradewind_routing::balance::sets;
 use tradewind_rules::filters;
 
-use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};
+use super::document::events::RecentEvents;
+use super::document::rules::{Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::{connections, figures, rounded, rounded_share};
@@ -137,7 +138,7 @@ fn described(
         passes: Passthrough::of(rule).map(passes).map(str::to_owned),
         targets: used.take(MAX_NAMES).collect(),
         redirect: redirect(rule),
-        hedges: hedges(id, rule, facts),
+        events: events(id, rule, facts),
         ..RuleEntry::default()
     };
 
@@ -167,11 +168,11 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     parts.join(" ").to_lowercase()
 }
 
-/// Returns a rule's hedging counts, if the rule has had late requests or sets `retry.hedge` itself.
-fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
-    let is_on = rule.retry.hedge == Some(true) && rule.action != Action::Site;
-    let counts = facts.traffic.recent_hedges(id, facts.now).or(is_on.then(HedgeCounts::default));
-    counts.map(|HedgeCounts([won, lost, withheld])| Hedges { won, lost, withheld })
+/// Returns a rule's event counts. A rule that sets `retry.hedge` itself always shows its hedges.
+fn events(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> RecentEvents {
+    let hedges = rule.retry.hedge == Some(true) && rule.action != Action::Site;
+    let expected = hedges.then_some(RuleCounter::HedgesWon);
+    RecentEvents::new(&facts.traffic.recent_events(id, facts.now), expected.as_slice())
 }
 
 /// Builds the `canary` label of a rule that splits its traffic. The label shows the intended and

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::events::RecentEvents;
 use super::traffic::{Figures, PassedConnections};
 
 /// One rule or site.
@@ -40,8 +41,8 @@ pub struct RuleEntry {
     /// The pools that the rule uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pools: Option<Vec<PoolEntry>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hedges: Option<Hedges>,
+    #[serde(flatten)]
+    pub events: RecentEvents,
     /// Only while connections are passed through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<PassedConnections>,
@@ -75,15 +76,6 @@ pub struct Trait {
     /// `status`, `path`, `target`, `replica`, `filter` or `network`.
     pub dimension: String,
     pub value: String,
-}
-
-/// The late requests of the last minute, by what became of their copy.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Hedges {
-    pub won: u64,
-    pub lost: u64,
-    pub withheld: u64,
 }
 
 /// A remark on a rule. Its `kind` decides which other fields it has.

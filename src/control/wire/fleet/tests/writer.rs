@@ -1,5 +1,8 @@
 //! The document of a fleet in order, and of one with a failing rule.
 
+#[path = "events.rs"]
+mod events;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -294,7 +297,7 @@ fn the_only_target_of_a_rule_has_a_fault_while_its_clients_give_up() {
                 ended: 100,
                 rejected_with: 0,
                 rejected_at: Vec::new(),
-                hedges: Default::default(),
+                events: Default::default(),
             };
             own.outcomes.requests = 100;
             own.outcomes[Symptom::Abandoned] = if second < 60 { 0 } else { abandoned };

@@ -195,7 +195,9 @@ fn full_outcomes() -> OutcomeSummary {
                 ended: 88,
                 rejected_with: 404,
                 rejected_at: vec![(3, 2)],
-                hedges: tradewind_model::reports::hedges::HedgeCounts([4, 1, 0]),
+                events: tradewind_model::reports::rule_counts::RuleCounts::from_counts([
+                    4, 1, 0, 2
+                ]),
             };
             30
         ],
