@@ -32,6 +32,8 @@ rule_counters! {
     HedgesLost = "hedges.lost",
     /// Late requests for which no hedged copy was sent.
     HedgesWithheld = "hedges.withheld",
+    /// Attempts that followed a failed attempt of the same request.
+    Retries = "retries",
 }
 
 /// A count for each `RuleCounter`.

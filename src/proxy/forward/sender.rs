@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{
     Blame, FailureCause, NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery,
@@ -285,6 +286,7 @@ impl<'r> Sender<'r> {
         self.cut_off_parent = None;
 
         let TargetAttempt { worker, route, progress, .. } = self.attempt;
+        route.payload.stats.counters.count(RuleCounter::Retries);
         let now = worker.clock.now();
         if self.unaccepted_since.take().is_some()
             && self.scope == PlanScope::Rule

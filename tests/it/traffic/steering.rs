@@ -106,6 +106,30 @@ fn explain(peer: SocketAddr, more: &[&str]) -> String {
 }
 
 #[test]
+fn retries_appear_in_the_fleet_document() {
+    let mut primary = Target::new();
+    let standby = Target::new();
+    let targets = [primary.with(json!({})), standby.with(json!({ "priority": 1 }))];
+    let node = RulesNode::serving("fra1", &rule(json!({}), &targets), PATIENCE);
+    let shown = |key| {
+        let fleet = http(node.peer, "GET", "/v1/fleet", None)?.json();
+        fleet["rules"][0][key].as_f64()
+    };
+    let get = || http(node.traffic, "GET", "/", None).unwrap().status;
+    // The node discards its first summary, so wait until it reports requests.
+    eventually(PATIENCE, "the rule has traffic", || {
+        assert_eq!(get(), 200);
+        shown("requestsPerSecond").filter(|rate| *rate > 0.0)
+    });
+    assert_eq!(shown("retries"), None);
+
+    primary.kill();
+    assert_eq!(get(), 200);
+
+    assert_eq!(eventually(PATIENCE, "the retry is shown", || shown("retries")), 1.0);
+}
+
+#[test]
 fn no_get_fails_when_all_primaries_are_killed_and_the_standby_is_left_when_they_are_back() {
     let (mut primaries, standby) = ([Target::new(), Target::new()], Target::new());
     let targets = [

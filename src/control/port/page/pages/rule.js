@@ -114,6 +114,7 @@ function outcomes(rule, fleet) {
     ["Abandoned", abandoned.cell(rule)],
     [rule.passes ? "p99 to connect" : "p99", duration(rule.p99Ms)],
     ["Cache", cached && cacheResults(cached)],
+    ["Retries in the last minute", rule.retries && count(rule.retries)],
     ["Hedges in the last minute", rule.hedges
       && ["won", "lost", "withheld"].map((result) => `${count(rule.hedges[result])} ${result}`).join(", ")],
   ]);
