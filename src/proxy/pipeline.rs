@@ -33,7 +33,7 @@ use crate::phases::{
     local, mirror, observe, passthrough, preconditions, purge, rate_limit, ready, redirect,
     refusal, relayed, rewrite, route, sticky,
 };
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
 
 /// Runs the phases for one traffic thread, and holds their state.

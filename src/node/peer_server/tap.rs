@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tradewind_control::port::problem;
 use tradewind_model::network::Network;
 use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::tap::TapFilter;
+use tradewind_platform::telemetry::access_log::tap::TapFilter;
 
 use super::event_stream::event_stream;
 

@@ -15,7 +15,7 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, RulePorts};
 use tradewind_platform::identity::tls::ControlTls;
-use tradewind_platform::telemetry::connection_counters::Handshakes;
+use tradewind_platform::telemetry::counters::connection::Handshakes;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::routes::sites::Routes;

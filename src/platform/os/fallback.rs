@@ -97,9 +97,6 @@ pub(crate) fn watch_directories(_: &BTreeSet<PathBuf>) -> Option<OwnedFd> {
     None
 }
 
-/// Does nothing, because the program uses the system's allocator.
-pub fn raise_allocator_cache(_: usize) {}
-
 /// Returns no processors to pin to, so the processes of a benchmark share all processors.
 pub fn usable_processors() -> Vec<usize> {
     Vec::new()

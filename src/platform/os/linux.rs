@@ -14,7 +14,6 @@ use rustix::pipe::{self, PipeFlags, SpliceFlags};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use socket2::SockRef;
-use tikv_jemalloc_ctl::{Access, AsName};
 
 /// Whether the kernel distributes connections over the sockets that share a port (`SO_REUSEPORT`).
 pub const BALANCES_SHARED_PORTS: bool = true;
@@ -106,12 +105,6 @@ pub(crate) fn watch_directories(directories: &BTreeSet<PathBuf>) -> Option<Owned
         }
     }
     Some(instance)
-}
-
-/// Lets jemalloc cache objects up to this size for the calling thread. A failure is ignored,
-/// because it only costs speed.
-pub fn raise_allocator_cache(max_bytes: usize) {
-    let _ = b"thread.tcache.max\0".name().write(max_bytes);
 }
 
 /// The numbers of the processors to which [`pin_thread`] can bind.

@@ -8,7 +8,13 @@
 //! If a batch is full while too many others are queued, new lines are dropped and counted, so that
 //! no request waits. A request only copies a few texts, without a lock or a system call.
 
+pub(super) mod batch;
+pub mod json_text;
+pub mod line;
 mod selection;
+pub mod tap;
+pub(super) mod timestamps;
+pub(super) mod writer;
 
 use std::cell::{RefCell, RefMut};
 use std::fs::File;
@@ -25,13 +31,13 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 
+use self::batch::{InFlight, LogBatch};
+use self::line::{LineTexts, LogTextFields};
 pub use self::selection::LogSelection;
-use super::access_batch::{InFlight, LogBatch};
-use super::access_line::{self, LineTexts, LogTextFields};
-use super::access_writer::{self, AccessLogWriter, WriterMessage};
+use self::tap::Tap;
+use self::writer::{AccessLogWriter, WriterMessage};
 use super::clock::Clock;
 use super::request_record::RequestRecord;
-use super::tap::Tap;
 
 /// The access log of this process.
 #[derive(Debug)]
@@ -71,7 +77,7 @@ impl AccessLog {
             let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
             AccessLog::to(None, Box::new(stdout))
         } else {
-            AccessLog::to(Some(path.to_owned()), Box::new(access_writer::append(path)?))
+            AccessLog::to(Some(path.to_owned()), Box::new(writer::append(path)?))
         }
     }
 
@@ -167,7 +173,7 @@ impl LogSender {
         }
 
         let mut spare = self.spare.borrow_mut();
-        if texts.bytes.capacity() <= 2 * access_line::USUAL && spare.len() < SPARE_TEXTS {
+        if texts.bytes.capacity() <= 2 * line::USUAL && spare.len() < SPARE_TEXTS {
             spare.push(texts);
         }
     }

@@ -13,11 +13,12 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 
-use super::mirror_counters::MirrorCounters;
-use super::tunnel_counters::TunnelCounters;
-use crate::telemetry::cache_counters::{self, ReasonCounts};
+use super::counters::mirror::MirrorCounters;
+use super::counters::tunnel::TunnelCounters;
+use crate::telemetry::counters;
+use crate::telemetry::counters::cache::ReasonCounts;
+use crate::telemetry::counters::exchanges::Exchanges;
 use crate::telemetry::cuts::Cuts;
-use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::gauge::Gauge;
 use crate::telemetry::histogram::{self, FROM_50_MICROSECONDS, Histogram, SingleWriterCounter};
 use crate::telemetry::metric_text::{self, declare};
@@ -25,7 +26,6 @@ use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 use crate::telemetry::request_record::StickyResult;
 pub use crate::telemetry::rule_metrics::{AttemptEnd, CountedAt, HasRuleCounters, RuleCounters};
 use crate::telemetry::rule_metrics::{Sums, write_attempts, write_hedges, write_requests};
-use crate::telemetry::{status_counters, symptom_counters};
 
 /// How detailed the metrics are.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +48,7 @@ pub struct RequestMetrics {
     /// Connections closed because too many were open.
     pub refused_connections: AtomicU64,
     /// The outcomes of client connections, for summaries.
-    pub connection_outcomes: super::connection_counters::ConnectionCounters,
+    pub connection_outcomes: super::counters::connection::ConnectionCounters,
     /// Spans that the collector did not accept.
     pub spans_dropped: Arc<AtomicU64>,
     /// Connections from load balancers that sent no PROXY header.
@@ -284,10 +284,10 @@ impl RequestMetrics {
         let name = "tradewind_responses_total";
         declare(name, "counter", "Responses by their status, with --metrics-status-codes.", out);
         for (id, rule) in &own {
-            status_counters::write(name, id.as_str(), &rule.counters().sums().statuses, out);
+            counters::status::write(name, id.as_str(), &rule.counters().sums().statuses, out);
         }
-        status_counters::write(name, "_other", &other.statuses, out);
-        status_counters::write(name, "_none", &self.unrouted.sums().statuses, out);
+        counters::status::write(name, "_other", &other.statuses, out);
+        counters::status::write(name, "_none", &self.unrouted.sums().statuses, out);
 
         let name = "tradewind_unsuccessful_requests_total";
         declare(name, "counter", "Requests that went wrong for their clients.", out);
@@ -296,7 +296,7 @@ impl RequestMetrics {
         for (rule, counts) in counted
             .chain([("_other", other.symptoms), ("_none", self.unrouted.outcomes().symptoms)])
         {
-            symptom_counters::write(name, rule, &counts, out);
+            counters::symptom::write(name, rule, &counts, out);
         }
 
         let name = "tradewind_upstream_attempts_total";
@@ -319,9 +319,9 @@ impl RequestMetrics {
         let name = "tradewind_cache_requests_total";
         declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
         for (id, rule) in &own {
-            cache_counters::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
+            counters::cache::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
         }
-        cache_counters::write_results(name, "_other", &other.cache, out);
+        counters::cache::write_results(name, "_other", &other.cache, out);
 
         self.unstored.write(out);
         self.cuts.write(out);

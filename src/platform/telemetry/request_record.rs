@@ -12,7 +12,7 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::responses::Responses;
 
-use super::cache_counters::CacheUse;
+use super::counters::cache::CacheUse;
 use super::refusals::LoggedRefusal;
 use crate::auth_failure::AuthFailure;
 

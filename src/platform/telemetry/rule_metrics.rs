@@ -22,11 +22,11 @@ use tradewind_model::reports::traffic::{Attempts, Figures};
 use tradewind_model::rule::TargetAddress;
 
 use super::request_record::PASSED_TLS;
-use crate::telemetry::cache_counters::CacheCounters;
-use crate::telemetry::exchanges::Exchanges;
-use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
-use crate::telemetry::status_counters::StatusCounters;
-use crate::telemetry::symptom_counters::SymptomCounters;
+use crate::telemetry::counters::cache::CacheCounters;
+use crate::telemetry::counters::exchanges::Exchanges;
+use crate::telemetry::counters::protection::{LimitedClients, SiteCounters};
+use crate::telemetry::counters::status::StatusCounters;
+use crate::telemetry::counters::symptom::SymptomCounters;
 
 pub trait HasRuleCounters: Debug + Send + Sync {
     fn counters(&self) -> &RuleCounters;

@@ -12,7 +12,7 @@ use tradewind_platform::telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
-use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts};
+use crate::transport::bodies::body::{BodyError, BodyProgress, BodyTimeouts};
 use crate::transport::exchange_error::ExchangeError;
 
 /// The most bytes that are handed to a connection at once.

@@ -4,11 +4,11 @@
 //! is missing from the list therefore cannot put a personal page into the cache.
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
-use tradewind_platform::telemetry::cache_counters::CacheCounters;
+use tradewind_platform::telemetry::counters::cache::CacheCounters;
 use tradewind_routing::cache::session_cookies::SessionCookies;
 use tradewind_rules::filters::cookie_pairs;
 
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// The `Cookie` field that was removed from a request.
 pub(super) struct RemovedCookies(HeaderValue);

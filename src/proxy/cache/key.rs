@@ -18,7 +18,7 @@ use tradewind_rules::filters::{ReceivedRequest, cookie_pairs};
 use super::store::CacheKey;
 use crate::exchange::{Exchange, OutgoingUrl};
 use crate::routes::active::ActiveRoute;
-use crate::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
+use crate::transport::fields::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
 
 /// The inputs of a cache key. They come from a client's request or from `explain`.
 pub(crate) struct CacheKeyInputs<'r> {

@@ -1,4 +1,4 @@
-//! Serves the cache misses of child nodes. The child's side is in `forward/by_parent.rs`.
+//! Serves the cache misses of child nodes. The child's side is in `forward/paths/by_parent.rs`.
 //!
 //! Invariant: requests from child nodes never have the same cache key as requests from this node's
 //! own clients. They therefore never wait for a fetch that goes to another parent, and a child
@@ -31,9 +31,9 @@ use crate::exchange::body::response::ProxyBody;
 use crate::forward::for_node;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
-use crate::transport::parent_headers;
-use crate::transport::parent_headers::ParentResult;
-use crate::transport::relay_headers::{self, RelayFailure};
+use crate::transport::fields::parent_headers;
+use crate::transport::fields::parent_headers::ParentResult;
+use crate::transport::fields::relay_headers::{self, RelayFailure};
 
 /// How long a parent waits for a purge that the child has already applied. Most purges arrive
 /// within this time.

@@ -27,10 +27,11 @@ use super::store::{CacheKey, CacheLookup, FoundEntry};
 use super::{compression, deliver, invalidation, sliced_body};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::forward::{attempts, response, selection};
+use crate::forward::messages::response;
+use crate::forward::{attempts, selection};
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// A client's request with its key.
 struct Keyed<'r> {

@@ -13,10 +13,11 @@ use tradewind_routing::cache::terms;
 use super::slice::Slice;
 use super::store::{CacheKey, SourceTarget};
 use crate::exchange::Exchange;
-use crate::forward::{outgoing_head, selection};
+use crate::forward::messages::outgoing_head;
+use crate::forward::selection;
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::route_targets::RouteTargets;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]

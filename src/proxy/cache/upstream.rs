@@ -14,10 +14,10 @@ use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};
 use crate::forward::{attempts, for_node};
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
-use crate::transport::parent_headers::ParentResult;
-use crate::transport::relay_headers::RelayFailure;
+use crate::transport::fields::parent_headers::ParentResult;
+use crate::transport::fields::relay_headers::RelayFailure;
 use crate::upstream::connection_auth;
 
 /// The response to a fetch, as its target has sent it.

@@ -17,9 +17,9 @@ use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 use crate::routes::probe;
 use crate::routes::relay_routes::settings_digest;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
-use crate::transport::relay_headers::{self, RelayFailure};
+use crate::transport::fields::relay_headers::{self, RelayFailure};
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::TestResult;
 

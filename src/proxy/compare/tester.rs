@@ -16,7 +16,7 @@ use crate::exchange::{Exchange, url};
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::checks::HostCheck;
 use crate::routes::probe;
-use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::transport::failure::RequestFailure;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::downstream::client_stream::ClientStream;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 
 /// Why a complete head could not be read.
 pub(crate) enum HeadReadError {

@@ -22,7 +22,7 @@ use tradewind_platform::delegate_writes;
 
 use crate::downstream::client_stream::ClientStream;
 use crate::transport::activity::ConnectionActivity;
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 
 /// A connection whose request heads are inspected while hyper reads them.
 pub(crate) struct HeadInspector<'a, T> {

@@ -31,10 +31,10 @@ use crate::downstream::service::{ClientLiveness, ConnectionService};
 use crate::downstream::waiting_request::WaitingRequest;
 use crate::downstream::{head_buffer, head_inspector, http2};
 use crate::transport::activity::ConnectionActivity;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::{MAX_FIELDS, REQUEST_HEAD_BYTES};
+use crate::transport::fields::headers::{MAX_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::TunnelEnd;
 

@@ -18,7 +18,7 @@ use crate::exchange::client::Client;
 use crate::exchange::reply;
 use crate::phases::purge;
 use crate::pipeline::Pipeline;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
 

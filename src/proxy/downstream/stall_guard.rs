@@ -12,7 +12,7 @@ use tradewind_platform::net::tcp;
 
 use super::pause_watch::PauseWatch;
 use crate::transport::activity::ConnectionActivity;
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::pipe::PIPE_BYTES;
 use crate::transport::splice::tunnel::TunnelEnd;

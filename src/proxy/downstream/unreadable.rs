@@ -4,7 +4,7 @@ use http::{HeaderValue, Version};
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
-use tradewind_platform::telemetry::access_line::LogTextFields;
+use tradewind_platform::telemetry::access_log::line::LogTextFields;
 use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 

@@ -11,7 +11,7 @@ use tradewind_rules::filters::{ErrorResponse, vary_by};
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, grpc, reply};
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::{self, lists};
+use crate::transport::fields::headers::{self, lists};
 
 /// Returns the rule's error page for a failure at this node, and adapts `headers` to the page.
 pub(crate) fn replace_own(

@@ -15,8 +15,8 @@ use http::request;
 use tradewind_model::network::Network;
 
 use crate::exchange::client::Client;
-use crate::transport::headers;
-use crate::transport::headers::{
+use crate::transport::fields::headers;
+use crate::transport::fields::headers::{
     TrustedForwarding, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO,
 };
 

@@ -9,9 +9,9 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVa
 use http::{Response, StatusCode, Version, request};
 use tradewind_model::protocol::grpc_timeout;
 
-use crate::transport::body::BodyError;
+use crate::transport::bodies::body::BodyError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::{GRPC_STATUS, grpc_status};
+use crate::transport::fields::headers::{GRPC_STATUS, grpc_status};
 
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");

@@ -8,7 +8,7 @@ use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestReco
 
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// The outcome of an attempt without a response. `is_cut_short` is true if the target had less time
 /// than the rule allows.

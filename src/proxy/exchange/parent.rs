@@ -5,7 +5,7 @@ use http::header::HeaderValue;
 use tradewind_model::ids::NodeId;
 use tradewind_routing::cache::settings::ParentChoice;
 
-use crate::transport::parent_headers::ParentResult;
+use crate::transport::fields::parent_headers::ParentResult;
 
 /// The parameters with which a cache fetch is sent to a parent before any target is tried.
 #[derive(Clone)]

@@ -27,8 +27,8 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::RequestSample;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::access_line::{LineTexts, LogTextFields};
-use tradewind_platform::telemetry::cache_counters::CacheUse;
+use tradewind_platform::telemetry::access_log::line::{LineTexts, LogTextFields};
+use tradewind_platform::telemetry::counters::cache::CacheUse;
 use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
 use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord, StickyResult};
@@ -40,10 +40,10 @@ use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::transport::activity::ConnectionActivity;
-use crate::transport::body::{BodyError, BodyProgress};
+use crate::transport::bodies::body::{BodyError, BodyProgress};
 use crate::transport::displaceable::Limit;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::REQUEST_ID;
+use crate::transport::fields::headers::REQUEST_ID;
 use crate::upstream::relays::Relay;
 
 /// The record of a running request.

@@ -16,7 +16,7 @@ use tradewind_model::rule::Respond;
 
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::failure::{Quota, RequestFailure};
-use crate::transport::headers::{self, FieldSink, PROXY_STATUS};
+use crate::transport::fields::headers::{self, FieldSink, PROXY_STATUS};
 
 /// How a phase ends a request that no target will receive.
 pub(crate) enum LocalReply {

@@ -33,13 +33,13 @@ use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
 use crate::routes::active::ActiveRoute;
-use crate::transport::body_copy::BodyCopy;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::body_copy::BodyCopy;
+use crate::transport::bodies::client_body::ClientBody;
+use crate::transport::bodies::replay::Replay;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers::{REQUEST_ID, TrustedForwarding};
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers::{REQUEST_ID, TrustedForwarding};
 use crate::transport::received_stream::Interim;
-use crate::transport::replay::Replay;
 
 /// One request. The first group of fields is known from the start; phases fill in the others.
 pub(crate) struct Exchange {

@@ -8,7 +8,7 @@ use http_body::Body;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::transport::body::RequestBody;
+use crate::transport::bodies::body::RequestBody;
 use crate::transport::splice::connection::Splicing;
 use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
 use crate::transport::splice::upload::SplicedUpload;

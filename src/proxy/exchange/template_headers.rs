@@ -8,8 +8,8 @@ use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_spelling::is_read_as;
 use tradewind_rules::filters::{AuthMethod, FilterStage};
 
-use crate::transport::headers;
-use crate::transport::headers::REQUEST_ID;
+use crate::transport::fields::headers;
+use crate::transport::fields::headers::REQUEST_ID;
 
 /// Where the headers of a request come from.
 pub(crate) struct HeaderSources<'e> {

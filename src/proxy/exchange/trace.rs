@@ -18,7 +18,7 @@ use tradewind_platform::telemetry::tracer::Tracer;
 
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::TRACEPARENT;
+use crate::transport::fields::headers::TRACEPARENT;
 
 /// The methods that may appear in span names. Others are replaced, because a client could make up
 /// any number of them.

@@ -16,9 +16,9 @@ use http::header::{
 use http::{Method, Version, request, response};
 use http_body::Body;
 
-use crate::transport::client_body::ClientBody;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers;
+use crate::transport::bodies::client_body::ClientBody;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers;
 
 /// The tunnel that a request asks for.
 pub(crate) enum UpgradeRequest {

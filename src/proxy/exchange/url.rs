@@ -10,8 +10,8 @@ use http::{Method, Uri, Version, request};
 use tradewind_routing::matching::matcher;
 use tradewind_routing::matching::matcher::MatchInput;
 
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers;
 
 /// Why a request is refused before it is routed; `as_str` describes each reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,10 +28,10 @@ use crate::exchange::{Exchange, grpc, outcome};
 use crate::forward::target_path::TargetPath;
 use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::parent_headers::ParentResult;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
 
 /// An attempt at a target. Dropping an unfinished attempt records it as cancelled.

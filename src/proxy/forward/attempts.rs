@@ -13,14 +13,16 @@ use tradewind_routing::plan::{Plan, PlanScope};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::messages::response;
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::take_in::buffer_body;
-use crate::forward::{hedge, plan_loop, response, retry, target_wait};
+use crate::forward::{hedge, plan_loop, retry, target_wait};
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::{BodyProgress, BodyTimeouts, RequestBody};
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::body::{BodyProgress, BodyTimeouts, RequestBody};
+use crate::transport::bodies::client_body::ClientBody;
+use crate::transport::bodies::unused_body;
 use crate::transport::failure::RequestFailure;
-use crate::transport::{headers, unused_body};
+use crate::transport::fields::headers;
 
 /// Sends the request to the targets of its rule, and returns the response with a streaming body.
 pub(crate) async fn forward(

@@ -15,7 +15,7 @@ use tradewind_routing::plan::{
 use crate::forward::selection;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
-use crate::transport::relay_headers::PROPAGATION_TIME;
+use crate::transport::fields::relay_headers::PROPAGATION_TIME;
 
 impl Environment for Sender<'_> {
     fn target_count(&self) -> usize {

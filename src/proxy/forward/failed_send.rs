@@ -9,10 +9,10 @@ use crate::forward::attempt::TargetResponse;
 use crate::forward::grpc_retry;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::parent_headers::ParentResult;
+use crate::transport::fields::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
 
 impl Sender<'_> {

@@ -16,15 +16,17 @@ use tradewind_routing::plan::{Blame, Plan, PlanScope};
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, reply};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::messages::response;
 use crate::forward::selection::first_replica;
 use crate::forward::sender::{GivenUp, Sender};
-use crate::forward::{attempts, plan_loop, response, retry};
+use crate::forward::{attempts, plan_loop, retry};
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::{BodyProgress, RequestBody};
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::client_body::ClientBody;
+use crate::transport::bodies::replay;
 use crate::transport::failure::RequestFailure;
-use crate::transport::relay_headers::RelayFailure;
-use crate::transport::{relay_headers, replay};
+use crate::transport::fields::relay_headers;
+use crate::transport::fields::relay_headers::RelayFailure;
 
 /// Returns this node's version of the rule that a relayed request names, and the index of the named
 /// target.

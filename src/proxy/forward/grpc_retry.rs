@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName};
 use tradewind_routing::plan::Pushback;
 
 use crate::exchange::{Exchange, grpc};
-use crate::transport::relay_headers::number;
+use crate::transport::fields::relay_headers::number;
 
 const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");

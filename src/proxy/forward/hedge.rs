@@ -3,6 +3,8 @@
 //! `routing/balance/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
 //! neither the client nor the cache gets anything from the loser.
 
+pub(super) mod detached;
+
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -19,12 +21,12 @@ use tradewind_routing::plan::Plan;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
-use crate::forward::detached::{AttemptResult, DetachedAttempt, EndedAttempt, is_good};
+use crate::forward::hedge::detached::{AttemptResult, DetachedAttempt, EndedAttempt, is_good};
 use crate::forward::plan_loop;
 use crate::forward::selection::second_target;
 use crate::forward::sender::{GivenUp, Sender};
 use crate::routes::active::ActiveRule;
-use crate::transport::body::RequestBody;
+use crate::transport::bodies::body::RequestBody;
 use crate::upstream::connection_auth;
 use crate::upstream::relays::Relay;
 

@@ -21,7 +21,7 @@ use crate::forward::connect::patience::WaitEnd;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
+use crate::transport::fields::header_presence::HeaderPresence;
 use crate::upstream::pool::Lease;
 
 /// How long a target must be silent before its client is moved, if the client is bound to it or

@@ -6,10 +6,7 @@
 
 pub(super) mod attempt;
 pub(super) mod attempts;
-mod by_parent;
-mod by_relay;
 mod connect;
-mod detached;
 mod distances;
 mod environment;
 mod failed_send;
@@ -17,14 +14,10 @@ pub(super) mod for_node;
 mod grpc_retry;
 pub(super) mod hedge;
 mod hello;
-pub(super) mod outgoing_head;
-pub(super) mod parent_choice;
-pub(super) mod parent_distances;
-mod path_watch;
+pub(crate) mod messages;
+pub(crate) mod paths;
 mod plan_loop;
-pub(super) mod response;
 mod retry;
-mod returned_urls;
 pub(super) mod selection;
 mod send;
 mod sender;

@@ -12,8 +12,8 @@ use tradewind_routing::plan::{BodyState, RequestKind, Retries, RetryRule};
 
 use crate::exchange::grpc;
 use crate::routes::active::ActiveRule;
-use crate::transport::body::{BodyProgress, RequestBody};
-use crate::transport::replay::Replay;
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::replay::Replay;
 use crate::upstream::pool::Lease;
 
 /// The body of a request between its sends.

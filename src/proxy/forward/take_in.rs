@@ -13,11 +13,11 @@ use http_body::Body;
 use tokio::time::timeout;
 
 use crate::exchange::{Exchange, grpc};
-use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::bodies::body::{BodyError, RequestBody};
+use crate::transport::bodies::replay::{PIECE_OVERHEAD, Replay};
 use crate::transport::buffers::BufferReservation;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
-use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
 /// How long to keep buffering a body.
 enum WaitFor {

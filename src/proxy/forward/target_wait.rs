@@ -26,7 +26,7 @@ use crate::forward::selection::{first_replica, first_target};
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::waiting::unless_evicted;
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::failure::RequestFailure;
 
 /// The maximum number of waiting requests per rule and node: a tenth of the default

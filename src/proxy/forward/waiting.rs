@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::target_path::TargetPath;
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers::{self, Framing};
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers::{self, Framing};
 use crate::upstream::pool::Lease;
 
 /// How often a request checks whether its connection was closed for being silent.

@@ -8,7 +8,7 @@ use tradewind_routing::balance::{RequestTraits, TargetCell, Witness, hash};
 
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRule;
-use crate::transport::header_presence::HeaderPresence;
+use crate::transport::fields::header_presence::HeaderPresence;
 
 /// Identifies the client and path of a request. The client is identified by its hash key, or else
 /// by its address.

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 
 use crate::downstream::http3::head;
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 use crate::transport::http3::field_lines::{FieldLines, QpackName, write_section};
 use crate::transport::http3::frames::{FrameDecoder, FrameError, RequestFrame};
 

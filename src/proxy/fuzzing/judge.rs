@@ -9,7 +9,7 @@ use tradewind_model::rule::{Filter, PathRewrite, Rewrite};
 use super::wire::Recorded;
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::RequestBody;
+use crate::transport::bodies::body::RequestBody;
 
 /// The client's request and the rule's changes to it, against which the forwarded request is
 /// checked.

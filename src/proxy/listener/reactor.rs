@@ -10,7 +10,6 @@ use std::thread::{self, JoinHandle};
 
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
-use tradewind_platform::os;
 
 /// How often, in scheduler ticks, the runtime runs tasks that another thread has woken.
 ///
@@ -18,9 +17,6 @@ use tradewind_platform::os;
 /// With Tokio's default of 31, a busy thread would receive megabytes of new data for each response
 /// that it ends.
 const GLOBAL_QUEUE_INTERVAL: u32 = 2;
-/// The largest allocation that jemalloc caches for a traffic thread. It is large enough for the
-/// pieces of an upload.
-const CACHED_BYTES_MAX: usize = 128 << 10;
 
 /// The runtime of a traffic thread, and the sockets from which it accepts.
 pub(super) struct Reactor {
@@ -61,7 +57,8 @@ impl PreparedThread {
         let prepare = move || match Reactor::new(sockets) {
             Ok(reactor) => {
                 if report.send(Ok(())).is_ok() && started.recv().is_ok() {
-                    os::raise_allocator_cache(CACHED_BYTES_MAX);
+                    #[cfg(target_os = "linux")]
+                    raise_allocator_cache();
                     serve(reactor);
                 }
             }
@@ -80,6 +77,17 @@ impl PreparedThread {
         let _ = self.start.send(());
         self.handle
     }
+}
+
+/// Lets jemalloc cache the pieces of an upload for the calling thread. Other systems use their own
+/// allocator.
+#[cfg(target_os = "linux")]
+fn raise_allocator_cache() {
+    use tikv_jemalloc_ctl::{Access, AsName};
+
+    const MAX_CACHED_BYTES: usize = 128 << 10;
+    // A failure only costs speed.
+    let _ = b"thread.tcache.max\0".name().write(MAX_CACHED_BYTES);
 }
 
 #[cfg(test)]

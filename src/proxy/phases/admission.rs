@@ -9,7 +9,7 @@ use crate::exchange::{Exchange, url};
 use crate::phases::ready;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
-use crate::transport::{headers, loops};
+use crate::transport::fields::{headers, loops};
 
 /// Refuses a request that is malformed or that this node cannot serve. Otherwise parses and stores
 /// its URL.

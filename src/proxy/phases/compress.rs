@@ -19,7 +19,7 @@ use crate::exchange::body::compressed::compress;
 use crate::exchange::body::encoder;
 use crate::exchange::body::encoder::Encoder;
 use crate::exchange::body::response::ProxyBody;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// The longest response whose encoder is expected to need its memory only briefly. Such a response
 /// fits into the buffers of its sockets, so it ends soon.

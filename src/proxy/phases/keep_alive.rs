@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::worker::Worker;
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
+use crate::transport::bodies::unused_body;
 use crate::transport::failure::RequestFailure;
-use crate::transport::unused_body;
 
 /// Drains a request body that no target has received, so that the connection can be kept alive.
 /// Skips that if the connection closes anyway.

@@ -14,7 +14,7 @@ use crate::phases::url_template::Filler;
 use crate::phases::{ready, redirect};
 use crate::routes::active::RouteTraffic;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::max_forwards;
+use crate::transport::fields::headers::max_forwards;
 
 /// Answers an OPTIONS request that may not be forwarded any further (RFC 9110, section 7.6.2).
 pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), LocalReply> {

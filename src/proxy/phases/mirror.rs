@@ -13,16 +13,16 @@ use http_body_util::BodyExt;
 use rand::RngExt;
 use tokio::time::timeout;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_platform::telemetry::mirror_counters::{MirrorResult, RunningCopy};
+use tradewind_platform::telemetry::counters::mirror::{MirrorResult, RunningCopy};
 use tradewind_rules::filters::Mirror;
 
 use crate::exchange::{Exchange, Mirrored, outcome};
 use crate::forward::attempts;
-use crate::forward::outgoing_head::outgoing_fields;
+use crate::forward::messages::outgoing_head::outgoing_fields;
 use crate::phases::{affinity, rewrite};
 use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::routes::sites::Routes;
-use crate::transport::body_copy::{BodyCopy, CopiedBody};
+use crate::transport::bodies::body_copy::{BodyCopy, CopiedBody};
 
 /// The maximum number of concurrent copies that a rule receives from one node, unless the rule has
 /// `limits.maxInFlight`.

@@ -8,7 +8,7 @@ use tradewind_model::reports::span::TraceContext;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::trace::RequestTrace;
-use crate::transport::headers::{REQUEST_ID, TRACEPARENT};
+use crate::transport::fields::headers::{REQUEST_ID, TRACEPARENT};
 
 /// Gives the request a random id unless it has one, and records its head before a phase changes it.
 pub(crate) fn begin(exchange: &mut Exchange) {

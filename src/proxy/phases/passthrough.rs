@@ -17,7 +17,7 @@ use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::worker::Worker;
 use crate::phases::{observe, refusal};
 use crate::routes::active::RouteTraffic;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
 
 /// The path of the synthetic request that represents a connection. It is not `/`, which a `ready`

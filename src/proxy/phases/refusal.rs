@@ -19,7 +19,7 @@ use crate::exchange::Exchange;
 use crate::exchange::reply::LocalReply;
 use crate::routes::policy::RulePolicy;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::{self, X_FORWARDED_FOR};
+use crate::transport::fields::headers::{self, X_FORWARDED_FOR};
 
 /// Records a failure if it is a refusal, unless its phase has recorded it already.
 #[cold]

@@ -31,14 +31,15 @@ use crate::exchange::expiry::Expiry;
 use crate::exchange::grpc;
 use crate::exchange::upgrade::{BYTES, UpgradeRequest};
 use crate::exchange::{Exchange, OutgoingUrl, url};
-use crate::forward::{for_node, parent_distances};
+use crate::forward::for_node;
+use crate::forward::paths::parent_distances;
 use crate::phases::{keep_alive, observe};
 use crate::routes::active::ActiveRoute;
-use crate::transport::client_body::ClientBody;
+use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
-use crate::transport::relay_headers::RelayFailure;
-use crate::transport::{parent_headers, relay_headers};
+use crate::transport::fields::relay_headers::RelayFailure;
+use crate::transport::fields::{parent_headers, relay_headers};
 
 /// Responds to a request from another node. An error response states whether the relay or the
 /// target has failed.

@@ -14,8 +14,8 @@ use crate::phases::rewrite_protection;
 use crate::phases::url_template::Filler;
 use crate::routes::active::RouteTraffic;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers;
-use crate::transport::headers::X_FORWARDED_PREFIX;
+use crate::transport::fields::headers;
+use crate::transport::fields::headers::X_FORWARDED_PREFIX;
 
 /// The parts of a request that a rewrite reads.
 pub(super) struct Rewriting<'r> {

@@ -23,8 +23,8 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::TargetCheck;
 use crate::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
-use crate::transport::body::{BodyProgress, RequestBody};
-use crate::transport::relay_headers;
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
+use crate::transport::fields::relay_headers;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http2;
 use crate::upstream::pool::{ConnectionPool, Lease};

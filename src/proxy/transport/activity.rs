@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 
 pub(crate) struct ConnectionActivity {
     /// The number of requests since the connection was accepted.

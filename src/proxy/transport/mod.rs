@@ -1,34 +1,25 @@
 //! The bodies, headers, timers and frames that the other folders of the request path share.
 
 pub(crate) mod activity;
-pub(crate) mod body;
-pub(super) mod body_copy;
+pub(crate) mod bodies;
 pub mod buffers;
-pub(crate) mod client_body;
 pub(crate) mod cuts;
 pub(crate) mod displaceable;
 pub(crate) mod exchange_error;
 pub mod failure;
+pub(crate) mod fields;
 pub(crate) mod flow_control;
 pub(crate) mod handshake_queue;
-pub(crate) mod header_presence;
-pub(crate) mod headers;
 pub(crate) mod http2_frames;
 pub(crate) mod http3;
 pub(crate) mod lent;
-pub(crate) mod loops;
 pub mod node_identity;
-pub(crate) mod parent_headers;
 pub(crate) mod proxy_header;
-pub(crate) mod read_ahead;
 pub(crate) mod received_stream;
-pub(crate) mod relay_headers;
-pub(crate) mod replay;
 pub(crate) mod reused_timer;
 pub(crate) mod splice;
 pub(crate) mod stall;
 mod stall_limit;
 pub mod stalls;
-pub(crate) mod unused_body;
 pub(crate) mod upload_stall;
 pub(crate) mod write_batch;

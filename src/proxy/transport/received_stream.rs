@@ -11,8 +11,8 @@ use http::{Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
 use crate::transport::exchange_error::ExchangeError;
+use crate::transport::fields::headers;
 use crate::transport::flow_control::receiver::StreamReceiver;
-use crate::transport::headers;
 use crate::transport::lent::Lent;
 
 /// A request body on its way from a client of HTTP/2.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::body::BodyTimeouts;
+use super::bodies::body::BodyTimeouts;
 use super::cuts::{self, Cut};
 use super::reused_timer::Timer;
 use super::stalls::{self, StallEntry, Stalls};

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 
-use crate::transport::headers;
+use crate::transport::fields::headers;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http1::connection::Http1Connection;
 

@@ -7,7 +7,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
 use super::*;
-use crate::telemetry::access_batch::BATCH;
+use crate::telemetry::access_log::batch::BATCH;
 
 fn line(log_sender: &LogSender, path: &str) {
     let record = RequestRecord::new(Moment::START, Version::HTTP_11);

@@ -33,11 +33,11 @@ use crate::exchange::bounds::DEFAULT_STREAMS;
 use crate::exchange::client::Client;
 use crate::phases::auth::CertificateWatch;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
 use crate::transport::flow_control::wear::REMEMBERED_RESETS;
-use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Serves the streams of a client or another node until the peer closes the connection.
 ///

@@ -7,9 +7,9 @@ use http::header::{EXPECT, HeaderMap};
 
 use crate::downstream::unread_upload::{discard, discard_while};
 use crate::exchange::bounds::Bounds;
+use crate::transport::fields::headers;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::window::BASE_WINDOW;
-use crate::transport::headers;
 use crate::transport::lent::{Lent, Returned};
 
 /// How long the node keeps discarding an upload after the response, before it stops the stream.

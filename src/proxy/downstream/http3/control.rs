@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use quinn::{Connection, ReadExactError, RecvStream, SendStream, VarInt};
 
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 use crate::transport::http3::frames::{DATA, GOAWAY, HEADERS, RESERVED, SETTINGS};
 use crate::transport::http3::{codes, varint};
 

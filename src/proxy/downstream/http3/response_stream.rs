@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use quinn::{Connection, SendStream, VarInt};
 
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::http3::codes;
 use crate::transport::stall;
 

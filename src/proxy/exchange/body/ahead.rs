@@ -12,7 +12,7 @@ use http_body::{Frame, SizeHint};
 use tokio::task::AbortHandle;
 
 use crate::exchange::body::open::OpenBody;
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::buffers::{BufferReservation, Buffers};
 use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::pool::Lease;

@@ -14,7 +14,7 @@ use http_body::{Body, Frame};
 use crate::exchange::body::encoder::Encoder;
 use crate::exchange::body::response::{ProxyBody, ResponseBody};
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::body::{BodyError, BodyTimeouts};
+use crate::transport::bodies::body::{BodyError, BodyTimeouts};
 
 /// A response body that is compressed while it is sent.
 pub(crate) struct CompressedBody {

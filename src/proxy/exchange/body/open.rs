@@ -16,7 +16,7 @@ use crate::exchange::observation::AttemptObservation;
 use crate::exchange::outcome;
 use crate::exchange::worker::Worker;
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 
 /// Counts a body or a tunnel as load on its target until it is dropped.

@@ -16,7 +16,7 @@ use crate::exchange::body::compressed::CompressedBody;
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts, BodyWatch, ends};
+use crate::transport::bodies::body::{BodyError, BodyProgress, BodyTimeouts, BodyWatch, ends};
 use crate::transport::buffers::Buffers;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::splice::connection::Splicing;

@@ -19,8 +19,8 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::passthrough::Carried;
+use tradewind_platform::telemetry::counters::tunnel::TunnelBytes;
 use tradewind_platform::telemetry::request_record::RecordedOutcome;
-use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use self::silence::{SilenceWatch, Silent};
 pub(crate) use self::target_watch::TargetWatch;
@@ -28,7 +28,7 @@ use crate::exchange::body::open::OpenBody;
 use crate::exchange::outcome;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::ConnectionActivity;
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::tunnel::{SharedEnd, TunnelCopyError, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;

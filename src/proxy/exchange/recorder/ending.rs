@@ -9,8 +9,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::places::RequestSample;
+use tradewind_platform::telemetry::counters::tunnel::TunnelBytes;
 use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
-use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use super::{RecorderRole, RequestRecorder};
 use crate::exchange::outcome;

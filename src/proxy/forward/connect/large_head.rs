@@ -17,7 +17,7 @@ use crate::forward::sender::{SendResult, Sender};
 use crate::forward::waiting::{Deadlines, unless_evicted};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
-use crate::transport::header_presence::HeaderPresence;
+use crate::transport::fields::header_presence::HeaderPresence;
 use crate::upstream::head_size::HeadSize;
 use crate::upstream::http2::exchange::Http2Exchange;
 use crate::upstream::pool::Lease;

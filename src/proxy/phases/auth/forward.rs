@@ -21,8 +21,8 @@ use crate::forward::attempts;
 use crate::routes::active::ActiveRoute;
 use crate::routes::auth_sources::RuleSources;
 use crate::routes::sites::Routes;
+use crate::transport::bodies::unused_body;
 use crate::transport::failure::RequestFailure;
-use crate::transport::unused_body;
 
 /// Asks the auth service, unless its approval is remembered. If the service's status is not 2xx,
 /// the client receives that response or a redirect to the sign-in page.

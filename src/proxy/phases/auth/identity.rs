@@ -8,7 +8,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue, TRAILER};
 use tradewind_rules::filters::header_spelling::is_read_as;
 use tradewind_rules::filters::{AuthMethod, FilterStage};
 
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// The headers that one authentication method adds to the target's request.
 pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;

@@ -19,7 +19,7 @@ use super::service_cookies;
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// A request to an auth service, without the headers that the proxy adds for every target.
 pub(super) struct ServiceRequest {

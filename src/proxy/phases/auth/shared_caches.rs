@@ -4,7 +4,7 @@ use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, VARY};
 use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::identity::Identity;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// Headers that take precedence over `Cache-Control` in a CDN (RFC 9213) or in nginx.
 const CDN_HEADERS: [&str; 4] =

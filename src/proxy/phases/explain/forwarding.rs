@@ -28,7 +28,7 @@ use crate::phases::{mirror, redirect, rewrite_protection};
 use crate::routes::active::RouteTraffic;
 use crate::routes::route_targets::RouteTargets;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 
 /// The URL for the target, if a `rewrite` or `hostHeader` changes it.
 pub(super) fn rewrite(

@@ -7,7 +7,7 @@ use tradewind_routing::cache::settings::ParentChoice;
 
 use super::routed::ExplainingNode;
 use crate::cache::store::CacheKey;
-use crate::forward::parent_choice::TargetParents;
+use crate::forward::paths::parent_choice::TargetParents;
 use crate::routes::active::ActiveRoute;
 
 /// The maximum number of distinct paths that are described for a rule.

@@ -10,7 +10,7 @@ use tradewind_rules::filters::{AuthMethod, FilterStage, TemplateHeaders};
 use crate::exchange::template_headers::HeaderSources;
 use crate::exchange::url;
 use crate::exchange::url::{BadRequest, RequestUrl};
-use crate::transport::headers::REQUEST_ID;
+use crate::transport::fields::headers::REQUEST_ID;
 
 /// The client's address, stored in the extensions of the request to explain.
 #[derive(Clone, Copy, Debug)]

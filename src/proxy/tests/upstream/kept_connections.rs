@@ -18,7 +18,7 @@ use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::tests::bed::{PATIENCE, block_on};
-use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::upstream::dial::TargetDialer;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::idle_budget::IdleBudget;

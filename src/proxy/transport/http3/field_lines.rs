@@ -7,7 +7,7 @@ use http::header::{HeaderMap, HeaderName};
 
 use super::static_table::{self, Number};
 use super::{huffman, varint};
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 
 /// Decodes the fields of a section one by one.
 pub(crate) struct FieldLines {

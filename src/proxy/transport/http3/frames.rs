@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::varint;
-use crate::transport::headers::REQUEST_HEAD_BYTES;
+use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 
 /// Splits the bytes of one request stream into frames.
 #[derive(Default)]

@@ -13,7 +13,7 @@ use super::field_lines::{FieldLines, QpackName, SectionError};
 use super::frames::RequestFrame;
 use super::request_stream::{RequestStream, StreamEnd};
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::headers;
+use crate::transport::fields::headers;
 use crate::transport::lent::Lent;
 use crate::transport::received_stream::Interim;
 

@@ -12,7 +12,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipes};
 use super::upload::{SplicedUpload, Uploads};
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 
 /// A socket that has received so many bytes, and then its end.
 async fn received(bytes: usize) -> TcpStream {

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipe, Pipes};
-use crate::transport::body::BodyProgress;
+use crate::transport::bodies::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 
 /// The smallest frame after which the next frame is spliced. For a client that sends a few packets

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use httparse::{Header, Status};
 
-use crate::transport::headers::MAX_FIELDS;
+use crate::transport::fields::headers::MAX_FIELDS;
 
 /// Parses trailers, including their final empty line. Returns `None` if they are malformed.
 pub(super) fn parse_trailers(bytes: &Bytes) -> Option<HeaderMap> {

@@ -11,9 +11,9 @@ use http::{Method, Uri};
 use http_body::{Body, Frame};
 
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers;
-use crate::transport::headers::FieldSink;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers;
+use crate::transport::fields::headers::FieldSink;
 use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::stream::TargetStream;
 

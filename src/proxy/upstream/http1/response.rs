@@ -14,8 +14,8 @@ use hyper::ext::ReasonPhrase;
 use super::decoder::Decoder;
 use super::fields::{map, room_for_fields};
 use super::keep_alive::KeepAliveHeader;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers;
 
 pub(super) struct ResponseHead {
     pub(super) response: Response<HeaderPresence>,
@@ -145,7 +145,7 @@ const USUAL_FIELDS: usize = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::headers::MAX_FIELDS;
+    use crate::transport::fields::headers::MAX_FIELDS;
 
     fn parsed(text: &str, to_head: bool) -> Option<(ParsedHead, usize)> {
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());

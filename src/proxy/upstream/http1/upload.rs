@@ -15,7 +15,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::Http1Connection;
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 
 /// A connection whose request is sent by a task.
 pub(crate) struct Http1Upload {

@@ -18,13 +18,13 @@ use tokio::task::spawn_local;
 use super::connection::Multiplexed;
 use super::received::ReceivedBody;
 use super::upload::Http2Upload;
-use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::bodies::body::{BodyTimeouts, RequestBody};
 use crate::transport::buffers::Buffers;
 use crate::transport::exchange_error::ExchangeError;
+use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::fields::headers;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::streams::StreamWindow;
-use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::sharing::{Reservation, Usage};
 

@@ -31,7 +31,7 @@ use http::uri::{self, Authority};
 use http::{Request, Uri, Version};
 use tradewind_model::rule::Scheme;
 
-use crate::transport::headers;
+use crate::transport::fields::headers;
 use crate::upstream::head_size::HeadSize;
 
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1).

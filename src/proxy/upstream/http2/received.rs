@@ -8,8 +8,8 @@ use http_body::{Frame, SizeHint};
 
 use super::bulk::{BulkLoad, Transfer};
 use crate::transport::exchange_error::ExchangeError;
+use crate::transport::fields::headers;
 use crate::transport::flow_control::receiver::StreamReceiver;
-use crate::transport::headers;
 
 /// The frames that follow a response head.
 pub(super) struct ReceivedBody {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body::{Body, Frame};
 
-use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::bodies::body::{BodyError, RequestBody};
+use crate::transport::bodies::replay::{self, PIECE_OVERHEAD, Replay};
 use crate::transport::buffers::{BufferReservation, Buffers};
-use crate::transport::replay::{self, PIECE_OVERHEAD, Replay};
 
 /// The most that is kept of one body, in bytes. A GOAWAY crosses a stream within one round trip,
 /// and TCP's default buffers allow less than this per round trip.
@@ -74,7 +74,7 @@ mod tests {
     use tradewind_platform::telemetry::clock::Clock;
 
     use super::*;
-    use crate::transport::body::BodyProgress;
+    use crate::transport::bodies::body::BodyProgress;
 
     const PIECE_BYTES: usize = 16 << 10;
 

@@ -21,7 +21,7 @@ use super::connection::Multiplexed;
 use super::driver::Http2Driver;
 use super::sent_copy::SentCopy;
 use super::streams::StreamTracker;
-use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts, RequestBody};
+use crate::transport::bodies::body::{BodyError, BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::buffers::Buffers;
 use crate::transport::reused_timer::Timer;
 

@@ -10,9 +10,9 @@ use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 
 use super::{Carrier, Lease};
-use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::bodies::body::{BodyTimeouts, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::header_presence::HeaderPresence;
+use crate::transport::fields::header_presence::HeaderPresence;
 use crate::upstream::connection_auth::BoundConnections;
 use crate::upstream::dial::OpenedConnection;
 use crate::upstream::http1::request::BodyFraming;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Running;
-use crate::transport::body::BodyTimeouts;
+use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::displaceable::DisplaceableEntry;
 use crate::transport::reused_timer::Timer;

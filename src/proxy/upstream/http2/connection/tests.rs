@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
-use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::upstream::http2::exchange::Http2Exchange;
 
 async fn open(stream: DuplexStream) -> Rc<Multiplexed> {

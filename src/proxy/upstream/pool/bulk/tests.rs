@@ -14,7 +14,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
 use crate::tests::upstream::dialling::named;
-use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::Lease;
 use crate::upstream::remote::Remote;

@@ -1,0 +1,91 @@
+//! Copies a request body for a mirror while the body is forwarded to its target.
+//!
+//! Invariant: the body never waits for its copy. The copy is abandoned if there is no memory for
+//! it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+use tokio::sync::oneshot::{Receiver, Sender, channel};
+use tradewind_platform::telemetry::counters::mirror::MirrorResult;
+
+use crate::transport::bodies::replay::{PIECE_OVERHEAD, Replay};
+use crate::transport::buffers::{BufferReservation, Buffers};
+
+/// A copy of a request body that is still being received.
+pub(crate) struct BodyCopy {
+    kept: Replay,
+    held: BufferReservation,
+    /// Whether the mirror has many other copies outstanding, as a slow mirror does.
+    is_one_of_many: bool,
+    result: Sender<Result<Replay, MirrorResult>>,
+}
+
+/// Receives the complete copy, or the reason for its failure. The channel closes if the body is too
+/// large or breaks off.
+pub(crate) type CopiedBody = Receiver<Result<Replay, MirrorResult>>;
+
+impl BodyCopy {
+    /// Begins to copy a body of at most `limit` bytes.
+    pub(crate) fn of(
+        body: &impl Body,
+        limit: u64,
+        is_one_of_many: bool,
+        buffers: &Arc<Buffers>,
+    ) -> Result<(BodyCopy, CopiedBody), MirrorResult> {
+        if body.size_hint().lower() > limit {
+            return Err(MirrorResult::Body);
+        }
+
+        let held = buffers.hold_for_long(0).ok_or(MirrorResult::Busy)?;
+        let kept = Replay::up_to(body, usize::try_from(limit).unwrap_or(usize::MAX));
+        let (result, copied) = channel();
+        Ok((BodyCopy { kept, held, is_one_of_many, result }, copied))
+    }
+
+    /// Adds a frame to the copy. Returns `None` if the copy is abandoned.
+    pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
+        let copy = match frame.data_ref() {
+            Some(data) => {
+                let bytes = data.len() + PIECE_OVERHEAD;
+                if !self.held.grow_for_long(bytes, self.is_one_of_many) {
+                    // Ignore a send error, which means that the mirror has stopped waiting.
+                    drop(self.result.send(Err(MirrorResult::Busy)));
+                    return None;
+                }
+
+                // Copy the bytes, because cloning the `Bytes` would keep the connection's whole
+                // buffer in memory.
+                Frame::data(Bytes::copy_from_slice(data))
+            }
+            None => Frame::trailers(frame.trailers_ref()?.clone()),
+        };
+
+        let is_kept = self.kept.keep::<()>(&Some(Ok(copy)));
+        (is_kept && !self.result.is_closed()).then_some(self)
+    }
+
+    /// Delivers the copy after the body has ended.
+    pub(crate) fn complete(mut self) {
+        self.kept.keep::<()>(&None);
+        drop(self.result.send(Ok(self.kept.holding(self.held))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_mirror_leaves_memory_for_the_copies_of_another_one() {
+        let (buffers, data) = (Arc::new(Buffers::of(1 << 20)), Bytes::from(vec![0; 10_000]));
+        let copy = |is_one_of_many| {
+            let body = http_body_util::Full::new(data.clone());
+            let (copy, result) = BodyCopy::of(&body, 1 << 20, is_one_of_many, &buffers).ok()?;
+            Some((copy.add(&Frame::data(data.clone()))?, result))
+        };
+        let stuck: Vec<_> = std::iter::from_fn(|| copy(true)).collect();
+        assert!(stuck.len() > 30 && copy(false).is_some());
+    }
+}
