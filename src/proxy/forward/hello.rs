@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use tokio::time::{Instant, sleep_until};
-use tradewind_routing::balance::Standing;
-use tradewind_routing::plan::{FailureCause, Plan, RequestDelivery, SendFailure};
+use tradewind_routing::plan::{Environment, FailureCause, Plan, RequestDelivery, SendFailure};
 
 use crate::compare::TestQuestion;
 use crate::exchange::Exchange;
@@ -128,11 +127,10 @@ impl Sender<'_> {
             && attempt.target().endpoint.address.literal().is_none();
 
         let cells = attempt.route.payload.cells();
-        let now = attempt.worker.clock.now();
         let has_other = attempt.route.payload.upstreams.iter().enumerate().any(|(index, other)| {
             index != attempt.index
                 && other.weight > 0
-                && matches!(other.standing(&cells, now), Standing::Ready | Standing::Unknown)
+                && self.is_in_service(index)
                 && !cells.of(&other.known.cell).is_failing()
                 && !plan.tried().contains(&index)
         });

@@ -105,7 +105,7 @@ pub(super) async fn first_replica(
     // Prefer the replica to which the client is bound.
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag.get());
     let index = bound
-        .filter(|index| is_in_service(rule, *index, now))
+        .filter(|index| may_get_requests(rule, *index, now))
         .or_else(|| pick_replica(route, exchange, target, &[], now))?;
 
     // Divert the request if similar requests keep failing at this replica.
@@ -126,7 +126,9 @@ pub(super) async fn first_replica(
     Some(index)
 }
 
-fn is_in_service(rule: &ActiveRule, index: usize, now: Moment) -> bool {
+/// Whether a replica is worth a request. Unlike `Environment::is_in_service`, this includes one that
+/// is ejected only for some rules, or is due for a trial.
+fn may_get_requests(rule: &ActiveRule, index: usize, now: Moment) -> bool {
     let cells = rule.cells();
     let replica = rule.upstreams[index].candidate(&cells);
     match replica.standing(now) {

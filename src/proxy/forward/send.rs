@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::Method;
+use http::Response;
 use http_body::Body;
 use tokio::time::Instant;
 use tradewind_routing::plan::{ConnectionReuse, FailureCause, Plan, RequestDelivery, SendFailure};
@@ -21,6 +22,7 @@ use crate::transport::bodies::body::RequestBody;
 use crate::transport::bodies::read_ahead;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
+use crate::transport::fields::header_presence::HeaderPresence;
 use crate::transport::fields::relay_headers;
 use crate::upstream::connection_auth;
 use crate::upstream::head_size::HeadSize;
@@ -119,14 +121,25 @@ impl Sender<'_> {
                 Box::pin(self.pass_hello(lease, Some(head), plan)).await
             }
             Some(Ok(head)) => {
-                lease.responded(waited);
-                if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
-                    self.keep_for_client(&mut lease);
-                }
+                self.note_response(&head, &mut lease, waited);
                 Ok(TargetResponse { head, lease, at: sent + waited })
             }
             Some(Err(broken)) => Err(self.broken_exchange(&broken, &mut lease, connection, plan)),
             None => Err(self.time_out(&mut lease, per_try, plan)),
+        }
+    }
+
+    /// Records on its connection that a response head has arrived.
+    #[inline]
+    fn note_response(
+        &mut self,
+        head: &Response<HeaderPresence>,
+        lease: &mut Lease,
+        waited: Duration,
+    ) {
+        lease.responded(waited);
+        if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
+            self.keep_for_client(lease);
         }
     }
 

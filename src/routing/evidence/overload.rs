@@ -20,7 +20,7 @@ impl TargetCell {
     /// Whether the target is overloaded. That ends when its connections are prompt again, or when it
     /// stops answering altogether and so needs an ejection instead.
     pub fn is_overloaded(&self, now: Moment) -> bool {
-        now < self.address.overloaded_until.load()
+        now < self.address.overload.until.load()
             && now.since(self.last_sign_of_life()) < MAX_CONNECT_WAIT
     }
 
@@ -38,8 +38,8 @@ impl TargetCell {
             return;
         }
 
-        let unaccepted = &self.address.unaccepted;
-        unaccepted.add(Departure { client: client.client(), path: 0, kind: (0, false), at: now });
+        let unaccepted = &self.address.overload.unaccepted;
+        unaccepted.add(Departure::before_connecting(client.client(), now));
         if are_of_many_clients(&unaccepted.after(now - MAX_CONNECT_WAIT)) {
             self.begin_overload(now);
         }
@@ -48,7 +48,7 @@ impl TargetCell {
     /// Records that a connection takes longer than usual, which prolongs an overload.
     pub fn note_late_connection(&self, now: Moment) {
         if now.since(self.last_sign_of_life()) >= LASTING_HANG {
-            self.address.seen_silent.store(now);
+            self.address.overload.seen_silent.store(now);
         }
         if self.is_overloaded(now) {
             self.begin_overload(now);
@@ -58,33 +58,34 @@ impl TargetCell {
     /// Records that a connection has opened in the usual time.
     pub fn note_prompt_connection(&self, now: Moment) {
         if self.is_overloaded(now)
-            && self.address.prompt_connections.fetch_add(1, Relaxed) + 1 >= PROMPT_CONNECTIONS
+            && self.address.overload.prompt_connections.fetch_add(1, Relaxed) + 1
+                >= PROMPT_CONNECTIONS
         {
-            self.address.overloaded_until.store(now);
+            self.address.overload.until.store(now);
         }
     }
 
     /// Records that the target has accepted a test connection.
     pub fn note_accepted_test(&self, now: Moment) {
-        self.address.accepted_test.store(now);
+        self.address.overload.accepted_test.store(now);
     }
 
     /// When the target last answered a request or accepted a test. A quiet node may get only tests
     /// through, because other nodes take the free places in the queue.
     fn last_sign_of_life(&self) -> Moment {
-        self.address.health.answered.load().max(self.address.accepted_test.load())
+        self.address.health.answered.load().max(self.address.overload.accepted_test.load())
     }
 
     /// Whether the target has served other requests while a connection was late. The first answers
     /// after a network outage do not count, because the waiting connections just need a moment longer.
     fn has_answered_others(&self, late_since: Moment, now: Moment) -> bool {
         self.last_sign_of_life() > late_since
-            && now.since(self.address.seen_silent.load()) >= LASTING_HANG
+            && now.since(self.address.overload.seen_silent.load()) >= LASTING_HANG
     }
 
     fn begin_overload(&self, now: Moment) {
-        self.address.overloaded_until.store(now + MAX_CONNECT_WAIT);
-        self.address.prompt_connections.store(0, Relaxed);
+        self.address.overload.until.store(now + MAX_CONNECT_WAIT);
+        self.address.overload.prompt_connections.store(0, Relaxed);
     }
 }
 

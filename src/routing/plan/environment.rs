@@ -36,6 +36,11 @@ pub trait Environment {
     /// usable.
     fn pick_target(&self, tried: &[usize]) -> Option<usize>;
 
+    /// Like `pick_target`, but returns only a target that is in service and not `avoided`.
+    fn pick_other_in_service(&self, avoided: &[usize]) -> Option<usize> {
+        self.pick_target(avoided).filter(|it| !avoided.contains(it) && self.is_in_service(*it))
+    }
+
     /// Like `pick_target`, among the replicas of this target.
     fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize>;
 

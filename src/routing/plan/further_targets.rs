@@ -20,7 +20,11 @@ pub(super) fn choose(
     time: PlanTiming,
     env: &impl Environment,
 ) -> Option<usize> {
-    choose_away_from(&host_names(tried, env), tried, retries, time, env)
+    let names = host_names(tried, env);
+    if !may_continue(&names, retries, time) {
+        return None;
+    }
+    choose_away_from(&names, tried, retries, env)
 }
 
 /// Chooses an untried target, preferably outside the localities in which several have `failed`.
@@ -28,19 +32,11 @@ fn choose_away_from(
     failed: &[usize],
     tried: &[usize],
     retries: &Retries<'_>,
-    time: PlanTiming,
     env: &impl Environment,
 ) -> Option<usize> {
-    if host_names(tried, env).len() >= MAX_TARGETS || !has_time(retries, time) {
-        return None;
-    }
-
-    let pick = |avoided: &[usize]| {
-        env.pick_target(avoided).filter(|it| !avoided.contains(it) && env.is_in_service(*it))
-    };
     let is_in_failing_locality = |target: &usize| has_failing_locality(*target, failed, env);
 
-    let next = pick(tried)?;
+    let next = env.pick_other_in_service(tried)?;
     if retries.rule.has_fixed_order || !is_in_failing_locality(&next) {
         return Some(next);
     }
@@ -48,7 +44,9 @@ fn choose_away_from(
     // Prefer another locality, unless that would put a standby into use.
     let mut avoided = tried.to_vec();
     avoided.extend((0..env.target_count()).filter(is_in_failing_locality));
-    let elsewhere = pick(&avoided).filter(|it| env.level(*it).rank() == env.level(next).rank());
+    let elsewhere = env
+        .pick_other_in_service(&avoided)
+        .filter(|it| env.level(*it).rank() == env.level(next).rank());
     elsewhere.or(Some(next))
 }
 
@@ -62,11 +60,12 @@ pub(super) fn choose_in_other_locality(
     time: PlanTiming,
     env: &impl Environment,
 ) -> Option<usize> {
-    if !has_failing_locality(failed, tried, env) {
+    if !has_failing_locality(failed, tried, env)
+        || !may_continue(&host_names(tried, env), retries, time)
+    {
         return None;
     }
-    choose_away_from(tried, tried, retries, time, env)
-        .filter(|next| !env.shares_locality(failed, *next))
+    choose_away_from(tried, tried, retries, env).filter(|next| !env.shares_locality(failed, *next))
 }
 
 /// Lists one replica for each host name among the `targets`.
@@ -82,9 +81,12 @@ fn has_failing_locality(target: usize, failed: &[usize], env: &impl Environment)
     beside.count() >= MAX_TARGETS_PER_LOCALITY
 }
 
-/// Whether another connect timeout fits into the time that a request may spend on connecting.
-fn has_time(retries: &Retries<'_>, time: PlanTiming) -> bool {
+/// Whether a request that has tried these host names may try another, and another connect timeout
+/// fits into the time that it may spend on connecting.
+fn may_continue(names: &[usize], retries: &Retries<'_>, time: PlanTiming) -> bool {
     let timeout = retries.rule.connect_timeout;
     let limit = MAX_CONNECT_WAIT.max(timeout.saturating_mul(retries.rule.retry.attempts));
-    !time.left.is_zero() && time.waited.saturating_add(timeout) <= limit
+    names.len() < MAX_TARGETS
+        && !time.left.is_zero()
+        && time.waited.saturating_add(timeout) <= limit
 }

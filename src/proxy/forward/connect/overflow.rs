@@ -93,6 +93,6 @@ impl Sender<'_> {
         let mut avoided = plan.tried().to_vec();
         avoided
             .extend((0..upstreams.len()).filter(|it| upstreams[*it].known.cell.is_overloaded(now)));
-        self.pick_target(&avoided).filter(|it| !avoided.contains(it) && self.is_in_service(*it))
+        self.pick_other_in_service(&avoided)
     }
 }

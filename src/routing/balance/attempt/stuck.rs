@@ -62,7 +62,7 @@ impl TargetCell {
     /// Whether any client has left since the target's last response. Call this and the following
     /// methods on the rule's own cell.
     pub fn has_departures(&self) -> bool {
-        !self.departures().is_empty()
+        self.health().departures.any_after(self.address.health.answered.load())
     }
 
     /// Whether the latest request is overdue, so that another trial here would tell nothing new.

@@ -27,6 +27,13 @@ pub(crate) struct Departure {
     pub(crate) at: Moment,
 }
 
+impl Departure {
+    /// The departure of a client whose request never reached the target, so that its path is irrelevant.
+    pub(crate) fn before_connecting(client: u64, at: Moment) -> Departure {
+        Departure { client, path: 0, kind: (0, false), at }
+    }
+}
+
 impl Departures {
     pub(crate) fn add(&self, new: Departure) {
         let mut all = self.0.get_or_init(Box::default).locked();
@@ -35,6 +42,11 @@ impl Departures {
             all.remove(0);
         }
         all.push(new);
+    }
+
+    /// Whether any client has left after `since`.
+    pub(crate) fn any_after(&self, since: Moment) -> bool {
+        self.0.get().is_some_and(|all| all.locked().iter().any(|departure| departure.at > since))
     }
 
     /// Returns the departures after `since`, and forgets the others.

@@ -26,6 +26,21 @@ use crate::balance::state::departures::Departures;
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
 
+/// What `evidence/overload.rs` knows about a target.
+#[derive(Debug, Default)]
+pub(crate) struct OverloadSigns {
+    /// The clients that have given up while the target was late to accept their connections.
+    pub(crate) unaccepted: Departures,
+    /// When a late connection last found that the target had not answered for a while.
+    pub(crate) seen_silent: SharedMoment,
+    /// When the target last accepted a test connection while a request's connection was late.
+    pub(crate) accepted_test: SharedMoment,
+    /// When the overload ends, unless further connections are late.
+    pub(crate) until: SharedMoment,
+    /// How many connections in a row have opened promptly during the overload.
+    pub(crate) prompt_connections: AtomicU32,
+}
+
 /// The shared state of one target.
 #[derive(Debug, Default)]
 pub(crate) struct AddressState {
@@ -45,15 +60,7 @@ pub(crate) struct AddressState {
     pub(crate) unreached_since: SharedMoment,
     /// When a connection last took too long to open.
     pub(crate) last_unreached: SharedMoment,
-    /// The clients that have given up while the target was late to accept their connections.
-    pub(crate) unaccepted: Departures,
-    /// When a late connection last found that the target had not answered for a while.
-    pub(crate) seen_silent: SharedMoment,
-    /// When the target last accepted a test connection while a request's connection was late.
-    pub(crate) accepted_test: SharedMoment,
-    pub(crate) overloaded_until: SharedMoment,
-    /// How many connections in a row have opened promptly during the overload.
-    pub(crate) prompt_connections: AtomicU32,
+    pub(crate) overload: OverloadSigns,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,
