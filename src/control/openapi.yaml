@@ -2272,23 +2272,6 @@ components:
       - tick
       - signature
       type: object
-    Hedges:
-      description: The late requests of the last minute, by what became of their copy.
-      properties:
-        lost:
-          minimum: 0
-          type: integer
-        withheld:
-          minimum: 0
-          type: integer
-        won:
-          minimum: 0
-          type: integer
-      required:
-      - won
-      - lost
-      - withheld
-      type: object
     History:
       description: >-
         The last hour of the fleet, or a period of a rule or a node, with `null` for
@@ -4309,9 +4292,26 @@ components:
           - array
           - "null"
         hedges:
-          anyOf:
-          - $ref: "#/components/schemas/Hedges"
-          - type: "null"
+          properties:
+            lost:
+              description: Late requests whose hedged copy was sent, but not used. Covers the last minute.
+              minimum: 0
+              type: integer
+            withheld:
+              description: Late requests for which no hedged copy was sent. Covers the last minute.
+              minimum: 0
+              type: integer
+            won:
+              description: >-
+                Late requests whose client got the response to the hedged copy. Covers the last
+                minute.
+              minimum: 0
+              type: integer
+          required:
+          - lost
+          - withheld
+          - won
+          type: object
         home:
           type:
           - string
@@ -4385,6 +4385,12 @@ components:
           type:
           - number
           - "null"
+        retries:
+          description: >-
+            Attempts that followed a failed attempt of the same request. Covers the last
+            minute.
+          minimum: 0
+          type: integer
         rulesAffected:
           description: Only for a site.
           minimum: 0
