@@ -24,7 +24,7 @@ use std::time::Duration;
 
 pub use self::balance::{Balance, BalanceOptions, HashKey};
 use self::balance::{RegionPreference, Sticky};
-use self::condition::FurtherConditions;
+pub use self::condition::{Alternative, ClientScheme, PathMatch};
 pub use self::filter::{
     ConditionalFilter, Filter, FilterSettings, HeaderEdits, HeaderText, PathRewrite, Rewrite, same,
 };
@@ -36,7 +36,6 @@ pub use self::target::{NAME_OF_HOST, Scheme, Target, TargetAddress, VIA_FALLBACK
 pub use self::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::ids::RuleId;
 use crate::readiness::Drain;
-use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
@@ -105,46 +104,6 @@ impl HostPattern {
             HostPattern::Suffix(suffix) => format!("*.{suffix}"),
         }
     }
-}
-
-/// One way for a request to match: all conditions that are set must hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Alternative {
-    /// Condition on the path; none means any.
-    pub path: Option<PathMatch>,
-    /// Upper-case methods; empty means any.
-    pub methods: Vec<String>,
-    /// Lower-case name and exact value of headers that must be present.
-    pub headers: Vec<(String, String)>,
-    /// Name and exact value of query parameters that must be present. Only the first occurrence of
-    /// a name is compared.
-    pub query: Vec<(String, String)>,
-    /// The scheme that the client must have used. `None` allows both.
-    pub scheme: Option<ClientScheme>,
-    /// Less common conditions that must also hold. Invariant: `None` rather than empty.
-    pub further: Option<Box<FurtherConditions>>,
-}
-
-words! {
-    /// How a client sent its request.
-    pub enum ClientScheme {
-        /// Unencrypted HTTP.
-        Http = "http",
-        /// HTTP over TLS.
-        Https = "https",
-    }
-}
-
-/// A condition on the path.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum PathMatch {
-    /// Matches exactly this path.
-    Exact(String),
-    /// Matches a prefix of whole segments. Invariant: starts with `/`, and has no trailing `/`
-    /// unless it is `/`.
-    Prefix(String),
-    /// A regex that must match the whole path. It is compiled when the route table is built.
-    Regex(String),
 }
 
 /// What a rule does with the requests that it matches.

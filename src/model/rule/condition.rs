@@ -1,11 +1,50 @@
-//! The less common match conditions: the client's address, a host regex, text in headers and query
-//! parameters, and negation.
+//! The conditions that a request must meet, apart from its host.
 //!
-//! They are boxed separately from `rule::Alternative`, so that they cost a typical rule only one
+//! The less common ones are boxed in `FurtherConditions`, so that they cost a typical rule only one
 //! pointer.
 
 use crate::network::Network;
-use crate::rule::Alternative;
+use crate::words;
+
+/// One way for a request to match: all conditions that are set must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Alternative {
+    /// Condition on the path; none means any.
+    pub path: Option<PathMatch>,
+    /// Upper-case methods; empty means any.
+    pub methods: Vec<String>,
+    /// Lower-case name and exact value of headers that must be present.
+    pub headers: Vec<(String, String)>,
+    /// Name and exact value of query parameters that must be present. Only the first occurrence of
+    /// a name is compared.
+    pub query: Vec<(String, String)>,
+    /// The scheme that the client must have used. `None` allows both.
+    pub scheme: Option<ClientScheme>,
+    /// Less common conditions that must also hold. Invariant: `None` rather than empty.
+    pub further: Option<Box<FurtherConditions>>,
+}
+
+words! {
+    /// How a client sent its request.
+    pub enum ClientScheme {
+        /// Unencrypted HTTP.
+        Http = "http",
+        /// HTTP over TLS.
+        Https = "https",
+    }
+}
+
+/// A condition on the path.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PathMatch {
+    /// Matches exactly this path.
+    Exact(String),
+    /// Matches a prefix of whole segments. Invariant: starts with `/`, and has no trailing `/`
+    /// unless it is `/`.
+    Prefix(String),
+    /// A regex that must match the whole path. It is compiled when the route table is built.
+    Regex(String),
+}
 
 /// The less common conditions of an alternative. All conditions that are set must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::rule::ClientScheme;
+use crate::rule::condition::ClientScheme;
 
 /// How a node detects unhealthy targets.
 #[derive(Clone, Debug, Default, PartialEq)]
