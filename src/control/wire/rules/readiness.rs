@@ -41,7 +41,7 @@ pub fn required_rule(data: &Bytes) -> RequiredRule {
     RequiredRule { nodes: versions.newest().nodes(), has_health_check }
 }
 
-/// The drain that a version of a rule puts in force, if any.
+/// The drain that a version of a rule activates, if any.
 pub fn drain(id: &RuleId, version: &RuleVersion) -> Option<Drain> {
     if !is_drain_rule_id(id.as_str()) {
         return None;

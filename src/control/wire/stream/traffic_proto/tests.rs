@@ -25,6 +25,7 @@ use tradewind_model::reports::refusal::{
 };
 use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProblem};
 use tradewind_model::reports::responses::Responses;
+use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
     TargetTraffic,
@@ -195,9 +196,7 @@ fn full_outcomes() -> OutcomeSummary {
                 ended: 88,
                 rejected_with: 404,
                 rejected_at: vec![(3, 2)],
-                events: tradewind_model::reports::rule_counts::RuleCounts::from_counts([
-                    4, 1, 0, 2
-                ]),
+                events: RuleCounts::from_counts([4, 1, 0, 2]),
             };
             30
         ],
