@@ -368,8 +368,9 @@ fn accepted_size_is_forgotten_when_target_lowers_its_limit() {
 
     target.state.max_field_bytes.store(MAX_FIELD_BYTES, Relaxed);
 
-    assert_eq!(status_of(begin_post(&proxy, "/", 12_000)), 502);
-    assert_eq!(status_of(begin_post(&proxy, "/", 12_000)), 431);
+    // These heads are clearly smaller, because the coded length of a random request id varies.
+    assert_eq!(status_of(begin_post(&proxy, "/", 11_000)), 502);
+    assert_eq!(status_of(begin_post(&proxy, "/", 11_000)), 431);
 }
 
 #[test]
