@@ -163,7 +163,7 @@ async fn cpu_percent(
 fn rule(number: usize, regions: usize) -> String {
     let targets = (0..TARGETS_PER_RULE).map(|place| {
         let region = (number + place * regions / TARGETS_PER_RULE) % regions;
-        let at = format!("10.{region}.{}.{}:8080", number / 250, number % 250);
+        let at = format!("10.{region}.{}.{}:8080", number / 250 % 250, number % 250);
         format!("{{ url: \"http://{at}\", region: {} }}", region_name(region))
     });
 
