@@ -20,15 +20,20 @@ lint:
     RUSTDOCFLAGS="-D warnings" cargo doc --no-deps
     .ci/lint
 
-# Unit tests, integration tests and simulations; `just test -p tradewind-proxy` tests one crate
+# The quick unit tests, integration tests and simulations; `just test -p tradewind-proxy` tests one crate
 [group('checks')]
 test *arguments:
     cargo test "$@"
 
-# Thousands of simulated nodes, and the shared store (needs etcd and etcdctl)
+# The quick and the slow tests (needs etcd and etcdctl)
+[group('checks')]
+test-all:
+    tests/all.sh
+
+# The ignored tests at their full sizes, including the nightly ones (needs etcd and etcdctl)
 [group('checks')]
 slow *filter:
-    cargo test --release -- --ignored "$@"
+    cargo test --release --tests -- --ignored "$@"
 
 # Runs the fuzz targets, all or the named ones (needs a C++ compiler)
 [group('checks')]

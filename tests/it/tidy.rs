@@ -143,6 +143,25 @@ fn header_values_are_built_from_bytes() {
     assert!(wrong.is_empty(), "use `HeaderValue::from_bytes` in {}", wrong.join(", "));
 }
 
+/// `tests/all.sh` selects ignored tests by their names, because it cannot see the reasons.
+#[test]
+fn name_prefix_matches_the_reason_for_ignoring() {
+    let mut files = Vec::new();
+    for top in ["src", "tests"] {
+        imports::walk(&tradewind_test_support::repository_path(top), &mut files);
+    }
+
+    for file in files {
+        let text = std::fs::read_to_string(&file).unwrap();
+        let lines = Vec::from_iter(text.lines().map(str::trim));
+        for pair in lines.windows(2) {
+            let is_marked = pair[0].starts_with("#[ignore = \"nightly");
+            let is_named = pair[1].trim_start_matches("async ").starts_with("fn nightly_");
+            assert_eq!(is_marked, is_named, "{}: {}", file.display(), pair[1]);
+        }
+    }
+}
+
 #[test]
 fn files_open_with_their_purpose() {
     let silent = MODULES.iter().filter(|(_, module)| !module.text.starts_with("//!"));

@@ -336,8 +336,8 @@ fn no_parent_refills_a_purged_cache() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn no_parent_refills_a_purged_cache_in_many_schedules() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_no_parent_refills_a_purged_cache_in_many_schedules() {
     the_promise_holds(100..20_100);
 }
 

@@ -202,6 +202,7 @@ fn a_client_that_keeps_to_the_limit_is_never_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_client_gets_more_than_the_formula() {
     let rng = &mut seeded();
     for world in worlds(rng) {

@@ -324,6 +324,7 @@ fn an_hour_with_five_percent_refusals_raises_no_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_that_locks_clients_out_is_named_until_it_is_undone() {
     let mut rng = seeded(1);
     for (rule, cause, percent, seconds_max) in [

@@ -193,6 +193,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_most_one_of_many_good_versions_is_reverted() {
     let reverted: Vec<_> = (0..sized(40, 200))
         .filter_map(|seed| Some((seed, roll_out(seed, Fault::None).err()?)))

@@ -28,7 +28,7 @@ pub fn seeded() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed_or(1))
 }
 
-/// The size of a slow test: `quick` in a plain `cargo test`, and `thorough` in an optimised build, as at night.
+/// The size of a slow test: `quick` in an unoptimised build, and `thorough` in an optimised build, as at night.
 pub const fn sized<T: Copy>(quick: T, thorough: T) -> T {
     if cfg!(debug_assertions) { quick } else { thorough }
 }

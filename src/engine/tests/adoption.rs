@@ -181,6 +181,7 @@ fn once_there_are_rules_only_members_bring_what_they_wrote_without_a_certificate
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_rule_is_adopted_though_the_floor_has_moved() {
     let mut commits = commits();
     let names: Vec<String> = (0..=limits::RETIRED).map(|number| format!("r{number}")).collect();

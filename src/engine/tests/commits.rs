@@ -228,6 +228,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revocation_is_kept_however_many_rules_are_deleted() {
     let mut commits = commits();
     let revocation = id("tradewind.revoked.person.anna");

@@ -45,6 +45,7 @@ fn a_hundred_nodes_are_back_within_two_seconds_of_an_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sixteen_thousand_nodes_come_back_at_a_rate_that_an_orchestrator_takes() {
     for outage in [0, 1, 30, 3_600] {
         let returns = returns(16_000, SECOND * outage);

@@ -75,6 +75,7 @@ fn for_all(claim: impl Fn(&Ledger, &Ledger)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_order_of_the_ledgers_does_not_matter() {
     for_all(|one, other| {
         let (there, back) = (merge(one, other), merge(other, one));
@@ -84,6 +85,7 @@ fn the_order_of_the_ledgers_does_not_matter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn merging_an_input_again_changes_nothing() {
     for_all(|one, other| {
         assert!(merge(one, one).is_settled());
@@ -95,6 +97,7 @@ fn merging_an_input_again_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_version_falls_and_no_version_has_two_bodies() {
     for_all(|one, other| {
         let merged = committed(&merge(one, other));
@@ -111,6 +114,7 @@ fn no_version_falls_and_no_version_has_two_bodies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_body_is_in_force_or_archived_or_was_replaced_by_its_own_side() {
     for_all(|one, other| {
         let merge = merge(one, other);
@@ -128,6 +132,7 @@ fn every_body_is_in_force_or_archived_or_was_replaced_by_its_own_side() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_of_both_sides_follow_the_merged_ledger() {
     let trust = Trust::configured(vec![key().public()]);
     for_all(|one, other| {
@@ -171,6 +176,7 @@ fn at_equal_versions_the_later_revision_wins_under_a_new_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_of_one_side_survives_above_the_other_sides_floor_and_is_archived_below_it() {
     let shared = write(&genesis(), "a", "1", 0);
     let mut other = write(&shared, "mine", "kept", 1);

@@ -228,14 +228,15 @@ fn wrongly_reverted(seeds: std::ops::Range<u64>) -> Vec<(u64, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn good_versions_complete_and_noise_takes_none_back() {
     let reverted = wrongly_reverted(0..sized(16, 64));
     assert!(reverted.is_empty(), "seeds: {reverted:?}");
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn of_ten_thousand_good_versions_ten_are_taken_back_at_most() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_of_ten_thousand_good_versions_ten_are_taken_back_at_most() {
     let reverted = wrongly_reverted(1_000..11_000);
     println!("{} were taken back: {reverted:?}", reverted.len());
     assert!(reverted.len() <= 10, "seeds: {reverted:?}");

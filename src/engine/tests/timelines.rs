@@ -97,6 +97,7 @@ fn each_request_has_one_outcome() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended() {
     let mut traffic = FleetTraffic::default();
     let (incident, end) = (3_001..3_004, RETENTION + 1_000);
@@ -115,6 +116,7 @@ fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended()
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
     let mut traffic = FleetTraffic::default();
     let ids: Vec<RuleId> = (0..10_000).map(|number| id(&format!("rule-{number}"))).collect();

@@ -87,6 +87,7 @@ fn random_draft(priority: i64, rng: &mut ChaCha8Rng) -> Draft {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_request_goes_to_the_first_route_that_matches_it() {
     let seed = tradewind_test_support::seed_or(1);
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -180,6 +181,7 @@ fn a_later_rule_keeps_the_requests_that_no_protected_route_has_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_catch_all_expression_gives_way_to_hundreds_of_longer_ones() {
     let regex = |text: String| [json!({ "path": { "regex": text } })];
     let mut drafts: Vec<Draft> = (1..=300)

@@ -206,6 +206,7 @@ fn a_crash_in_the_middle_of_a_write_loses_nothing_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_byte_is_harmless_or_detected() {
     let (directory, stored) = filled(20);
     let path = directory.path().join(DATABASE);
@@ -482,6 +483,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_starts_with_its_state_on_a_full_disk() {
     let (directory, stored) = filled(20);
     // Not closed properly: opening it needs a write.

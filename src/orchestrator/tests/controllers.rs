@@ -79,6 +79,7 @@ async fn a_watch_with_a_prefix_learns_of_other_changes_only_by_bookmarks() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn after_forgotten_deletions_a_watch_gets_a_snapshot_with_an_end_and_an_index_follows() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -220,13 +220,14 @@ async fn kill_under_writers(kills: usize, seed: u64) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_kill_loses_nothing_acknowledged() {
     kill_under_writers(8, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow; run in release: cargo test --release --lib -- --ignored"]
-async fn fifty_kills_lose_nothing_acknowledged_and_a_repeat_is_done_once() {
+#[ignore = "nightly: needs an optimised build"]
+async fn nightly_fifty_kills_lose_nothing_acknowledged_and_a_repeat_is_done_once() {
     let done_unanswered = kill_under_writers(50, 1).await;
     println!("{done_unanswered} writes were done and not answered");
     assert!(done_unanswered > 0, "no kill fell between the disk and the answer");

@@ -42,6 +42,7 @@ async fn thousands_of_rules_are_one_commit_and_their_faults_fit_one_answer() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_thousand_watchers_hear_of_a_change_however_slowly_they_read_and_no_more_get_in() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -67,6 +67,7 @@ async fn beacons_rise_across_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_follower_skips_to_the_newest_and_slows_nobody() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
@@ -299,6 +300,7 @@ async fn two_nodes_of_one_name_are_shown_beside_whatever_alarm_stands() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn beacons_reach_a_follower_that_never_catches_up() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -113,6 +113,7 @@ fn every_field_from_format_6_on_has_an_example() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_field_is_refused_exactly_beside_a_node_of_an_earlier_format() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -74,6 +74,7 @@ fn what_was_acknowledged_is_in_a_copy_made_at_any_moment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_anywhere_is_refused_or_harmless() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();

@@ -185,6 +185,7 @@ impl Model {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_token_exceeds_its_issuer_or_survives_a_limited_one_whatever_is_restored() {
     let mut ended_with_issuer = 0;
     for seed in seeds(4, 60) {

@@ -266,6 +266,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn every_flag_can_be_set_in_a_file() {
         let mut command = Arguments::command();
         command.build();

@@ -308,6 +308,7 @@ fn identical_targets_get_equal_shares() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
     let selector = Selector::default();
     let cells = [TargetCell::new(None), TargetCell::new(None)];

@@ -310,6 +310,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_expressions_of_a_rule_share_a_limit() {
         for usual in [r"/\w{9}", "/v[0-9]+/items/[^/]+", r"/img/.*\.(?:png|jpe?g|gif|webp)"] {
             assert!(rules_from_yaml_or_json(&rule_of(usual)).is_ok(), "{usual}");

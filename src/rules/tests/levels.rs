@@ -160,8 +160,8 @@ fn a_standby_gets_nothing_while_the_primaries_are_well() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn a_standby_gets_none_of_a_million_requests() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_standby_gets_none_of_a_million_requests() {
     standby_gets_none_of(1_000_000);
 }
 

@@ -243,6 +243,7 @@ fn a_long_list_is_one_problem_with_a_short_hint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hints_are_not_checked_without_end() {
     let headers = vec![json!({ "name": "a", "value": "a".repeat(4_000) }); 30];
     let data =
@@ -263,6 +264,7 @@ fn with_value(rule: &Value, pointer: &str, value: Value) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_wrong_value_is_at_most_one_problem() {
     for_each_pointer(|rule, pointer| {
         for wrong in [json!(null), json!(true), json!(0.5), json!("\u{1}"), json!([["\u{1}"]])] {
@@ -281,6 +283,7 @@ fn one_wrong_value_is_at_most_one_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_misspelt_key_is_one_problem() {
     for_each_pointer(|rule, pointer| {
         let Some((_, key)) = field_at(pointer) else { return };
@@ -295,6 +298,7 @@ fn one_misspelt_key_is_one_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_example_of_every_field_is_valid() {
     for_each_pointer(|rule, pointer| {
         let Some((message, key)) = field_at(pointer) else { return };

@@ -163,6 +163,7 @@ fn typical_mistakes_are_rejected() {
 /// Changes each field of arbitrary rules in many ways. The schema has to accept what the reader
 /// accepts, and to reject what the reader rejects for a key, a type or a range.
 #[test]
+#[ignore = "slow"]
 fn the_schema_and_the_reader_agree_on_changed_rules() {
     for_each_pointer(|rule, pointer| {
         changed(rule, pointer).iter().for_each(|changed| assert_agreement(changed, pointer));

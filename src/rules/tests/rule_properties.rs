@@ -42,6 +42,7 @@ fn declared_fields(message: &MessageType, all: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_field_of_a_rule_is_read_and_kept() {
     let (mut found, mut all) = (BTreeSet::new(), BTreeSet::new());
     declared_fields(rule_data(), &mut all);

@@ -93,6 +93,7 @@ fn a_cookie_wins_over_steps_and_sets_but_opens_no_standby_and_nothing_left_out()
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_visitors_get_a_near_target_and_are_not_used_to_explore_far_ones() {
     // The application takes so long that a far target might be faster.
     let took_ms = |target: usize| if target < 2 { 301.0 } else { 380.0 };

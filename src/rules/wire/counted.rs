@@ -229,6 +229,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn one_value_beyond_a_limit_is_refused() {
         // The list, and a mapping with one value for each rule.
         let rules = |count: usize| format!("[{}{{}}]", "{},".repeat(count - 1));
@@ -252,6 +253,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn requests_are_measured_as_they_are_decoded() {
         let targets = |count: usize| proto::RuleData {
             targets: vec![proto::Target::default(); count],

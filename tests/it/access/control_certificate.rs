@@ -21,6 +21,7 @@ fn verifies(at: SocketAddr, name: &str, trusted: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ops.pem");
@@ -48,6 +49,7 @@ fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_certificate_names_the_advertised_address_only_if_the_node_calls_from_there() {
     let cluster = Cluster::start();
     let (ca, data) =

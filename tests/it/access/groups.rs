@@ -82,6 +82,7 @@ fn call(cluster: &Cluster, at: SocketAddr, method: &str, path: &str, body: Optio
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_join_with_one_token_and_those_that_leave_are_forgotten() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &["--from", "127.0.0.0/8"]);
@@ -110,6 +111,7 @@ fn nodes_join_with_one_token_and_those_that_leave_are_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_group_that_lost_all_nodes_is_an_error_until_it_is_forgotten() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
@@ -130,6 +132,7 @@ fn a_group_that_lost_all_nodes_is_an_error_until_it_is_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_of_a_group_write_only_what_their_token_allows() {
     let mut cluster = Cluster::start();
     let reader = start(&cluster, "a", &group_token(&cluster, &[]));
@@ -154,6 +157,7 @@ fn nodes_of_a_group_write_only_what_their_token_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revoked_group_loses_its_tokens_and_then_its_nodes() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
@@ -207,6 +211,7 @@ fn a_token_for_another_region_than_that_of_the_running_nodes_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_neighbours_of_a_revoked_group_drop_its_nodes_and_give_them_no_rules() {
     let cluster = Cluster::start();
     let revoked = start(&cluster, "a", &group_token(&cluster, &[]));
@@ -234,6 +239,7 @@ fn a_write_does_not_wait_for_a_machine_that_was_switched_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollout_goes_on_at_another_node_when_its_first_one_is_scaled_away() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);

@@ -147,6 +147,7 @@ pub fn rule(id: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_join_once_and_persons_do_what_their_role_allows() {
     let cluster = Cluster::start();
     let wait = Duration::from_secs(20);
@@ -211,6 +212,7 @@ fn nodes_join_once_and_persons_do_what_their_role_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_an_outage_a_node_takes_only_rules_that_an_orchestrator_will_adopt() {
     let mut cluster = Cluster::start();
     let wait = Duration::from_secs(30);
@@ -361,6 +363,7 @@ fn the_page_offers_only_what_its_reader_may_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() {
     if std::process::Command::new("prometheus").arg("--version").output().is_err() {
         crate::harness::skip_without("Prometheus", "prometheus");

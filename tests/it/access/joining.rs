@@ -38,6 +38,7 @@ fn move_to_other_machine(data: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_of_a_group_is_named_after_its_key_and_keeps_the_name_with_its_disk() {
     let cluster = Cluster::start();
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -190,6 +191,7 @@ fn a_copied_disk_joins_anew_and_without_a_valid_token_renews_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hand_over_and_a_moved_node_with_a_name_of_its_own_are_no_copies() {
     let cluster = Cluster::start();
     let socket = cluster.home.path().join("hand-over").display().to_string();
@@ -258,6 +260,7 @@ fn a_revoked_node_joins_anew_only_with_a_newer_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_moves_to_a_new_cluster_only_when_its_own_is_gone() {
     let [mut old, mut new] = [(); 2].map(|()| Cluster::start());
     new.ok(&["apply", "-f", &new.file("rule.json", &rule("new"))]);

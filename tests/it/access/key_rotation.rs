@@ -79,6 +79,7 @@ fn write(cluster: &Cluster, id: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_restart_join_and_return_after_each_of_three_rotations() {
     let mut cluster = Cluster::start();
     let (mut restarting, mut away) = (Node::join(&cluster, "a"), Node::join(&cluster, "b"));
@@ -111,6 +112,7 @@ fn nodes_restart_join_and_return_after_each_of_three_rotations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_node_accepts_a_former_key_until_it_is_retired() {
     let mut cluster = Cluster::start();
     let mut node = Node::join(&cluster, "a");

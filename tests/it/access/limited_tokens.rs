@@ -46,6 +46,7 @@ fn mail_rule(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_operator_manages_the_certificates_of_its_own_hosts_only() {
     // Nothing listens there, so the names stay without certificates.
     let directory = format!("https://{}/directory", free_ports(1)[0]);
@@ -84,6 +85,7 @@ fn a_limited_operator_manages_the_certificates_of_its_own_hosts_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_token_takes_no_host_and_no_rule_of_others() {
     let mut cluster = Cluster::start();
     let bank = ["a", "b"].map(|body| rule(&cluster, "bank", "bank.example", body));

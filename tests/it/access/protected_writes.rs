@@ -9,6 +9,7 @@ const SITE: &str = "id: office\ndata:\n  site: {}\n  filters:\n    - access: { d
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
+#[ignore = "slow"]
 fn the_rollout_of_a_site_is_judged_by_its_hosts_and_its_refusals_do_not_revert_it() {
     let fleet = Fleet::start(2);
     let (file, url) = (fleet.rules_file("site.yaml", SITE), fleet.url());
@@ -29,6 +30,7 @@ fn the_rollout_of_a_site_is_judged_by_its_hosts_and_its_refusals_do_not_revert_i
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_site_that_makes_the_requests_of_its_hosts_fail_is_taken_back() {
     let fleet = Fleet::start(2);
     let site =

@@ -116,6 +116,7 @@ fn a_hostile_digest_changes_nothing_and_the_node_lives() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn a_digest_beyond_all_measure_costs_little_and_is_told_why() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
@@ -186,6 +187,7 @@ fn a_body_that_never_comes_is_given_up_and_others_are_served_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_that_take_long_to_read_hold_up_nobody_else() {
     let rules = "id: one\ndata: { respond: {} }\n";
     let node = RulesNode::serving("reading", rules, DEADLINE);

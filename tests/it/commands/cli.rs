@@ -258,6 +258,7 @@ fn measure_site_beside_copy(text: &str, replacement: &str) -> std::process::Outp
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_site_is_measured_only_at_proxies_that_do_all_its_work() {
     let output = measure_site_beside_copy("One traffic thread", "A copy");
     let said = String::from_utf8_lossy(&output.stdout);

@@ -44,6 +44,7 @@ pub fn all(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_login_is_used_for_its_own_cluster_and_what_is_named_counts() {
     let (own, other, anna) = (Cluster::start(), Fleet::start(1), Person::new());
     let token = own.ok(&["token", "anna", "--role", "writer"]);

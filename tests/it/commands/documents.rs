@@ -16,6 +16,7 @@ fn rules(count: usize, values: usize) -> String {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn the_largest_documents_take_no_more_memory_than_stated() {
     let first = "id: first\ndata: { respond: {} }\n";
     let node = RulesNode::serving("n1", first, DEADLINE);

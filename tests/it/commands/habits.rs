@@ -54,6 +54,7 @@ fn a_write_during_an_outage_proposes_a_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_wait_alike_and_several_rules_are_deleted_together() {
     let fleet = Fleet::start(1);
     let at_fleet =

@@ -86,6 +86,7 @@ fn forwarding(id: &str, target: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_command_gives_a_site_with_a_certificate_of_pebble() {
     let machine = Machine::new();
     let Some(pebble) = Pebble::start(machine.http.port()) else { return };
@@ -100,6 +101,7 @@ fn one_command_gives_a_site_with_a_certificate_of_pebble() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_orders_no_certificate_and_http_is_redirected_before_any_rule() {
     let (machine, authority) = (Machine::new(), Authority::start());
     authority.state().nodes = vec![machine.http];
@@ -151,6 +153,7 @@ fn commands_need_no_flags_in_any_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rules_file_is_followed_and_only_its_targets_are_allowed() {
     let (machine, other) = (Machine::new(), Machine::new());
     let file = machine.file("rules.yaml", &forwarding("a", &machine.application));
@@ -180,6 +183,7 @@ fn a_rules_file_is_followed_and_only_its_targets_are_allowed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_data_directory_becomes_the_first_member_of_a_fleet() {
     let (machine, authority) = (Machine::new(), Authority::start());
     authority.state().nodes = vec![machine.http];
@@ -219,6 +223,7 @@ fn the_data_directory_becomes_the_first_member_of_a_fleet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
     let machine = Machine::new();
     let site =
@@ -254,6 +259,7 @@ fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_lets_the_node_in_after_a_revocation_a_rotation_and_a_lost_store() {
     let machine = Machine::new();
     let flags = ["--to", &machine.application, "--id", "one", "--data", "data"];

@@ -91,6 +91,7 @@ fn diff_and_apply_say_what_a_site_affects() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn diff_warns_about_lifted_protection_as_apply_does() {
     let open = rule("shop", &["shop.example"]);
     let locked = protected(open.clone());

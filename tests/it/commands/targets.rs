@@ -16,6 +16,7 @@ fn listed(flags: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_targets_are_listed_with_their_rules_also_those_of_idle_rules_and_pools() {
     let mut fleet = Fleet::start(1);
     let rule = |id: String, targets: Value| json!({ "id": id, "data": { "match": { "hosts": [format!("{id}.example")] }, "targets": targets } });

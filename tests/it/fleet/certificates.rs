@@ -175,6 +175,7 @@ fn with_authority(nodes: usize) -> (Authority, Fleet) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_answers_challenges_and_serves_the_certificates() {
     let (authority, mut fleet) = with_authority(3);
     fleet.apply("hello");
@@ -214,6 +215,7 @@ fn every_node_answers_challenges_and_serves_the_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_renewal_interrupts_no_handshake() {
     let (authority, fleet) = with_authority(1);
     fleet.apply("hello");
@@ -242,6 +244,7 @@ fn a_renewal_interrupts_no_handshake() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_a_ca_that_is_down_once_for_all_names() {
     let (authority, fleet) = with_authority(1);
     let on_call = OnCall(|arguments: &[&str]| fleet.run(arguments));
@@ -391,6 +394,7 @@ impl Pebble {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn pebble_certifies_names_at_every_node_and_wildcards() {
     let port = free_ports(1)[0].port();
     let Some(pebble) = Pebble::start(port) else { return };
@@ -427,6 +431,7 @@ fn pebble_certifies_names_at_every_node_and_wildcards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotation() {
     let challenges = free_ports(1);
     let Some(pebble) = Pebble::start(challenges[0].port()) else { return };
@@ -457,6 +462,7 @@ fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotati
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_of_rules_are_ordered_unchecked_or_reported() {
     let authority = Authority::start();
     let (url, root) = (authority.directory(), authority.root.display().to_string());

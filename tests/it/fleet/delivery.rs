@@ -70,6 +70,7 @@ fn who_writes_a_rule_can_read_it_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
     let mut fleet = Fleet::start(4);
     let load = Load::start(fleet.nodes[0].traffic);
@@ -120,6 +121,7 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
     let mut fleet = Fleet::start(3);
     let before = fleet.all_equal(DEADLINE);
@@ -267,6 +269,7 @@ fn a_node_leaves_in_good_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_demo_shows_what_it_says() {
     // Fewer requests than a busy machine can answer: they come whether it does or not.
     let printed = ok(&["demo", "--check", "--rate", "3"]);

@@ -189,6 +189,7 @@ fn a_node_responds_as_described() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fleet_with_certificates_responds_as_described_at_the_urls_that_it_lists() {
     let cluster = Cluster::start();
     let ca = Some(cluster.home.path().join("orchestrator/ca.pem"));

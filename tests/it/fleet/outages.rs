@@ -57,6 +57,7 @@ fn serves(fleet: &Fleet, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbours() {
     let (fleet, relay) = chain(3, 1);
     relay.silence();
@@ -90,6 +91,7 @@ fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbour
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_path_that_fails_two_neighbours_away_from_the_orchestrator_is_named() {
     let (fleet, relay) = chain(3, 1);
     let target = serve(|head| {
@@ -134,6 +136,7 @@ fn conflict(edits_at_node: &[&str]) -> (Fleet, Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_the_edit_that_lost_on_either_side_until_it_is_restored() {
     for (edits, winner, loser) in
         [(&["local"][..], "central", "local"), (&["a try", "local"], "local", "central")]

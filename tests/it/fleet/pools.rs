@@ -50,6 +50,7 @@ fn await_status(at: SocketAddr, status: u16) -> Answer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_in_two_regions_works_until_both_have_no_targets() {
     let mut cluster = Cluster::start();
     let [fra, sin] = ["fra", "sin"].map(|region| Node::join(&cluster, region));
@@ -147,6 +148,7 @@ fn a_rule_of_another_region_neither_lifts_protection_nor_loses_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_token_has_only_the_pools_that_it_names() {
     let cluster = Cluster::start();
     let node = Node::join(&cluster, "fra");

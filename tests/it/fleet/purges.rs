@@ -91,6 +91,7 @@ fn has_neighbour(peer: SocketAddr) -> Option<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_kind_of_purge_removes_its_responses_at_all_nodes_and_leaves_the_ledger_alone() {
     let origin = Origin::start();
     let (fleet, nodes) = caching_fleet(&origin, 2);
@@ -241,6 +242,7 @@ fn nodes_on_rules_files_purge_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_purges_only_its_hosts_and_rules_and_a_purger_does_nothing_else() {
     let (origin, mut cluster) = (Origin::start(), Cluster::start());
     let ports = free_ports(2);

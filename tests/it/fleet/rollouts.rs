@@ -151,6 +151,7 @@ fn status(fleet: &Fleet) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_version_that_fails_is_taken_back_from_the_first_node() {
     for (delay, fails, why) in [(5, 10, "requests failed at 1 node"), (60, 0, "the median of")] {
         // Right after a revert, the first node has no latencies of the old targets to compare with.
@@ -169,6 +170,7 @@ fn a_version_that_fails_is_taken_back_from_the_first_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_good_version_completes_although_nodes_and_the_orchestrator_end_on_the_way() {
     let (mut fleet, _old, _load) = fleet(3);
     let new = Target::start(Duration::from_millis(5), 0);

@@ -96,6 +96,7 @@ fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_stays_exposed_until_it_is_replaced_and_new_nodes_serve_it_after_a_rotation() {
     let mut cluster = Cluster::start();
     let (_revoked, tls) = node(&cluster, "a");
@@ -180,6 +181,7 @@ fn further_uploads_do_not_change_the_default_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_host_without_a_certificate_is_a_notice_until_its_handshakes_fail_and_ends_with_an_upload() {
     let cluster = Cluster::start();
     let (_node, tls) = node(&cluster, "a");

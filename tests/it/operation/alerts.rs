@@ -59,6 +59,7 @@ fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_error_raises_one_alert_unless_it_is_silenced() {
     let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/problems.md");
     let reference = fs::read_to_string(reference).unwrap();
@@ -123,6 +124,7 @@ fn an_error_that_is_not_urgent_says_so_and_a_dead_target_is_a_warning_then() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_metrics_of_nodes_raise_the_alerts_that_no_orchestrator_does() {
     let mut tests = String::new();
     for (name, values, alert) in [

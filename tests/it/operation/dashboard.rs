@@ -50,6 +50,7 @@ fn a_selection_reaches_rules_that_the_document_leaves_out_also_without_an_orches
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_reports_its_feed_its_neighbours_and_its_latencies() {
     let mut fleet = Fleet::start(2);
     let reported = |at, name: &str| {
@@ -152,6 +153,7 @@ impl Browser {
 }
 
 #[test]
+#[ignore = "slow"]
 fn actions_have_the_rights_and_the_checks_of_their_commands() {
     let cluster = Cluster::start();
     let _nodes = ["fra", "sin"].map(|name| {
@@ -268,6 +270,7 @@ fn a_silence_needs_the_rights_of_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_has_the_outcomes_of_each_node_and_the_traits_of_its_bad_requests() {
     let fleet = Fleet::start(2);
     apply(

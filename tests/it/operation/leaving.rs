@@ -104,6 +104,7 @@ impl Solo {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_process_takes_over_and_no_new_connection_fails() {
     let solo = Solo::new();
     let mut running = solo.start(2);

@@ -23,6 +23,7 @@ fn check(fleet: &Fleet) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_ends_normally_is_no_problem_and_a_killed_or_stopped_one_is() {
     let mut fleet = Fleet::start(3);
     // Rows are found by their position, so all of them have to exist.

@@ -33,6 +33,7 @@ const RARE: [&str; 11] = [
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn metrics_are_documented_and_exist() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
     let reference = fs::read_to_string(docs.join("reference/metrics.md")).unwrap();

@@ -56,6 +56,7 @@ fn an_error_is_posted_until_it_is_accepted_and_survives_a_restart_with_its_silen
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_announces_its_restart_is_a_warning_and_its_next_crash_an_error() {
     let fleet = Fleet::start(1);
     let status = Arc::new(AtomicU16::new(503));

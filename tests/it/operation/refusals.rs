@@ -117,6 +117,7 @@ fn office_site() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_site_on_the_wrong_hosts_is_named_also_after_another_commit_and_a_restart() {
     let mut shop = Shop::start("");
     shop.apply(&office_site());
@@ -158,6 +159,7 @@ fn a_site_on_the_wrong_hosts_is_named_also_after_another_commit_and_a_restart() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_that_was_moved_or_deleted_is_brought_back() {
     let shop = Shop::start("");
     shop.apply(&shop.rule("shpo.example", ""));
@@ -172,6 +174,7 @@ fn a_rule_that_was_moved_or_deleted_is_brought_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn protection_that_moved_to_a_site_is_moved_back() {
     let shop = Shop::start("{ access: { deny: [{ path: { prefix: /admin } }] } }");
     shop.apply(&[shop.rule("shop.example", ""), office_site()].join("---\n"));
@@ -180,6 +183,7 @@ fn protection_that_moved_to_a_site_is_moved_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_limit_that_refuses_most_clients_is_undone() {
     let shop = Shop::start("");
     shop.apply(&shop.rule("shop.example", "{ rateLimit: { rate: 1/min } }"));
@@ -190,6 +194,7 @@ fn a_new_limit_that_refuses_most_clients_is_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_that_counts_all_clients_as_one_is_named_without_an_orchestrator_too() {
     let mut shop = Shop::start("{ rateLimit: { rate: 100/h, burst: 100 } }");
     shop.fleet.orchestrator.take().unwrap().kill();

@@ -19,6 +19,7 @@ fn visit(fleet: &Fleet) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_the_commit_and_the_reason_of_a_failing_health_check_until_it_is_undone() {
     let (fleet, _relay) = chain(1, 1);
     write(&fleet, json!({ "respond": { "status": 200 } }), &["--wait=all"]);
@@ -45,6 +46,7 @@ fn check_names_the_commit_and_the_reason_of_a_failing_health_check_until_it_is_u
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_whose_client_leaves_is_traffic() {
     let (fleet, _relay) = chain(1, 1);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -62,6 +64,7 @@ fn a_request_whose_client_leaves_is_traffic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollout_that_locks_everybody_out_pauses_once() {
     let (fleet, _relay) = chain(2, 2);
     let mut data = json!({ "respond": { "status": 200 } });
@@ -99,6 +102,7 @@ fn check_names_the_commit_that_has_changed_a_pool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_line_of_check_names_why_a_target_gives_no_response() {
     let (fleet, _relay) = chain(1, 1);
     let garbled = crate::target::serve(|_| "220 mail.example ESMTP\r\n\r\n".to_owned());

@@ -90,6 +90,7 @@ impl Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_fails_its_check_is_left_alone_and_found_again() {
     let (one, other) = (Target::start(), Target::start());
     let node = Node::start(&format!(

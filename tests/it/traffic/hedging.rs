@@ -183,6 +183,7 @@ fn only_the_winner_fills_the_cache() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bodies_unsafe_methods_upgrades_and_bound_requests_are_sent_once() {
     let sticky = json!({ "sticky": { "cookie": "server" } });
     let settings = json!({ "balance": sticky, "buffering": { "request": "1KiB" } });

@@ -116,6 +116,7 @@ fn fleet() -> (Cluster, Target, [Node; 4]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misses_at_all_nodes_are_one_request_at_the_target_also_after_a_purge() {
     let (cluster, target, nodes) = fleet();
     for round in ["1", "2"] {
@@ -143,6 +144,7 @@ fn misses_at_all_nodes_are_one_request_at_the_target_also_after_a_purge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_survive_a_frozen_parent_and_dead_ones_without_an_orchestrator() {
     let (mut cluster, target, [fra1, fra2, mut fra3, mut sin1]) = fleet();
     cluster.stop_orchestrator();

@@ -77,6 +77,7 @@ fn check_says(cluster: &Cluster, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_holds_until_an_operator_ends_it() {
     let cluster = Cluster::start();
     let (fra, mut sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
@@ -112,6 +113,7 @@ fn a_drain_holds_until_an_operator_ends_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_an_operator_drains_also_without_an_orchestrator() {
     let mut cluster = Cluster::start();
     let (fra, sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
@@ -150,6 +152,7 @@ fn only_an_operator_drains_also_without_an_orchestrator() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
     let cluster = Cluster::start();
     let (fra, mut sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
@@ -176,6 +179,7 @@ fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_the_site_that_refuses_health_checks() {
     let cluster = Cluster::start();
     let fra = Node::join(&cluster, "fra1");
@@ -210,6 +214,7 @@ fn ready_rules_and_drains_have_no_stages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_an_outage_a_drain_needs_a_node_whose_token_allows_it() {
     let mut cluster = Cluster::start();
     let fra = Node::join_with(&cluster, "fra1", &["--write", "shop"]);

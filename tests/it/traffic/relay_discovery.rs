@@ -136,6 +136,7 @@ fn used_and_other<'a>(fra: &Node, relays: &'a [Node; 2]) -> [(&'static str, &'a 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_frozen_relay_is_noticed_without_requests_and_used_again_after_a_probe() {
     let (_cluster, relays, fra) = fleet();
     let [(used_name, used), (other_name, _)] = used_and_other(&fra, &relays);
@@ -148,6 +149,7 @@ fn a_frozen_relay_is_noticed_without_requests_and_used_again_after_a_probe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_relay_is_used_only_if_no_other_one_works() {
     let (mut cluster, relays, fra) = fleet();
     let [(used_name, used), (other_name, other)] = used_and_other(&fra, &relays);
@@ -164,6 +166,7 @@ fn a_drained_relay_is_used_only_if_no_other_one_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_nothing_but_its_certificate_learns_relays_from_neighbours() {
     let (mut cluster, relays, mut fra) = fleet();
     cluster.stop_orchestrator();
@@ -197,6 +200,7 @@ fn forget_reaches_a_node_that_was_away_while_the_orchestrator_restarted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revoked_relay_is_removed_until_it_joins_again() {
     let (cluster, mut relays, fra) = fleet();
     fra.stores(&["sin1", "sin2"]);

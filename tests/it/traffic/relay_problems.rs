@@ -114,6 +114,7 @@ fn until_no_relay_problem(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_region_without_a_relay_is_named_until_it_has_one() {
     let cluster = Cluster::start();
     let (_target, address) = target();
@@ -142,6 +143,7 @@ fn a_region_without_a_relay_is_named_until_it_has_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_misspelt_region_is_named_and_a_rule_for_its_own_region_needs_no_relay() {
     let cluster = Cluster::start();
     let (_target, address) = target();
@@ -156,6 +158,7 @@ fn a_misspelt_region_is_named_and_a_rule_for_its_own_region_needs_no_relay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_relay_and_a_dead_target_behind_a_relay_are_told_apart() {
     let cluster = Cluster::start();
     let (target, address) = target();
@@ -185,6 +188,7 @@ fn a_dead_relay_and_a_dead_target_behind_a_relay_are_told_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_relay_port_is_named_until_it_is_open() {
     if !is_in_own_network("traffic::relay_problems::a_blocked_relay_port_is_named_until_it_is_open")
     {

@@ -323,17 +323,19 @@ fn visitors_keep_their_targets(count: usize, requests: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn visitors_at_random_nodes_move_only_when_their_target_is_killed() {
     visitors_keep_their_targets(30, 2);
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn a_thousand_visitors_with_twenty_requests_each_keep_their_targets() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_thousand_visitors_with_twenty_requests_each_keep_their_targets() {
     visitors_keep_their_targets(1_000, 4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_and_the_dashboard_show_a_standby_in_use() {
     let fleet = Fleet::start(1);
     let standby = Target::new();

@@ -26,11 +26,13 @@ use run::Outcome;
 use seen::{End, Seen, Side};
 
 #[test]
+#[ignore = "slow"]
 fn each_requirement_is_met_or_a_known_departure() {
     judge(&chosen(cases::all()), proxies::tradewind);
 }
 
 #[test]
+#[ignore = "slow"]
 fn requirements_are_met_over_http3() {
     let cases = cases::http3::cases();
     println!("{} cases have a meaning over HTTP/3", cases.len());
@@ -57,8 +59,8 @@ fn judge(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
 }
 
 #[test]
-#[ignore = "checks the cases and not the product; nginx fails some only by a time limit"]
-fn nginx_passes_most_cases() {
+#[ignore = "nightly: checks the cases against nginx, which fails some only by a timeout"]
+fn nightly_nginx_passes_most_cases() {
     let Some(path) = proxies::nginx_path() else {
         crate::harness::skip_without("nginx", "nginx-light");
         return;
@@ -156,6 +158,7 @@ fn each_case_fails_without_traffic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forwarding_all_bytes_fails_most_cases() {
     let cases = cases::all();
     let wrong = |case: &&Case| {

@@ -84,14 +84,14 @@ fn forty_nodes_survive_everything_at_once() {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn a_thousand_nodes_survive_everything_at_once() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_thousand_nodes_survive_everything_at_once() {
     survives(1_000, 200, 41);
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn many_seeds_survive_everything_at_once() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_many_seeds_survive_everything_at_once() {
     for usual in 100..160 {
         survives(30, 150, usual);
     }

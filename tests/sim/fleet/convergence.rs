@@ -24,6 +24,7 @@ fn fleet(nodes: usize, usual: u64) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_hundred_nodes_follow_every_commit() {
     let mut world = fleet(200, 1);
     let mut last = world.put("a", "1");
@@ -54,6 +55,7 @@ fn after_an_outage_of_30_s_all_nodes_follow_again_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_orchestrator_an_override_reaches_everybody_and_is_adopted_later() {
     let mut world = fleet(60, 2);
     world.set_authority(false);
@@ -173,6 +175,7 @@ fn sightings_during_changes(world: &mut World, stalled: Range<usize>, within: Du
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stalled_node_is_reported_once_for_each_change() {
     let mut world = fleet(20, 33);
     world.run(SECOND * 30);
@@ -212,6 +215,7 @@ fn have_equal_overrides(world: &World, count: u64) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn edits_that_are_announced_cause_no_lists_of_overrides() {
     let mut world = outage(35, &[]);
     for number in 0..20 {
@@ -224,6 +228,7 @@ fn edits_that_are_announced_cause_no_lists_of_overrides() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_whose_announcements_were_lost_is_found_by_comparing() {
     for (earlier_release, most) in [(&[][..], 200), (&[3], 100_000)] {
         let mut world = outage(36, earlier_release);
@@ -306,6 +311,7 @@ fn an_orchestrator_that_lost_its_disk_gets_everything_back_from_the_fleet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn poisoned_answers_are_dropped_counted_and_never_applied() {
     let mut world = fleet(30, 8);
     for index in 0..15 {

@@ -96,8 +96,8 @@ fn an_old_backup_converges_with_the_fleet_whenever_it_is_written_to() {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn many_old_backups_converge() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_many_old_backups_converge() {
     for usual in 1_000..1_400 {
         backup_is_restored(usual);
     }
@@ -105,6 +105,7 @@ fn many_old_backups_converge() {
 
 /// Five nodes at different revisions; the store is lost, and only some are there at the recovery.
 #[test]
+#[ignore = "slow"]
 fn a_recovery_from_any_of_five_nodes_ends_with_what_all_of_them_held() {
     for there in 1..32u32 {
         let mut world = fleet(5, 80);

@@ -43,8 +43,8 @@ fn settled(nodes: usize, near: usize, far: usize, usual: u64) -> World {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn near_neighbours_alone_split_two_hundred_nodes_into_islands() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_near_neighbours_alone_split_two_hundred_nodes_into_islands() {
     let world = settled(200, 5, 0, 21);
     let size = island_of_first(&world);
     assert!(size < 200, "the fault that far neighbours exist for: {size} of 200 in one island");
@@ -74,6 +74,7 @@ fn a_few_far_neighbours_hold_a_large_fleet_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_orchestrator_connects_regions_whose_nodes_have_found_each_other_first() {
     const CITIES: usize = 3;
     // In a large region all places are taken, so the link waits for the next far neighbour.

@@ -107,8 +107,8 @@ fn no_request_gets_what_its_node_has_purged() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn no_request_gets_what_its_node_has_purged_in_many_schedules() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_no_request_gets_what_its_node_has_purged_in_many_schedules() {
     for usual in 100..300 {
         keeps_the_promise(seed(usual), 1_000);
     }
@@ -229,7 +229,7 @@ fn a_purge_reaches_48_nodes_within_150_ms() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn a_purge_reaches_1_000_nodes_within_150_ms() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_purge_reaches_1_000_nodes_within_150_ms() {
     assert!(p99_of_purges(1_000) <= MS * 150);
 }

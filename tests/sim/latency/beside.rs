@@ -49,8 +49,8 @@ fn beside(load: f64, slowness: f64) -> [(f64, f64); 2] {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn up_to_three_fifths_of_the_capacity_mean_and_p99_are_below_least_connections() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_up_to_three_fifths_of_the_capacity_mean_and_p99_are_below_least_connections() {
     for load in [0.2, 0.4, 0.5, 0.6] {
         let [ours, others] = beside(load, 1.0);
         assert!(ours.0 < others.0, "load {load}: mean {ours:?} beside {others:?}");
@@ -59,6 +59,7 @@ fn up_to_three_fifths_of_the_capacity_mean_and_p99_are_below_least_connections()
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_three_quarters_and_more_the_mean_is_below_least_connections_still() {
     for load in [0.75, 0.9] {
         let [ours, others] = beside(load, 1.0);
@@ -67,6 +68,7 @@ fn at_three_quarters_and_more_the_mean_is_below_least_connections_still() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_target_slowed_tenfold_the_mean_is_below_least_connections_and_p99_near_it() {
     for load in [0.25, 0.5] {
         let [ours, others] = beside(load, 10.0);
@@ -99,8 +101,8 @@ fn healing(lasting: f64, seed: u64) -> (f64, f64) {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn a_target_that_failed_at_once_has_its_traffic_back_soon_after_it_has_healed() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_target_that_failed_at_once_has_its_traffic_back_soon_after_it_has_healed() {
     for (lasting, most) in [(5.0, 2.0), (10.0, 3.0), (20.0, 4.0), (40.0, 6.0)] {
         let all: Vec<(f64, f64)> = (1..=20).map(|seed| healing(lasting, seed)).collect();
         let back = all.iter().fold(0.0f64, |most, one| most.max(one.0));
@@ -140,8 +142,8 @@ fn waking(lasting: f64, seed: u64) -> (f64, f64, f64) {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn a_target_that_hung_has_its_traffic_back_soon_after_it_has_healed() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_target_that_hung_has_its_traffic_back_soon_after_it_has_healed() {
     for (lasting, most) in [(2.5, 5.0), (5.0, 5.0), (10.0, 4.0), (20.0, 5.0), (40.0, 8.0)] {
         let all: Vec<(f64, f64, f64)> = (1..=8).map(|seed| waking(lasting, seed)).collect();
         let back = all.iter().fold(0.0f64, |most, one| most.max(one.0));
@@ -179,8 +181,8 @@ fn cold(told: bool, starts: u64) -> (f64, f64) {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_what_a_peer_tells_makes_a_cold_node_as_good_as_a_settled_one() {
     let (with, settled) = cold(true, 100);
     let (without, alone) = cold(false, 100);
     println!("with {with:.1} of {settled:.1}, without {without:.1} of {alone:.1}");

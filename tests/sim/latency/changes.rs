@@ -38,6 +38,7 @@ fn redeployed_region_is_left_when_it_slows_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redeployed_region_gets_requests_to_warm_up() {
     let mut findings = Findings::default();
     for per_second in [0.1, 1.0, 10.0] {
@@ -92,6 +93,7 @@ fn wrong_estimate_from_neighbour_neither_moves_traffic_nor_starves_target() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn traffic_stays_after_stall_of_all_regions() {
     let mut findings = Findings::default();
     for (per_second, lasting_ms) in [1.0, 5.0, 50.0]
@@ -116,6 +118,7 @@ fn traffic_stays_after_stall_of_all_regions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quiet_nodes_do_not_overload_slightly_faster_target() {
     let mut findings = Findings::default();
     for (pods, load) in [(8, 0.3), (8, 0.6), (4, 0.5), (3, 0.7), (2, 0.3), (2, 0.6)] {

@@ -34,6 +34,7 @@ fn near_share(world: &mut World, requests: f64) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quiet_rules_leave_slow_region_and_return_together() {
     let mut findings = Findings::default();
     for (count, per_second) in [(200, 10.0), (200, 0.1), (30, 1.0), (3, 1.0)] {
@@ -55,6 +56,7 @@ fn quiet_rules_leave_slow_region_and_return_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quiet_rules_follow_busy_rule_out_of_slow_region() {
     let run = |seed| {
         let mut world = settled(with_other_rule(0.99, PAGES), 10.0, seed);
@@ -69,6 +71,7 @@ fn quiet_rules_follow_busy_rule_out_of_slow_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_stay_if_another_is_slow_everywhere() {
     let mut findings = Findings::default();
     for (share, per_second) in [(0.1, 5.0), (0.5, 2.0), (0.9, 10.0)] {
@@ -103,6 +106,7 @@ fn rules_stay_if_another_hangs_in_their_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_stay_during_bursts_of_unlike_rule() {
     let mut findings = Findings::default();
     for mean in [2.0, 2_000.0] {
@@ -138,6 +142,7 @@ fn young_rules_of_different_speeds_stay_in_healthy_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quiet_rules_with_reports_stay_in_healthy_region() {
     let run = |seed| {
         let reports = Some((0.1, Service::LogNormal { mean: 3_000.0, sigma: 0.3 }));

@@ -76,18 +76,20 @@ fn require_staying(cases: &[(&str, Traffic)], rates: &[(f64, (f64, f64))]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_requests_beside_pages_send_no_traffic_away() {
     require_staying(&mixes(), &[(0.2, (0.0, 7_200.0)), (20.0, (5.0, 120.0))]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_calls_stay_in_the_region() {
     require_staying(&long_calls(), &[(0.2, (120.0, 14_400.0)), (20.0, (120.0, 300.0))]);
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn many_requests_in_progress_are_no_queue_where_there_are_workers_for_them() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_many_requests_in_progress_are_no_queue_where_there_are_workers_for_them() {
     require_staying(&mixes(), &[(1_000.0, (5.0, 40.0))]);
     require_staying(&long_calls(), &[(200.0, (120.0, 200.0))]);
 }
@@ -136,16 +138,19 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_faulty_target_is_left_within_5_s_and_used_again_within_15_s() {
     require_failover(&mixes(), sized(&[15.0][..], &[15.0, 100.0]), 5.0, 15.0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_long_calls_a_faulty_target_is_left_within_60_s_and_used_again_within_120_s() {
     require_failover(&long_calls(), &[180.0], 60.0, 120.0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_overloaded_region_spills_over_and_stays_in_use() {
     let [reports, calls] = [mixes().remove(2).1, long_calls().remove(0).1];
     // Each load is one and a half times what the near target can serve.
@@ -181,6 +186,7 @@ fn sparse(traffic: &Traffic, seed: u64) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_give_up_lead_away_from_a_hanging_target() {
     let mut findings = Findings::default();
     // A report of 1.5 s is hardly overdue after 2 s, so it takes one more where reports are common.
@@ -222,6 +228,7 @@ fn with_little_traffic_failover_goes_to_the_nearest_remaining_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
     let mut findings = Findings::default();
     for (name, traffic) in &mixes()[..3] {
@@ -275,6 +282,7 @@ fn a_region_in_which_some_requests_have_always_stalled_is_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
     let mut findings = Findings::default();
     let api = Some((0.25, about(100.0)));
@@ -317,6 +325,7 @@ fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn traffic_stays_where_the_near_target_is_still_the_best() {
     let mut findings = Findings::default();
     // Where a tenth are reports, twice the mean time would be more than the distance.
@@ -339,6 +348,7 @@ fn traffic_stays_where_the_near_target_is_still_the_best() {
 
 /// The first requests of a young rule look like a hang, after which the near target starts slowly.
 #[test]
+#[ignore = "slow"]
 fn a_slow_start_ends_although_calls_outlast_the_pause_between_explorations() {
     let (_, evenly_spread) = &long_calls()[1];
     for seed in [0, 9].into_iter().take(sized(1, 2)) {

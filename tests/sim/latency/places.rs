@@ -28,6 +28,7 @@ fn settled(seed: u64) -> World {
 type Change = fn(&mut Target);
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_deployment_stays_in_the_region_and_warms_up_its_pods() {
     let mut findings = Findings::default();
     for (per_second, workers, step) in [(10.0, 200, 10.0), (35.0, 200, 2.0), (80.0, 16, 10.0)] {
@@ -55,6 +56,7 @@ fn a_rolling_deployment_stays_in_the_region_and_warms_up_its_pods() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_send_little_traffic_out_of_healthy_region() {
     let mut findings = Findings::default();
     let about = |mean| Service::LogNormal { mean, sigma: 0.3 };
@@ -81,6 +83,7 @@ fn reports_send_little_traffic_out_of_healthy_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn traffic_stays_if_other_regions_are_no_better() {
     let mut findings = Findings::default();
     let cases: [(&str, _, Change); 10] = [
@@ -107,6 +110,7 @@ fn traffic_stays_if_other_regions_are_no_better() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn traffic_leaves_faulty_regions_and_returns_to_all_pods() {
     let mut findings = Findings::default();
     let cases: [(&str, Change); 4] = [
@@ -153,6 +157,7 @@ fn a_hiccup_of_the_next_region_does_not_make_a_slow_region_the_norm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
     let mut findings = Findings::default();
     for streams in [false, true] {
@@ -192,6 +197,7 @@ fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
     let mut findings = Findings::default();
     for (mean, workers) in [(20.0, 2), (200.0, 2), (80.0, 8)].into_iter().take(sized(2, 3)) {
@@ -217,6 +223,7 @@ fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() {
     let mut findings = Findings::default();
     let run = |seed| {
@@ -236,6 +243,7 @@ fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn named_regions_differ_by_their_responses_where_connections_show_no_distance() {
     let mut findings = Findings::default();
     let run = |seed| {

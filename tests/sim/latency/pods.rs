@@ -140,6 +140,7 @@ impl Workload {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() {
     let (mut worse, mut ratios) = (Vec::new(), Vec::new());
     for seed in tradewind_test_support::seeds(20, 2_000) {
@@ -167,6 +168,7 @@ fn eight(traffic: &Traffic, per_second: f64, seed: u64) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_recovered() {
     let mut findings = Findings::default();
     let reports = Some((0.1, Service::Uniform(2_000.0, 6_000.0)));
@@ -235,6 +237,7 @@ fn slow_pod_gets_only_occasional_tests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
     let mut findings = Findings::default();
     // With many workers the report is no obstacle, and avoiding its pod must not harm either.

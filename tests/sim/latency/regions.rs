@@ -212,6 +212,7 @@ impl Workload {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nine_of_ten_random_workloads_are_as_fast_as_least_connections_and_far_fewer_leave() {
     let (mut worse, mut count, mut left) = (Vec::new(), 0, [0.0; 2]);
     for seed in seeds(8, 2_000) {

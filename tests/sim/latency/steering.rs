@@ -60,6 +60,7 @@ fn a_target_slowed_by_300_ms_loses_its_traffic_in_2_s_and_has_it_back_within_10_
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_one_world_the_policy_beats_peak_ewma_and_keeps_up_with_a_full_scan() {
     let run = |policy: Policy| {
         // Four nodes and four targets a region; about 55 % of what the servers can do.
@@ -83,6 +84,7 @@ fn in_one_world_the_policy_beats_peak_ewma_and_keeps_up_with_a_full_scan() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_fails_fast_attracts_nothing() {
     let mut world = demo(Policy::Latency, 5);
     world.run(10.0);
@@ -97,6 +99,7 @@ fn a_target_that_fails_fast_attracts_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_slowed_tenfold_loses_most_of_its_share_and_gets_it_back() {
     let mut world = demo(Policy::Latency, 6);
     world.run(10.0);

@@ -156,11 +156,13 @@ fn false_alarms(hours: u64) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
     nine_of_ten_are_found((0..50).step_by(sized(6, 1)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_hour_without_a_fault_raises_no_error() {
     assert_eq!(false_alarms(sized(1, 2)), 0);
 }
@@ -220,6 +222,7 @@ fn severity_of_rejected(clients: [Ipv4Addr; 2]) -> Option<Severity> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejections_of_one_network_are_an_error_only_if_it_may_be_a_load_balancer() {
     let scanners = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(198, 51, 100, 1)];
     assert_eq!(severity_of_rejected(scanners), Some(Severity::Warning));
@@ -229,20 +232,20 @@ fn rejections_of_one_network_are_an_error_only_if_it_may_be_a_load_balancer() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn of_1000_other_faults_900_are_named_with_kind_and_place() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_of_1000_other_faults_900_are_named_with_kind_and_place() {
     nine_of_ten_are_found(3_000..4_000);
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_at_most_one_of_100_hours_without_a_fault_raises_an_error() {
     assert!(false_alarms(400) <= 4);
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn as_many_faults_are_named_beside_20000_rules_as_beside_20() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_as_many_faults_are_named_beside_20000_rules_as_beside_20() {
     let [few, many] =
         [20, 20_000].map(|rules| (5_000..5_100).filter_map(|seed| find_fault(seed, rules)).count());
     println!("of 100 faults, {few} are named beside 20 rules, and {many} beside 20,000");

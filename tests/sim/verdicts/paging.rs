@@ -257,20 +257,21 @@ fn missed_share(count: u64) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults_wake_somebody_and_harmless_events_do_not() {
     let count = sized(3, 14);
     assert!(needless_share(count, is_decidable) <= 0.1 && missed_share(count) <= 0.25);
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn of_100_harmless_events_at_most_2_page_apart_from_failovers() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_of_100_harmless_events_at_most_2_page_apart_from_failovers() {
     assert!(needless_share(500, is_decidable) <= 0.02);
     assert!(needless_share(500, |event| !is_decidable(event)) <= 0.75);
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn of_100_faults_95_are_posted_within_90_s() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_of_100_faults_95_are_posted_within_90_s() {
     assert!(missed_share(500) <= 0.05);
 }

@@ -94,6 +94,7 @@ fn the_binary_seeds_are_messages_of_today() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_from_the_seeds_come_back() {
     run(rule, files("fuzz/seeds/rule", &[".bin", ".yaml", ".json"]));
     run(rule, files("tests/data/rules", &[".yaml", ".json"]));

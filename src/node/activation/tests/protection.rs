@@ -272,6 +272,7 @@ fn random_version(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
 /// One node can use every rule. The other rejects some, has memory for few expressions, and receives
 /// commits singly, merged, or as a whole ledger. Each activation publishes one table.
 #[test]
+#[ignore = "slow"]
 fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses() {
     let (mut complete, mut node) = (TestNode::start(), TestNode::start());
     let (mut closed, mut served) = (0, 0);

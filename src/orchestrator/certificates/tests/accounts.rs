@@ -27,6 +27,7 @@ async fn replaced_and_revoked(orchestrator: &Orchestrator, authority: &Authority
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_account_is_kept_with_a_new_key_after_rotations_of_the_cluster_key() {
     for (rotations, key_changes) in
         [(1, KeyChanges::Work), (2, KeyChanges::Work), (1, KeyChanges::LoseTheResponse)]
@@ -69,6 +70,7 @@ async fn a_key_change_that_only_the_ca_has_seen_is_completed_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_old_key_is_used_until_the_ca_changes_it() {
     for key_changes in [KeyChanges::AreUnavailable, KeyChanges::AreNotOffered] {
         let (home, authority) = with_certificate().await;

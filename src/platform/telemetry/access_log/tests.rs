@@ -81,6 +81,7 @@ fn a_file_that_cannot_be_opened_anew_at_once_is_later() {
 }
 
 #[tokio::test(flavor = "local")]
+#[ignore = "slow"]
 async fn lines_come_by_themselves_also_those_of_a_thread_that_says_no_more() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
@@ -133,6 +134,7 @@ async fn a_line_is_handed_on_within_half_a_second_also_where_the_writer_was_busy
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_line_is_there_whole_and_in_its_order_however_many_there_are() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");

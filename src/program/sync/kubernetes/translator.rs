@@ -220,6 +220,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn changed_endpoints_give_the_same_rules_as_a_whole_translation() {
         let nginx = |key: &str| format!("nginx.ingress.kubernetes.io/{key}");
         let settings = [

@@ -186,6 +186,7 @@ fn random_paths(rng: &mut ChaCha8Rng) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
     for seed in seeds(24, 400) {
         let mut rng: ChaCha8Rng = rand::SeedableRng::seed_from_u64(seed);

@@ -338,6 +338,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn many_clients_do_not_displace_a_busy_one() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
         let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };

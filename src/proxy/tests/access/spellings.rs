@@ -175,6 +175,7 @@ fn random_spelling(page: &str, rng: &mut ChaCha8Rng) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
     let mut refused_spellings = [0; TARGETS.len()];
     for seed in seeds(75, 600) {

@@ -121,6 +121,7 @@ fn a_connect_timeout_that_the_rule_sets_is_a_hard_limit() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
     for is_relayed in [false, true] {
         let data = json!({
@@ -165,6 +166,7 @@ fn is_blog_served(node: &Bed) -> bool {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn request_waiting_out_gap_gives_way_at_full_node() {
     let two_connections = Bounds { connections: 2, ..Bounds::default() };
     let two_requests = Shedding::beyond(2, Buffers::default()).into();

@@ -112,6 +112,7 @@ fn replicas_share_the_weight_and_the_row_of_their_name() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     for name in ["latency", "least_requests", "round_robin", "first"] {
@@ -293,6 +294,7 @@ fn unchecked_pods_end_no_failover() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
     let (port, _servers) = servers(&[named as Answering; 6]);
     let mut data = json!({
@@ -344,6 +346,7 @@ fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[ignore = "slow"]
 fn a_node_gives_a_key_the_same_name_and_replica_through_a_relay_as_in_its_region() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({

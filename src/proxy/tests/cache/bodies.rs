@@ -85,8 +85,8 @@ fn a_client_that_does_not_read_does_not_delay_an_entry() {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
     let bed = small_cache();
     let body = numbered(32 << 20);
     let (mut asked, [mut slow, fast]) = two_readers(&bed);

@@ -95,6 +95,7 @@ fn basic_authentication_keeps_users_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tokens_keep_users_apart() {
     let jwt = |mut settings: Value| {
         settings["keysFile"] = json!("keys.json");

@@ -126,6 +126,7 @@ fn a_file_of_more_than_half_of_the_cache_passes_through() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
     for seed in 0..12 {
         let ((bed, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));

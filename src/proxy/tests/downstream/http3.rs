@@ -144,6 +144,7 @@ fn requests_over_http3_are_served_like_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_bodies_pass_in_both_directions() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
     let bed = bed(&origin, &wardrobe, 1);

@@ -118,6 +118,7 @@ fn successor(old: &Bed, origin: &Origin, wardrobe: &Wardrobe) -> Bed {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hand_over_under_load_ends_no_request() {
     fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
         std::thread::sleep(Duration::from_millis(20));

@@ -113,6 +113,7 @@ fn ask_somehow(
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs() {
     let (origin, wardrobe) = (Origin::start(name_rule), Wardrobe::new());
     let nothing = || rule(&json!({ "site": {} }));

@@ -100,6 +100,7 @@ impl Target {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipelined_bodies_of_all_sizes_arrive_with_and_without_pipes() {
     let lengths = [LARGE, 1, 65_537, (256 << 10) - 1, 0, (1 << 20) + 7, 100 << 10, 48 << 10, LARGE];
     for pipes in [0, 1, 16] {

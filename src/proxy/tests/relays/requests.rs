@@ -402,6 +402,7 @@ fn a_call_of_grpc_goes_both_ways_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_repeatable_request_fails_when_a_relay_dies() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);

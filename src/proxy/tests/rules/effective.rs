@@ -205,6 +205,7 @@ fn shown_effects(levels: &[SettingsLevel]) -> BTreeSet<Effect> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_filter_is_shown_exactly_if_nodes_run_it_for_some_request() {
     let mut unseen: BTreeSet<&str> = filters::names().collect();
     for seed in seeds(200, 3_000) {

@@ -235,6 +235,7 @@ fn random_request(rng: &mut ChaCha8Rng) -> Asked<'static> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verdict_is_the_response_for_random_rules_and_requests() {
     let mut compared = Compared::start();
     // The loader ends each load at once and without content, as for a file that does not exist.

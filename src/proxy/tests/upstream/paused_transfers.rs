@@ -95,6 +95,7 @@ fn paused_downloads_from_a_target_stall_nothing_and_hold_bounded_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
     let origin = Origin::start(|head, stream| {
         if head.starts_with("GET /endless") { vast(head, stream) } else { ok(head, stream) }
@@ -112,6 +113,7 @@ fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
     const STALLED: usize = 40;
     let origin = Origin::start(|head, stream| {

@@ -240,6 +240,7 @@ fn a_target_at_an_ip_address_is_asked_for_the_host_if_that_cannot_fail_its_verif
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_refuses_names_is_asked_without_one_and_few_names_keep_connections() {
     #[derive(Debug)]
     struct RefusingBlog(Arc<dyn ResolvesServerCert>);

@@ -76,6 +76,7 @@ impl Clients {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_them_back() {
     for balance in &POLICIES {
         for (replicas, frozen) in [(3, 1), (1, 1), (3, 3), sized((10, 10), (50, 50))] {
@@ -157,6 +158,7 @@ fn a_target_that_passes_its_tests_is_left_early_only_if_clients_give_up_or_littl
 
 /// Clients leave after 30 s, or never, as with gRPC calls without a deadline.
 #[test]
+#[ignore = "slow"]
 fn a_stuck_target_that_passes_its_tests_is_left_after_the_timeout_even_if_no_request_reaches_it() {
     for balance in &POLICIES {
         for (patience, timeout, wait) in

@@ -195,6 +195,7 @@ impl Service {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_each() {
     let (mut ejections, mut failovers) = (0, 0);
     for seed in seeds(30, 5_000) {
@@ -241,6 +242,7 @@ fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_e
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_name_costs_about_as_many_requests_as_one_address_however_many_come_and_go() {
     for balance in &POLICIES {
         for (count, priority) in [(1, 0), (3, 0), (3, 1), (sized(20, 200), 0), (sized(20, 200), 1)]
@@ -278,6 +280,7 @@ fn a_name_keeps_its_share_and_wakes_no_standby_while_one_replica_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_name_with_very_many_replicas_has_the_share_of_its_weight() {
     for balance in &POLICIES[..4] {
         let mut service = Service::new(balance, &[1, 1], &[]);

@@ -156,6 +156,7 @@ fn assert_shares(counts: &[usize], sets: &[&[usize]], weights: &[f64], within: f
 }
 
 #[test]
+#[ignore = "slow"]
 fn weights_are_shares_at_any_concurrency_and_for_any_latencies() {
     let latencies = [[20.0, 5.0, 1.0], [5.0, 20.0, 400.0]];
     for weights in [&[900, 90, 10][..], &[95, 5], &[1, 2, 3]].into_iter().take(sized(1, 3)) {
@@ -177,6 +178,7 @@ fn weights_are_shares_at_any_concurrency_and_for_any_latencies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_regions_have_a_canary_each_and_use_their_nearest() {
     let weights = [95, 5, 95, 5, 95, 5];
     let distance = [4.0, 4.0, 40.0, 40.0, 90.0, 90.0];
@@ -221,6 +223,7 @@ fn shares_are_those_of_all_threads_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_set_in_a_long_list_has_its_share_and_its_nearest_targets() {
     let weights: Vec<u32> = (0..120).map(|at| if at % 3 == 0 { 5 } else { 50 }).collect();
     let mut world = World::new(&weights, 5);
@@ -240,6 +243,7 @@ fn a_set_in_a_long_list_has_its_share_and_its_nearest_targets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_set_without_an_available_target_leaves_its_share_to_the_others_in_proportion() {
     for balance in &SPREADING {
         for by_check in [true, false] {
@@ -263,6 +267,7 @@ fn a_set_without_an_available_target_leaves_its_share_to_the_others_in_proportio
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_canary_that_fails_is_out_and_its_trials_are_paid_from_its_own_share() {
     for balance in &SPREADING {
         let mut world = World::new(&[95, 5], 13);
@@ -340,6 +345,7 @@ fn within_a_set_ejections_count_as_in_a_rule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repeat_stays_in_its_set_while_that_has_another_target() {
     for balance in &SPREADING {
         let mut world = World::new(&[95, 95, 5, 5], 29);

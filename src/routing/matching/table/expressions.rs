@@ -157,6 +157,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_path_meets_few_of_many_expressions_whatever_they_have_in_common() {
         for shape in [
             "/[a-z]{2}/productNUMBER/[a-z-]+",

@@ -37,6 +37,7 @@ fn direct_requests_keep_the_invariants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn relayed_requests_keep_the_invariants() {
     enumerate(Setup { reach: TargetReach::Relays, relays: 2, detours: 1, ..PLAIN });
 }
@@ -49,6 +50,7 @@ fn requests_with_one_relay_or_none_keep_the_invariants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_with_a_fallback_keep_the_invariants() {
     for reach in [TargetReach::DirectFirst, TargetReach::RelaysFirst] {
         enumerate(Setup { reach, relays: 2, ..PLAIN });
@@ -73,6 +75,7 @@ fn relays_and_hedged_attempts_keep_the_invariants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_requests_keep_the_invariants() {
     let waiting = Setup { waits_for_target: true, ..PLAIN };
     enumerate(waiting);

@@ -17,6 +17,7 @@ use crate::harness::{
 use crate::operation::incident::OnCall;
 
 #[test]
+#[ignore = "slow"]
 fn no_valid_password_or_token_is_refused_during_ten_hand_overs() {
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     server.publish(&issuer.key_set());
@@ -81,6 +82,7 @@ fn a_token_of_a_new_key_passes_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
     let fleet = Fleet::start(2);
     let write_users = |node: usize, path: &str| {
@@ -106,6 +108,7 @@ fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_an_issuer_that_is_down_until_it_is_back() {
     let fleet = Fleet::start(1);
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
@@ -123,6 +126,7 @@ fn check_names_an_issuer_that_is_down_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_an_auth_service_that_is_missing_or_down_until_it_works() {
     let (fleet, service) = (Fleet::start(1), free_ports(1)[0].to_string());
     let filter = json!({ "forwardAuth": { "rule": "sso", "path": "/" } });

@@ -57,6 +57,7 @@ fn keys_are_retired_once_the_running_nodes_of_a_group_have_a_new_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_fails_while_a_group_uses_the_token_of_a_retired_key() {
     let (cluster, running) = after_a_rotation();
     wait_for_check(&cluster, 0, false);

@@ -40,6 +40,7 @@ fn get(at: SocketAddr, token: &str, path: &str) -> (u16, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_serves_https_in_an_outage_and_becomes_a_member_without_a_failed_request() {
     let authority = Authority::start();
     let (url, root) = (authority.directory(), authority.root.display().to_string());
@@ -113,6 +114,7 @@ fn says_that_it_is_provisional(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn explain_says_that_a_node_bypasses_its_cache_only_while_it_is_provisional() {
     let mut cluster = Cluster::start();
     let cached = serde_json::json!({ "id": "cached", "data": {
@@ -137,6 +139,7 @@ fn explain_says_that_a_node_bypasses_its_cache_only_while_it_is_provisional() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_provisional_node_follows_one_seed_after_another_and_survives_restarts() {
     let mut cluster = Cluster::start();
     let mut seeds = vec![seed(&cluster, "one"), seed(&cluster, "two")];
@@ -179,6 +182,7 @@ fn a_provisional_node_follows_one_seed_after_another_and_survives_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_goes_to_no_seed_without_a_certificate_of_the_cluster() {
     let [mut cluster, other] = [(); 2].map(|()| Cluster::start());
     let (member, foreign) = (seed(&cluster, "member"), seed(&other, "foreign"));
@@ -210,6 +214,7 @@ fn a_token_goes_to_no_seed_without_a_certificate_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_token_of_a_group_opens_the_endpoints_of_a_seed_and_nothing_else() {
     let cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
@@ -248,6 +253,7 @@ fn the_token_of_a_group_opens_the_endpoints_of_a_seed_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_the_revocation_of_its_group_a_token_opens_nothing_at_seeds() {
     let mut cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
@@ -295,6 +301,7 @@ fn after_the_revocation_of_its_group_a_token_opens_nothing_at_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_from_before_the_rotation_of_the_cluster_key_works_at_a_seed() {
     let mut cluster = Cluster::start();
     let seed = seed(&cluster, "seed");

@@ -87,6 +87,7 @@ fn contains(text: &str, wanted: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_endpoint_or_log_shows_a_secret_to_the_wrong_role() {
     let fleet = Planted::start();
     let token = |name, arguments: &str| {

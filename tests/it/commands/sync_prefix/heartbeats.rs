@@ -13,6 +13,7 @@ const SHORT_TIMEOUT: [&str; 2] = ["--heartbeat-timeout", "3s"];
 const REGISTERED: [&str; 3] = ["sync.heartbeat", "sync.owner", "web"];
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_sync_is_named_until_it_runs_again_or_is_dismissed() {
     let mut orchestrator = Orchestrator::start();
     let (daemon, on_call) = (MockDocker::start(&["web"]), on_call(orchestrator.0.url()));
@@ -66,6 +67,7 @@ fn a_sync_that_cannot_read_its_source_is_named_with_the_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_short_run_and_a_rolling_update_raise_no_problem() {
     let orchestrator = Orchestrator::start();
     let (daemon, on_call) = (MockDocker::start(&["web"]), on_call(orchestrator.0.url()));
@@ -96,6 +98,7 @@ fn a_short_run_and_a_rolling_update_raise_no_problem() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_reports_only_for_its_own_prefix() {
     let (cluster, daemon) = (Cluster::start(), MockDocker::start(&["web"]));
     let on_call = OnCall(|arguments: &[&str]| cluster.run(arguments));

@@ -28,6 +28,7 @@ fn two_daemons_add_to_one_pool_and_moving_containers_change_no_route() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pools_and_no_routes_are_written_at_a_node_until_the_orchestrator_returns() {
     let mut orchestrator = Orchestrator(Fleet::start(1));
     let peer = orchestrator.0.nodes[0].peer;

@@ -58,6 +58,7 @@ fn the_log_names_the_host_that_a_token_needs_for_the_records_of_sync() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sync_waits_for_its_orchestrator_and_reads_a_new_token_of_the_same_cluster() {
     let mut cluster = Cluster::start();
     let token = cluster.file("token", &cluster.ok(&["token", "first", "--role", "writer"]));

@@ -137,6 +137,7 @@ fn the_example_for_dns_adds_and_removes_a_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterwards() {
     let Some((bind, pebble, mut fleet)) = start() else { return };
     fleet.apply("hello");
@@ -167,6 +168,7 @@ fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterw
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_host_of_a_rule_that_failed_by_http_gets_its_certificate_by_dns() {
     let Some((bind, pebble, mut fleet)) = start() else { return };
     let rule = serde_json::json!({

@@ -33,8 +33,8 @@ fn regret(situation: &Situation, rate: f64) -> f64 {
 }
 
 #[test]
-#[ignore = "slow; run in release: cargo test --release --test sim -- --ignored"]
-fn mean_latency_is_close_to_oracle_at_every_rate() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_mean_latency_is_close_to_oracle_at_every_rate() {
     let mut misses = Vec::new();
     for (rate, promised) in PROMISED_REGRETS {
         let mut logarithms = Vec::new();
@@ -65,6 +65,7 @@ fn quiet_rule_avoids_slow_target() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn young_rules_leave_slow_region_together() {
     for rate in [0.01, 1.0] {
         let regret = regret_with(&situations::named("30-rules-region"), rate, 1, 5);

@@ -160,6 +160,7 @@ fn assert_all_refused(mine: &Ledger, delta: &Delta, trust: &Trust) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_altered_delta_is_refused_and_leaves_the_ledger_as_it_was() {
     let history = History::eventful();
     let last = history.last();

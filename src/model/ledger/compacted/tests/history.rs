@@ -61,6 +61,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
+    #[ignore = "slow"]
     fn apply_and_changes_since_agree_for_every_pair_of_revisions(
         steps in proptest::collection::vec(step(), 1..16),
         kept in 0usize..5,

@@ -12,6 +12,7 @@ use super::world::{SHARED, World, listener};
 const MINUTE: u64 = 60_000;
 
 #[test]
+#[ignore = "slow"]
 fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
     for seed in seeds(8, 200) {

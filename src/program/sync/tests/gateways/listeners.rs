@@ -24,6 +24,7 @@ fn allow_sets(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_gets_only_the_routes_of_its_most_specific_listener() {
     // From the most specific to the most general.
     const PATTERNS: [&str; 5] = ["a.b.example", "c.example", "*.b.example", "*.example", ""];
@@ -65,6 +66,7 @@ fn a_request_gets_only_the_routes_of_its_most_specific_listener() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_route_for_all_hosts_works_beside_two_thousand_listeners() {
     let mut world = World::new().with_ports(1);
     world.gateway("web", &[listener("all", 80, "")]);

@@ -53,8 +53,8 @@ fn hit_ratio(objects: u32, length: usize, threads: u32) -> f64 {
 }
 
 #[test]
-#[ignore = "slow; run in release"]
-fn the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
+#[ignore = "nightly: needs an optimised build"]
+fn nightly_the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
     for (length, threads) in [(100 << 10, 2), (1 << 10, 1), (1 << 10, 8), (16 << 10, 8)] {
         let ratio = hit_ratio(100_000, length, threads);
         println!("{length} bytes, {threads} threads: {ratio:.4}");
