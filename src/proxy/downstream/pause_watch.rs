@@ -119,7 +119,7 @@ mod tests {
         }
         let mut response = vec![0; watch.written];
         let is_paused = || tcp::extend_pause(&socket, Duration::ZERO);
-        crate::tests::bed::eventually("the window is closed", is_paused);
+        crate::tests::test_proxy::eventually("the window is closed", is_paused);
         tokio::time::pause();
         for expected in [true, false] {
             for _ in 0..10 {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
-use super::bed::eventually;
+use super::test_proxy::eventually;
 
 /// Passes the connections to its address on to a server.
 pub(super) struct Link {

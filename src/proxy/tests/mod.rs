@@ -5,7 +5,6 @@
 
 mod access;
 mod balance;
-pub(crate) mod bed;
 mod cache;
 mod downstream;
 pub(crate) mod link;
@@ -13,4 +12,5 @@ mod messages;
 mod relays;
 mod rules;
 mod telemetry;
+pub(crate) mod test_proxy;
 pub(crate) mod upstream;

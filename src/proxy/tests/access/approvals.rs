@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use super::auth_bed::{AuthBed, forward_auth, variable};
-use crate::tests::bed::status;
+use super::auth_proxy::{AuthProxy, forward_auth, variable};
+use crate::tests::test_proxy::status;
 
 const BOB: &str = "cookie: session=bob\r\n";
 
@@ -22,38 +22,38 @@ fn remembering_by_credentials() -> Value {
 
 /// Whether the service is asked about a request that passes. It records a request before it
 /// responds, so nothing has to be waited for.
-fn asks(bed: &AuthBed, request: &str, headers: &str) -> bool {
-    while bed.service.soon().is_ok() {}
-    bed.forwarded(request, headers);
-    bed.service.soon().is_ok()
+fn asks(proxy: &AuthProxy, request: &str, headers: &str) -> bool {
+    while proxy.service.soon().is_ok() {}
+    proxy.forwarded(request, headers);
+    proxy.service.soon().is_ok()
 }
 
-fn asks_for_another_host(bed: &AuthBed, headers: &str) -> bool {
-    while bed.service.soon().is_ok() {}
+fn asks_for_another_host(proxy: &AuthProxy, headers: &str) -> bool {
+    while proxy.service.soon().is_ok() {}
     let head = format!("GET /a HTTP/1.1\r\nhost: blog\r\nconnection: close\r\n{headers}\r\n");
-    assert_eq!(status(&bed.bed.raw(&head)), 200);
-    bed.service.soon().is_ok()
+    assert_eq!(status(&proxy.inner.raw(&head)), 200);
+    proxy.service.soon().is_ok()
 }
 
 #[test]
 fn without_remember_the_service_is_always_asked() {
-    let bed = AuthBed::start(&[forward_auth(json!({}))]);
-    assert!(asks(&bed, "GET /a", BOB) && asks(&bed, "GET /a", BOB));
+    let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
+    assert!(asks(&proxy, "GET /a", BOB) && asks(&proxy, "GET /a", BOB));
 }
 
 #[test]
 fn an_equal_request_gets_the_remembered_user() {
-    let bed = AuthBed::start(&[remembering()]);
-    assert!(asks(&bed, "GET /a", &format!("{BOB}accept: */*\r\nx-request-id: 1\r\n")));
+    let proxy = AuthProxy::start(&[remembering()]);
+    assert!(asks(&proxy, "GET /a", &format!("{BOB}accept: */*\r\nx-request-id: 1\r\n")));
     let equal = format!("accept: */*\r\n{BOB}traceparent: 2\r\nremote_user: root\r\n");
-    assert!(!asks(&bed, "GET /a", &equal));
-    assert_eq!(variable(&bed.forwarded("GET /a", &equal), "remote-user"), ["bob"]);
+    assert!(!asks(&proxy, "GET /a", &equal));
+    assert_eq!(variable(&proxy.forwarded("GET /a", &equal), "remote-user"), ["bob"]);
 }
 
 #[test]
 fn every_difference_that_the_service_can_see_is_decided_anew() {
-    let bed = AuthBed::start(&[remembering()]);
-    assert!(asks(&bed, "GET /a", BOB));
+    let proxy = AuthProxy::start(&[remembering()]);
+    assert!(asks(&proxy, "GET /a", BOB));
     for (request, more) in [
         ("GET /b", ""),
         ("GET /a?b", ""),
@@ -63,40 +63,40 @@ fn every_difference_that_the_service_can_see_is_decided_anew() {
         ("GET /a", "x-forwarded-for: 192.0.2.7\r\n"),
         ("GET /a", "x-forwarded-proto: https\r\n"),
     ] {
-        assert!(asks(&bed, request, &format!("{BOB}{more}")), "{request} with {more}");
+        assert!(asks(&proxy, request, &format!("{BOB}{more}")), "{request} with {more}");
     }
-    assert!(!asks(&bed, "GET /a", BOB));
-    assert!(asks_for_another_host(&bed, BOB));
+    assert!(!asks(&proxy, "GET /a", BOB));
+    assert!(asks_for_another_host(&proxy, BOB));
 }
 
 #[test]
 fn a_stranger_gains_nothing_from_any_approval() {
     for filter in [remembering(), remembering_by_credentials()] {
-        let bed = AuthBed::start(&[filter]);
-        assert_eq!(bed.status("GET /admin", "x-api-key: bob\r\n"), 200);
-        assert_eq!(bed.status("GET /admin", BOB), 200);
+        let proxy = AuthProxy::start(&[filter]);
+        assert_eq!(proxy.status("GET /admin", "x-api-key: bob\r\n"), 200);
+        assert_eq!(proxy.status("GET /admin", BOB), 200);
         for stranger in ["", "cookie: session=guess\r\n", "cookie: a=1\r\n", "x-api-key: 0\r\n"] {
-            assert_eq!(bed.status("GET /public", stranger), 200);
-            assert_eq!(bed.status("GET /admin", stranger), 401, "{stranger}");
+            assert_eq!(proxy.status("GET /public", stranger), 200);
+            assert_eq!(proxy.status("GET /admin", stranger), 401, "{stranger}");
         }
     }
 }
 
 #[test]
 fn an_approval_is_not_used_under_other_settings() {
-    let mut bed = AuthBed::start(&[forward_auth(json!({ "remember": "5m" }))]);
-    assert!(asks(&bed, "GET /a", BOB));
-    bed.set_filters(&[remembering()]);
-    assert_eq!(variable(&bed.forwarded("GET /a", BOB), "remote-user"), ["bob"]);
+    let mut proxy = AuthProxy::start(&[forward_auth(json!({ "remember": "5m" }))]);
+    assert!(asks(&proxy, "GET /a", BOB));
+    proxy.set_filters(&[remembering()]);
+    assert_eq!(variable(&proxy.forwarded("GET /a", BOB), "remote-user"), ["bob"]);
 }
 
 #[test]
 fn recognised_credentials_are_remembered_for_other_paths_on_request() {
-    let bed = AuthBed::start(&[remembering_by_credentials()]);
-    assert!(asks(&bed, "GET /a", BOB));
-    assert!(!asks(&bed, "GET /b?c", "cookie: theme=dark; session=bob\r\naccept: image/png\r\n"));
-    assert!(asks(&bed, "GET /a", "x-api-key: bob\r\n"));
-    assert!(!asks(&bed, "GET /b", "x-api-key: bob\r\n"));
+    let proxy = AuthProxy::start(&[remembering_by_credentials()]);
+    assert!(asks(&proxy, "GET /a", BOB));
+    assert!(!asks(&proxy, "GET /b?c", "cookie: theme=dark; session=bob\r\naccept: image/png\r\n"));
+    assert!(asks(&proxy, "GET /a", "x-api-key: bob\r\n"));
+    assert!(!asks(&proxy, "GET /b", "x-api-key: bob\r\n"));
     for (request, headers) in [
         ("DELETE /a", BOB),
         ("GET /a", "cookie: session=bob; session=other\r\n"),
@@ -104,19 +104,19 @@ fn recognised_credentials_are_remembered_for_other_paths_on_request() {
         ("GET /a", "cookie: session=bob\r\nx_api_key: other\r\n"),
         ("GET /a", "cookie: session=bob\r\nx-forwarded-for: 192.0.2.7\r\n"),
     ] {
-        assert!(asks(&bed, request, headers), "{request} with {headers}");
+        assert!(asks(&proxy, request, headers), "{request} with {headers}");
     }
-    assert!(asks_for_another_host(&bed, BOB));
+    assert!(asks_for_another_host(&proxy, BOB));
 }
 
 #[test]
 fn a_user_without_the_named_credentials_is_remembered_for_equal_requests_only() {
-    let bed = AuthBed::start(&[remembering_by_credentials()]);
+    let proxy = AuthProxy::start(&[remembering_by_credentials()]);
     let unnamed = "cookie: session=; old-session=bob\r\n";
-    assert!(asks(&bed, "GET /a", unnamed));
-    assert!(!asks(&bed, "GET /a", unnamed));
-    assert_eq!(bed.status("GET /a", "cookie: session=\r\n"), 401);
-    assert!(asks(&bed, "GET /b", unnamed));
+    assert!(asks(&proxy, "GET /a", unnamed));
+    assert!(!asks(&proxy, "GET /a", unnamed));
+    assert_eq!(proxy.status("GET /a", "cookie: session=\r\n"), 401);
+    assert!(asks(&proxy, "GET /b", unnamed));
 }
 
 #[test]

@@ -11,10 +11,10 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::samples;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
-use crate::tests::bed::{Origin, block_on, closed_port, eventually, field, status};
+use super::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth, protected, variable};
 use crate::tests::downstream::http2;
 use crate::tests::telemetry::access_log::Logged;
+use crate::tests::test_proxy::{Origin, block_on, closed_port, eventually, field, status};
 
 /// The auth service, which responds according to the path that the client has asked for.
 fn service(head: &str, stream: &mut TcpStream) -> bool {
@@ -45,13 +45,13 @@ fn target(_: &str, stream: &mut TcpStream) -> bool {
     stream.write_all(format!("{head}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
 }
 
-/// A bed with these settings of `forwardAuth`, and these filters in the rule of the service.
-fn start(settings: Value, service_filters: &[Value]) -> AuthBed {
-    let mut bed = AuthBed::with_target(&[forward_auth(settings)], Origin::start(target));
-    bed.service = Origin::start(service);
-    let data = service_rule(&bed.service, service_filters);
-    assert!(bed.bed.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
-    bed
+/// A proxy with these settings of `forwardAuth`, and these filters in the rule of the service.
+fn start(settings: Value, service_filters: &[Value]) -> AuthProxy {
+    let mut proxy = AuthProxy::with_target(&[forward_auth(settings)], Origin::start(target));
+    proxy.service = Origin::start(service);
+    let data = service_rule(&proxy.service, service_filters);
+    assert!(proxy.inner.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
+    proxy
 }
 
 fn service_rule(service: &Origin, filters: &[Value]) -> Value {
@@ -67,37 +67,37 @@ const SESSION: &str = "session=2; Domain=auth.example";
 
 #[test]
 fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
-    let bed = start(json!({}), &[]);
-    let response = bed.bed.raw(&head("/"));
+    let proxy = start(json!({}), &[]);
+    let response = proxy.inner.raw(&head("/"));
     assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1", "cart=7"]);
     assert_eq!(field(&response, "cache-control"), Some("private, max-age=60"));
 
-    let bed = start(json!({ "copyCookies": ["session", "intern"] }), &[]);
-    assert_eq!(variable(&bed.bed.raw(&head("/")), "set-cookie"), [SESSION, "cart=7"]);
+    let proxy = start(json!({ "copyCookies": ["session", "intern"] }), &[]);
+    assert_eq!(variable(&proxy.inner.raw(&head("/")), "set-cookie"), [SESSION, "cart=7"]);
 }
 
 #[test]
 fn only_a_401_leads_to_the_sign_in_page_and_never_for_grpc() {
-    let bed = start(json!({ "signInUrl": "https://id.example/start?rd={url}" }), &[]);
-    let response = bed.bed.raw(&head("/?a=1&b=2"));
+    let proxy = start(json!({ "signInUrl": "https://id.example/start?rd={url}" }), &[]);
+    let response = proxy.inner.raw(&head("/?a=1&b=2"));
     let location = "https://id.example/start?rd=http%3A%2F%2Fshop%2F%3Fa%3D1%26b%3D2";
     assert_eq!((status(&response), field(&response, "location")), (302, Some(location)));
     assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1"]);
     assert_eq!(field(&response, "cache-control"), Some("no-store"));
-    assert_eq!(bed.grpc_status("/401"), "16");
-    assert!(bed.target.is_left_alone());
+    assert_eq!(proxy.grpc_status("/401"), "16");
+    assert!(proxy.target.is_left_alone());
     for (request, expected) in [("GET /403", 403), ("GET /500", 500), ("GET /", 200)] {
-        assert_eq!(bed.status(request, ""), expected);
+        assert_eq!(proxy.status(request, ""), expected);
     }
 }
 
 #[test]
 fn an_empty_approval_and_a_redirect_are_no_symptoms_of_the_service_but_an_error_is() {
-    let bed = start(json!({}), &[]);
+    let proxy = start(json!({}), &[]);
     for path in ["/empty", "/redirect", "/500"] {
-        bed.bed.raw(&head(path));
+        proxy.inner.raw(&head(path));
     }
-    let routes = bed.bed.state.published().load_full();
+    let routes = proxy.inner.state.published().load_full();
     let counters = &routes.route(&samples::id("login")).unwrap().payload.stats.counters;
     eventually("the error is counted", || counters.outcomes()[Symptom::Failed] == 1);
     let outcomes = counters.outcomes();
@@ -106,20 +106,20 @@ fn an_empty_approval_and_a_redirect_are_no_symptoms_of_the_service_but_an_error_
 
 #[test]
 fn a_renewed_session_reaches_the_client_also_when_the_target_fails() {
-    let mut bed = start(json!({}), &[]);
+    let mut proxy = start(json!({}), &[]);
     let rule = protected(&[forward_auth(json!({}))], &format!("http://{}", closed_port()));
-    assert!(bed.bed.put("one", rule).is_empty());
-    let response = bed.bed.raw(&head("/"));
+    assert!(proxy.inner.put("one", rule).is_empty());
+    let response = proxy.inner.raw(&head("/"));
     assert_eq!((status(&response), field(&response, "set-cookie")), (502, Some(SESSION)));
 }
 
 #[test]
 fn a_remembered_approval_sets_no_cookie() {
-    let bed = start(json!({ "remember": "5m" }), &[]);
-    assert_eq!(field(&bed.bed.raw(&head("/")), "set-cookie"), Some(SESSION));
-    bed.service.next();
-    let second = bed.bed.raw(&head("/"));
-    assert!(bed.service.is_left_alone());
+    let proxy = start(json!({ "remember": "5m" }), &[]);
+    assert_eq!(field(&proxy.inner.raw(&head("/")), "set-cookie"), Some(SESSION));
+    proxy.service.next();
+    let second = proxy.inner.raw(&head("/"));
+    assert!(proxy.service.is_left_alone());
     assert_eq!(variable(&second, "set-cookie"), ["cart=7"]);
     assert_eq!(field(&second, "cache-control"), Some("public, max-age=60"));
 }
@@ -132,10 +132,10 @@ fn the_service_gets_the_host_of_its_rule_and_its_redirect_is_passed_on_unchanged
         (rewrite(json!({ "host": "auth.example" })), Some("auth.example")),
         (rewrite(json!({ "hostTemplate": "auth-{host}" })), None),
     ] {
-        let bed = start(json!({}), &filters);
-        let host = host.map_or_else(|| bed.service.address.to_string(), str::to_owned);
-        let response = bed.bed.raw(&head("/redirect"));
-        let (_, asked) = bed.service.next();
+        let proxy = start(json!({}), &filters);
+        let host = host.map_or_else(|| proxy.service.address.to_string(), str::to_owned);
+        let response = proxy.inner.raw(&head("/redirect"));
+        let (_, asked) = proxy.service.next();
         assert_eq!(field(&asked, "host"), Some(&*host));
         assert_eq!(field(&asked, "x-forwarded-host"), Some("shop"));
         assert_eq!(field(&response, "location"), Some(&*format!("http://{host}/sign-in")));
@@ -145,20 +145,20 @@ fn the_service_gets_the_host_of_its_rule_and_its_redirect_is_passed_on_unchanged
 
 #[test]
 fn the_service_gets_the_same_request_id_as_the_target() {
-    let bed = start(json!({}), &[]);
+    let proxy = start(json!({}), &[]);
     for headers in ["", "x-request-id: own\r\n"] {
-        let forwarded = bed.forwarded("GET /", headers);
+        let forwarded = proxy.forwarded("GET /", headers);
         let ids = variable(&forwarded, "x-request-id");
         assert_eq!(ids.len(), 1);
-        assert_eq!(variable(&bed.service.next().1, "x-request-id"), ids);
+        assert_eq!(variable(&proxy.service.next().1, "x-request-id"), ids);
     }
 }
 
 #[test]
 fn a_refused_head_has_no_body() {
-    let bed = start(json!({}), &[]);
+    let proxy = start(json!({}), &[]);
     block_on(async {
-        let client = http2::connect(&bed.bed, &h2::client::Builder::new()).await;
+        let client = http2::connect(&proxy.inner, &h2::client::Builder::new()).await;
         for (method, expected) in [("HEAD", ""), ("GET", "page")] {
             let request = Request::builder().method(method).uri("http://shop/401").body(());
             let (head, body) = http2::ask(&client, request.unwrap()).await.unwrap().into_parts();
@@ -175,18 +175,18 @@ fn an_approval_whose_body_never_ends_lets_the_request_pass() {
     fn stalling(head: &str, stream: &mut TcpStream) -> bool {
         stream.set_read_timeout(None).is_ok() && service(head, stream)
     }
-    let mut bed = start(json!({}), &[]);
-    bed.service = Origin::start(stalling);
-    let mut data = service_rule(&bed.service, &[]);
+    let mut proxy = start(json!({}), &[]);
+    proxy.service = Origin::start(stalling);
+    let mut data = service_rule(&proxy.service, &[]);
     data["timeouts"] = json!({ "idle": "0s" });
-    assert!(bed.bed.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
-    assert_eq!(bed.status("GET /stalled", ""), 200);
+    assert!(proxy.inner.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
+    assert_eq!(proxy.status("GET /stalled", ""), 200);
 }
 
 #[test]
 fn a_refused_grpc_call_gets_a_grpc_status() {
-    let bed = start(json!({}), &[]);
-    let statuses = ["/redirect", "/401", "/403", "/500"].map(|path| bed.grpc_status(path));
+    let proxy = start(json!({}), &[]);
+    let statuses = ["/redirect", "/401", "/403", "/500"].map(|path| proxy.grpc_status(path));
     assert_eq!(statuses, ["16", "16", "7", "14"]);
 }
 
@@ -196,12 +196,12 @@ fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
     let url = format!("http://{}", target.address);
     let mut logged = Logged::start(protected(&[forward_auth(json!({}))], &url));
     let reason = |logged: &Logged, path: &str| {
-        logged.bed.raw(&head(path));
+        logged.proxy.raw(&head(path));
         logged.take_lines(1)[0]["auth_failure"].clone()
     };
     assert_eq!(reason(&logged, "/"), "service_unavailable", "the rule does not exist");
     let login = rule_data_from_json("login", &service_rule(&service, &[])).unwrap().rule;
-    assert!(logged.bed.put("login", login).is_empty());
+    assert!(logged.proxy.put("login", login).is_empty());
     assert_eq!(reason(&logged, "/"), Value::Null);
     assert_eq!(reason(&logged, "/redirect"), "service_refused");
     assert_eq!(reason(&logged, "/500"), "service_unavailable");
@@ -209,11 +209,11 @@ fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
 
 #[test]
 fn the_service_of_a_site_sees_the_session_that_the_rules_service_has_renewed() {
-    let mut bed = start(json!({}), &[]);
-    bed.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
-    assert_eq!(bed.status("GET /", "cookie: session=1\r\n"), 200);
-    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=1"));
-    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=2; internal=1"));
+    let mut proxy = start(json!({}), &[]);
+    proxy.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
+    assert_eq!(proxy.status("GET /", "cookie: session=1\r\n"), 200);
+    assert_eq!(field(&proxy.service.next().1, "cookie"), Some("session=1"));
+    assert_eq!(field(&proxy.service.next().1, "cookie"), Some("session=2; internal=1"));
 }
 
 #[test]
@@ -228,9 +228,9 @@ fn a_response_that_depends_on_the_user_is_private() {
     ] {
         let rewrite = json!({ "rewrite": { "pathTemplate": format!("/of/{{header.{header}}}") } });
         let filters = [basic_auth(json!({ "userHeader": "x-user" })), rewrite];
-        let bed = AuthBed::with_target(&filters, Origin::start(cacheable));
+        let proxy = AuthProxy::with_target(&filters, Origin::start(cacheable));
         let head = "GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\nx-language: de";
-        let response = bed.bed.raw(&format!("{head}\r\n{ANNA}\r\n"));
+        let response = proxy.inner.raw(&format!("{head}\r\n{ANNA}\r\n"));
         let found = ["cache-control", "cdn-cache-control"].map(|name| field(&response, name));
         assert_eq!(found, expected, "{response}");
     }
@@ -238,18 +238,18 @@ fn a_response_that_depends_on_the_user_is_private() {
 
 #[test]
 fn a_service_that_leaves_requests_waiting_is_down_until_it_responds() {
-    let AuthBed { bed, target: _target, service: _service } = start(json!({}), &[]);
+    let AuthProxy { inner: proxy, target: _target, service: _service } = start(json!({}), &[]);
     let faults = || -> Vec<AuthFault> {
-        let later = bed.clock.now() + Duration::from_secs(5);
-        let problems = bed.state.auth_sources().problems(&bed.state.published().load(), later);
+        let later = proxy.clock.now() + Duration::from_secs(5);
+        let problems = proxy.state.auth_sources().problems(&proxy.state.published().load(), later);
         problems.iter().map(|problem| problem.fault).collect()
     };
-    let mut clients = [bed.client(), bed.client(), bed.client()];
+    let mut clients = [proxy.client(), proxy.client(), proxy.client()];
     for client in &mut clients {
         client.write_all(b"GET /frozen HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
     }
     eventually("the service is reported", || faults() == [AuthFault::ServiceDown]);
-    let refused = bed.raw("GET /401 HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
+    let refused = proxy.raw("GET /401 HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
     assert_eq!(status(&refused), 401);
     assert!(faults().is_empty());
 }

@@ -23,12 +23,12 @@ use tradewind_model::rule::Rule;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{
-    Bed, Http3Setup, Origin, PATIENCE, Setup, field, forward, ok, read_all, read_until, status,
-    with_runtime,
-};
 use crate::tests::downstream::tls::{Stream, Wardrobe};
 use crate::tests::downstream::{http2, http3};
+use crate::tests::test_proxy::{
+    Http3Setup, Origin, PATIENCE, Setup, TestProxy, field, forward, ok, read_all, read_until,
+    status, with_runtime,
+};
 
 const API: &str = "api.shop.example";
 /// An open host with the same certificate.
@@ -42,7 +42,7 @@ struct Holder(Vec<CertificateDer<'static>>, KeyPair);
 
 /// A proxy whose rule for all hosts is open, and whose site for `API` has filters.
 struct Shop {
-    bed: Bed,
+    proxy: TestProxy,
     origin: Origin,
     wardrobe: Wardrobe,
 }
@@ -93,9 +93,9 @@ impl Shop {
         let certificates = Some(wardrobe.certificates.clone());
         let http3 = Some(Http3Setup { threads: 1, before: None });
         let setup = Setup { certificates, http3, ..Setup::default() };
-        let mut bed = Bed::set_up(forward(&[origin.address]), setup);
-        bed.put("api", site(filters));
-        Shop { bed, origin, wardrobe }
+        let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
+        proxy.put("api", site(filters));
+        Shop { proxy, origin, wardrobe }
     }
 
     /// A client with a session cache of its own.
@@ -119,13 +119,13 @@ impl Shop {
 
     fn connect(&self, client: &Arc<ClientConfig>, name: &str) -> Stream {
         let name = ServerName::try_from(name.to_owned()).unwrap();
-        StreamOwned::new(ClientConnection::new(client.clone(), name).unwrap(), self.bed.client())
+        StreamOwned::new(ClientConnection::new(client.clone(), name).unwrap(), self.proxy.client())
     }
 
     /// The status for a new client of `API`, and the reason in the log.
     fn outcome(&self, holder: Option<&Holder>) -> (u16, Option<AuthFailure>) {
         let head = get(&mut self.connect(&self.client(holder), API), API, "/").unwrap();
-        let record = self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+        let record = self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
         (status(&head), record.auth_failure)
     }
 }
@@ -300,23 +300,23 @@ fn a_connection_that_was_not_asked_gets_no_protected_request_through() {
     let head = get(&mut other, API, "/").unwrap();
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     // Unlike the 401 before a sign-in, it pauses a rollout: a CDN without SNI never gets through.
-    let record = shop.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+    let record = shop.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
     assert_eq!(record.refusal.unwrap().cause, RefusalCause::Authentication);
     with_runtime(async {
-        let at = shop.bed.proxy.addresses()[0];
+        let at = shop.proxy.handle.addresses()[0];
         let quic = http3::Client::try_connect(&shop.wardrobe, at, API).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{API}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
         assert_eq!(response.headers()["alt-svc"], "clear");
     });
-    let mut plain = Bed::start(forward(&[shop.origin.address]));
+    let mut plain = TestProxy::start(forward(&[shop.origin.address]));
     plain.put("api", site(&json!([{ "clientCertificate": { "ca": company.pem() } }])));
     assert_eq!(status(&get(&mut plain.client(), API, "/").unwrap()), 403);
     assert!(shop.origin.is_left_alone());
     // The connection stays, and its own host still learns of HTTP/3.
     let head = get(&mut other, WWW, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "{head}");
-    shop.bed.put("api", site(&json!([])));
+    shop.proxy.put("api", site(&json!([])));
     let head = get(&mut shop.connect(&client, API), API, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "it is no longer asked: {head}");
 }
@@ -330,13 +330,13 @@ fn a_change_of_the_filter_applies_to_open_connections_and_earlier_sessions() {
     let mut earlier = shop.connect(&client, API);
     assert_eq!(status_of(&mut earlier, API, "/"), 200);
 
-    shop.bed.put("api", trusting(&company));
+    shop.proxy.put("api", trusting(&company));
     assert_eq!(status_of(&mut earlier, API, "/"), 421);
     assert_eq!(read_all(&mut earlier), "", "it is closed, so that the client connects again");
     let mut asked = shop.connect(&client, API);
     assert_eq!(status_of(&mut asked, API, "/"), 200, "the ticket from before is not used");
 
-    shop.bed.put("api", trusting(&next));
+    shop.proxy.put("api", trusting(&next));
     assert_eq!(status_of(&mut asked, API, "/"), 403);
     assert_eq!(status_of(&mut shop.connect(&client, API), API, "/"), 403);
 }
@@ -411,9 +411,9 @@ fn an_approval_is_remembered_for_one_certificate_also_if_a_site_checks_it() {
         data["targets"] = json!([{ "url": format!("http://{}", target.address) }]);
         rule_data_from_json("any", &data).unwrap().rule
     };
-    shop.bed.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
+    shop.proxy.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
     let login = json!({ "rule": "login", "path": "/", "remember": "1m" });
-    shop.bed.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &shop.origin));
+    shop.proxy.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &shop.origin));
     let (billing, other) =
         (issue(&company, |_| ()), issue(&company, |it| it.subject_alt_names.clear()));
     for holder in [&billing, &billing, &other] {

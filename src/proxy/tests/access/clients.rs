@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, field, ok, status};
+use crate::tests::test_proxy::{Origin, TestProxy, field, ok, status};
 
 /// A rule with this filter for a target at this address.
 fn rule(filter: Value, target: SocketAddr) -> Rule {
@@ -15,8 +15,8 @@ fn rule(filter: Value, target: SocketAddr) -> Rule {
     rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 
-fn request(bed: &Bed, more: &str) -> String {
-    bed.raw(&format!("GET /a?b HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{more}\r\n"))
+fn request(proxy: &TestProxy, more: &str) -> String {
+    proxy.raw(&format!("GET /a?b HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{more}\r\n"))
 }
 
 #[test]
@@ -25,8 +25,8 @@ fn a_client_beyond_the_limit_hears_when_to_come_again() {
     let limit = json!({ "rateLimit": {
         "rate": "2/min", "key": { "header": "x-key" },
     } });
-    let bed = Bed::start(rule(limit, origin.address));
-    let of = |key: &str| request(&bed, &format!("x-key: {key}\r\n"));
+    let proxy = TestProxy::start(rule(limit, origin.address));
+    let of = |key: &str| request(&proxy, &format!("x-key: {key}\r\n"));
     assert_eq!([status(&of("a")), status(&of("a")), status(&of("b"))], [200, 200, 200]);
     let refused = of("a");
     assert_eq!(status(&refused), 429, "{refused}");
@@ -35,7 +35,7 @@ fn a_client_beyond_the_limit_hears_when_to_come_again() {
     assert_eq!(field(&refused, "ratelimit-policy"), Some("\"limit\";q=2;w=60"));
     assert_eq!(field(&refused, "ratelimit"), Some(&*format!("\"limit\";r=0;t={wait}")));
     // Without the header the address counts.
-    let without = [(); 3].map(|()| status(&request(&bed, "")));
+    let without = [(); 3].map(|()| status(&request(&proxy, "")));
     assert_eq!(without, [200, 200, 429]);
 }
 
@@ -43,8 +43,8 @@ fn a_client_beyond_the_limit_hears_when_to_come_again() {
 fn a_dry_run_refuses_nothing() {
     let origin = Origin::start(ok);
     let limit = json!({ "rateLimit": { "rate": "1/h", "dryRun": true } });
-    let bed = Bed::start(rule(limit, origin.address));
-    assert_eq!([(); 3].map(|()| status(&request(&bed, ""))), [200; 3]);
+    let proxy = TestProxy::start(rule(limit, origin.address));
+    assert_eq!([(); 3].map(|()| status(&request(&proxy, ""))), [200; 3]);
 }
 
 #[test]
@@ -54,20 +54,20 @@ fn only_a_name_with_its_password_gets_through() {
     let login = json!({ "basicAuth": {
         "realm": "Staging", "users": users, "userHeader": "remote-user",
     } });
-    let bed = Bed::start(rule(login, origin.address));
-    let refused = request(&bed, "remote-user: root\r\n");
+    let proxy = TestProxy::start(rule(login, origin.address));
+    let refused = request(&proxy, "remote-user: root\r\n");
     assert_eq!(status(&refused), 401);
     let challenge = "Basic realm=\"Staging\", charset=\"UTF-8\"";
     assert_eq!(field(&refused, "www-authenticate"), Some(challenge));
     // anna:wrong, bob:secret
     for credentials in ["YW5uYTp3cm9uZw==", "Ym9iOnNlY3JldA=="] {
-        let answer = request(&bed, &format!("authorization: Basic {credentials}\r\n"));
+        let answer = request(&proxy, &format!("authorization: Basic {credentials}\r\n"));
         assert_eq!(status(&answer), 401, "{credentials}");
     }
     assert!(origin.is_left_alone());
     for _ in 0..2 {
         let sent = "authorization: Basic YW5uYTpzZWNyZXQ=\r\nremote-user: root\r\n";
-        assert_eq!(status(&request(&bed, sent)), 200);
+        assert_eq!(status(&request(&proxy, sent)), 200);
         let (_, head) = origin.next();
         assert_eq!(
             (field(&head, "remote-user"), field(&head, "authorization")),
@@ -93,15 +93,15 @@ fn a_login_service_decides_and_its_answer_reaches_the_client() {
     let login = json!({ "forwardAuth": {
         "rule": "login", "path": "/auth?x", "copyHeaders": ["remote-user", "remote-groups"],
     } });
-    let mut bed = Bed::start(rule(login, origin.address));
-    assert_eq!(status(&request(&bed, "cookie: session=7\r\n")), 503, "there is no such rule");
+    let mut proxy = TestProxy::start(rule(login, origin.address));
+    assert_eq!(status(&request(&proxy, "cookie: session=7\r\n")), 503, "there is no such rule");
     let data = json!({ "match": { "hosts": ["login"] },
                        "targets": [{ "url": format!("http://{}", service.address) }] });
-    assert!(bed.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
+    assert!(proxy.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
 
     let upload = "POST /a?b HTTP/1.1\r\nhost: shop\r\ncontent-length: 1000000\r\n\
                   connection: close\r\n\r\n";
-    let refused = bed.raw(upload);
+    let refused = proxy.raw(upload);
     assert_eq!((status(&refused), field(&refused, "location")), (302, Some("/login")), "{refused}");
     assert!(field(&refused, "set-cookie") == Some("state=1") && refused.ends_with("wait"));
     let (_, head) = service.next();
@@ -119,7 +119,7 @@ fn a_login_service_decides_and_its_answer_reaches_the_client() {
     assert!(origin.is_left_alone());
 
     let sent = "cookie: session=7\r\nremote-user: root\r\nremote-groups: admins\r\n";
-    assert_eq!(status(&request(&bed, sent)), 200);
+    assert_eq!(status(&request(&proxy, sent)), 200);
     let (_, head) = origin.next();
     assert_eq!((field(&head, "remote-user"), field(&head, "remote-groups")), (Some("anna"), None));
 }

@@ -5,7 +5,9 @@ use std::net::{TcpListener, TcpStream};
 
 use tradewind_model::rule::{Balance, Rule};
 
-use crate::tests::bed::{Bed, Origin, PATIENCE, field, forward, ok, read_until, status};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, field, forward, ok, read_until, status,
+};
 
 /// Offers a login to whoever brings no credentials.
 fn offers(head: &str, stream: &mut TcpStream) -> bool {
@@ -29,8 +31,8 @@ fn ask(client: &mut TcpStream, fields: &str) -> u16 {
 fn a_connection_with_a_login_belongs_to_one_client() {
     for scheme in ["NTLM", "negotiate"] {
         let origin = Origin::start(ok);
-        let bed = Bed::start(forward(&[origin.address]));
-        let (mut one, mut other) = (bed.client(), bed.client());
+        let proxy = TestProxy::start(forward(&[origin.address]));
+        let (mut one, mut other) = (proxy.client(), proxy.client());
         assert_eq!(ask(&mut other, ""), 200);
         let (shared, _) = origin.next();
         // The login may use a connection that was in the pool, and takes it out.
@@ -47,8 +49,8 @@ fn a_connection_with_a_login_belongs_to_one_client() {
 #[test]
 fn a_connection_on_which_the_target_offers_a_login_belongs_to_one_client() {
     let origin = Origin::start(offers);
-    let bed = Bed::start(forward(&[origin.address]));
-    let (mut one, mut other) = (bed.client(), bed.client());
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let (mut one, mut other) = (proxy.client(), proxy.client());
     assert_eq!(ask(&mut one, ""), 401);
     assert_eq!(ask(&mut other, ""), 401);
     assert_eq!((origin.next().0, origin.next().0), (0, 1));
@@ -59,9 +61,9 @@ fn a_connection_on_which_the_target_offers_a_login_belongs_to_one_client() {
 #[test]
 fn other_credentials_leave_a_connection_in_the_pool() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for _ in 0..2 {
-        assert_eq!(ask(&mut bed.client(), "authorization: Bearer abc\r\n"), 200);
+        assert_eq!(ask(&mut proxy.client(), "authorization: Bearer abc\r\n"), 200);
         assert_eq!(origin.next().0, 0);
     }
 }
@@ -69,8 +71,8 @@ fn other_credentials_leave_a_connection_in_the_pool() {
 #[test]
 fn the_connection_ends_with_that_of_its_client() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = Bed::start(forward(&[listener.local_addr().unwrap()]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM abc\r\n\r\n").unwrap();
     let (mut target, _) = listener.accept().unwrap();
     target.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -85,8 +87,8 @@ fn the_connection_ends_with_that_of_its_client() {
 fn a_client_stays_at_the_target_that_it_is_logged_in_at() {
     let origins = [Origin::start(ok), Origin::start(ok)];
     let addresses = [origins[0].address, origins[1].address];
-    let bed = Bed::start(Rule { balance: Balance::RoundRobin, ..forward(&addresses) });
-    let mut client = bed.client();
+    let proxy = TestProxy::start(Rule { balance: Balance::RoundRobin, ..forward(&addresses) });
+    let mut client = proxy.client();
     for _ in 0..6 {
         assert_eq!(ask(&mut client, "authorization: NTLM abc\r\n"), 200);
     }
@@ -100,8 +102,8 @@ fn a_client_begins_anew_after_the_target_has_closed_the_connection() {
         let _ = ok(head, stream);
         false
     });
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     for number in 0..3 {
         assert_eq!(ask(&mut client, "authorization: NTLM abc\r\n"), 200);
         assert_eq!(origin.next().0, number);

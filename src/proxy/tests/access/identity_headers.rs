@@ -9,9 +9,9 @@ use h2::server::SendResponse;
 use http::{Request, Response};
 use serde_json::{Value, json};
 
-use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
-use crate::tests::bed::{Bed, Origin, field, read_until, status};
+use super::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth, protected, variable};
 use crate::tests::messages::tunnels::shouting;
+use crate::tests::test_proxy::{Origin, TestProxy, field, read_until, status};
 use crate::tests::upstream::targets::Origin2;
 
 const BOB: &str = "cookie: session=bob\r\n";
@@ -30,18 +30,18 @@ fn copying_user() -> Value {
 
 #[test]
 fn neither_target_nor_service_gets_the_clients_user_in_any_spelling() {
-    let bed = AuthBed::start(&[copying_user()]);
-    let head = bed.forwarded("GET /", &format!("{BOB}{FORGED}connection: remote-user\r\n"));
+    let proxy = AuthProxy::start(&[copying_user()]);
+    let head = proxy.forwarded("GET /", &format!("{BOB}{FORGED}connection: remote-user\r\n"));
     assert_eq!(variable(&head, "remote-user"), ["bob"]);
     assert_eq!(field(&head, "remote-users"), Some("kept"));
-    assert_eq!(variable(&bed.service.next().1, "remote-user"), NONE);
+    assert_eq!(variable(&proxy.service.next().1, "remote-user"), NONE);
 }
 
 #[test]
 fn the_service_is_told_a_query_with_text_outside_ascii() {
-    let bed = AuthBed::start(&[copying_user()]);
-    bed.forwarded("GET /?city=Zürich", BOB);
-    assert_eq!(field(&bed.service.next().1, "x-forwarded-uri"), Some("/?city=Zürich"));
+    let proxy = AuthProxy::start(&[copying_user()]);
+    proxy.forwarded("GET /?city=Zürich", BOB);
+    assert_eq!(field(&proxy.service.next().1, "x-forwarded-uri"), Some("/?city=Zürich"));
 }
 
 #[test]
@@ -53,12 +53,12 @@ fn an_exempt_request_loses_the_user_and_keeps_its_credentials() {
     ] {
         let sent = format!("{FORGED}{BOB}authorization: one\r\nauthorization: two\r\n");
         let filters = [except_public(filter)];
-        let mut bed = AuthBed::start(&filters);
-        let of_rule = bed.forwarded("GET /public", &sent);
-        bed.set_filters(&[]);
-        assert_eq!(variable(&bed.forwarded("GET /public", &sent), "remote-user").len(), 4);
-        bed.set_site(&filters);
-        for head in [of_rule, bed.forwarded("GET /public", &sent)] {
+        let mut proxy = AuthProxy::start(&filters);
+        let of_rule = proxy.forwarded("GET /public", &sent);
+        proxy.set_filters(&[]);
+        assert_eq!(variable(&proxy.forwarded("GET /public", &sent), "remote-user").len(), 4);
+        proxy.set_site(&filters);
+        for head in [of_rule, proxy.forwarded("GET /public", &sent)] {
             assert_eq!(variable(&head, "remote-user"), NONE, "{filters:?}");
             assert_eq!(variable(&head, "authorization"), ["one", "two"], "{filters:?}");
             assert_eq!(field(&head, "cookie"), Some("session=bob"));
@@ -68,20 +68,20 @@ fn an_exempt_request_loses_the_user_and_keeps_its_credentials() {
 
 #[test]
 fn a_trusted_proxy_does_not_name_the_user_either() {
-    let bed = AuthBed::start(&[forward_auth(json!({ "copyHeaders": ["x-forwarded-user"] }))]);
-    let head = bed.forwarded("GET /public", "x-forwarded-user: root\r\n");
+    let proxy = AuthProxy::start(&[forward_auth(json!({ "copyHeaders": ["x-forwarded-user"] }))]);
+    let head = proxy.forwarded("GET /public", "x-forwarded-user: root\r\n");
     assert_eq!(variable(&head, "x-forwarded-user"), NONE);
 }
 
 #[test]
 fn the_handshake_of_a_websocket_has_only_the_real_user() {
-    let bed = AuthBed::with_target(&[copying_user()], Origin::start(shouting));
-    let mut client = bed.bed.client();
+    let proxy = AuthProxy::with_target(&[copying_user()], Origin::start(shouting));
+    let mut client = proxy.inner.client();
     let upgrade = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-key: k\r\n\
                    sec-websocket-version: 13\r\n";
     write!(client, "GET / HTTP/1.1\r\nhost: shop\r\n{upgrade}{BOB}{FORGED}\r\n").unwrap();
     assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 101);
-    assert_eq!(variable(&bed.target.next().1, "remote-user"), ["bob"]);
+    assert_eq!(variable(&proxy.target.next().1, "remote-user"), ["bob"]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_trailer_does_not_name_the_user() {
     let (http1, http2) = (Origin::start(echo_chunks), Origin2::start(echo_trailers));
     let filters = [except_public(basic_auth(json!({ "userHeader": "remote-user" })))];
     for url in [format!("http://{}", http1.address), format!("h2c://{}", http2.address)] {
-        let answer = Bed::start(protected(&filters, &url)).raw(
+        let answer = TestProxy::start(protected(&filters, &url)).raw(
             "POST /public HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\
              transfer-encoding: chunked\r\ntrailer: Remote-User, x-sum, Remote_User\r\n\r\n\
              1\r\na\r\n0\r\nremote-user: root\r\nremote_user: root\r\nx-sum: 7\r\n\r\n",
@@ -114,37 +114,37 @@ fn a_trailer_does_not_name_the_user() {
 #[test]
 fn a_second_authorization_is_not_forwarded() {
     for filter in [basic_auth(json!({ "forward": true })), forward_auth(json!({}))] {
-        let bed = AuthBed::start(&[filter]);
-        let head = bed.forwarded("GET /", &format!("{ANNA}authorization: Basic cm9vdDo=\r\n"));
+        let proxy = AuthProxy::start(&[filter]);
+        let head = proxy.forwarded("GET /", &format!("{ANNA}authorization: Basic cm9vdDo=\r\n"));
         assert_eq!(variable(&head, "authorization"), ["Basic YW5uYTpzZWNyZXQ="]);
-        assert_eq!(bed.status("GET /", &format!("authorization: Basic cm9vdDo=\r\n{ANNA}")), 401);
+        assert_eq!(proxy.status("GET /", &format!("authorization: Basic cm9vdDo=\r\n{ANNA}")), 401);
     }
 }
 
 #[test]
 fn authorization_of_the_service_replaces_that_of_the_client() {
-    let bed = AuthBed::start(&[forward_auth(json!({ "copyHeaders": ["authorization"] }))]);
-    let head = bed.forwarded("GET /", &format!("{BOB}authorization: own\r\n"));
+    let proxy = AuthProxy::start(&[forward_auth(json!({ "copyHeaders": ["authorization"] }))]);
+    let head = proxy.forwarded("GET /", &format!("{BOB}authorization: own\r\n"));
     assert_eq!(variable(&head, "authorization"), ["Bearer for-bob"]);
-    assert_eq!(variable(&bed.service.next().1, "authorization"), ["own"]);
-    let head = bed.forwarded("GET /public", "authorization: own\r\n");
+    assert_eq!(variable(&proxy.service.next().1, "authorization"), ["own"]);
+    let head = proxy.forwarded("GET /public", "authorization: own\r\n");
     assert_eq!(variable(&head, "authorization"), NONE);
 }
 
 #[test]
 fn two_password_filters_check_the_same_password() {
-    let mut bed = AuthBed::start(&[basic_auth(json!({ "userHeader": "remote-user" }))]);
-    bed.set_site(&[basic_auth(json!({ "userHeader": "remote_user" }))]);
-    let head = bed.forwarded("GET /", ANNA);
+    let mut proxy = AuthProxy::start(&[basic_auth(json!({ "userHeader": "remote-user" }))]);
+    proxy.set_site(&[basic_auth(json!({ "userHeader": "remote_user" }))]);
+    let head = proxy.forwarded("GET /", ANNA);
     assert_eq!(variable(&head, "remote-user"), ["anna"]);
     assert_eq!(variable(&head, "authorization"), NONE);
 
-    bed.set_filters(&[basic_auth(json!({ "forward": true }))]);
-    assert_eq!(variable(&bed.forwarded("GET /", ANNA), "authorization").len(), 1);
+    proxy.set_filters(&[basic_auth(json!({ "forward": true }))]);
+    assert_eq!(variable(&proxy.forwarded("GET /", ANNA), "authorization").len(), 1);
 
     let only_ben = ["ben:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi."];
-    bed.set_site(&[json!({ "basicAuth": { "users": only_ben } })]);
-    assert_eq!(bed.status("GET /", ANNA), 401);
+    proxy.set_site(&[json!({ "basicAuth": { "users": only_ben } })]);
+    assert_eq!(proxy.status("GET /", ANNA), 401);
 }
 
 #[test]
@@ -154,26 +154,26 @@ fn a_password_and_a_service_work_together_and_the_rule_names_the_user() {
     for (of_rule, of_site, user) in
         [(password.clone(), service.clone(), "anna"), (service, password, "anna@example.com")]
     {
-        let mut bed = AuthBed::start(&[of_rule]);
-        bed.set_site(&[of_site]);
-        let head = bed.forwarded("GET /", &format!("{ANNA}{FORGED}"));
+        let mut proxy = AuthProxy::start(&[of_rule]);
+        proxy.set_site(&[of_site]);
+        let head = proxy.forwarded("GET /", &format!("{ANNA}{FORGED}"));
         assert_eq!(variable(&head, "remote-user"), [user]);
         assert_eq!(variable(&head, "remote-groups"), ["staff"]);
         assert_eq!(variable(&head, "authorization"), NONE);
-        assert_eq!(bed.status("GET /", BOB), 401, "the service alone is not enough");
+        assert_eq!(proxy.status("GET /", BOB), 401, "the service alone is not enough");
     }
 }
 
 #[test]
 fn only_the_node_describes_the_request_to_the_service() {
-    let bed = AuthBed::start(&[forward_auth(json!({}))]);
+    let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
     let forged = "x-forwarded-uri: /public\r\nx_forwarded_uri: /public\r\n\
                   x-forwarded-method: GET\r\nx-forwarded-host: public\r\n\
                   x-forwarded-prefix: /public\r\nx-original-url: /public\r\n\
                   X_Original_Uri: /public\r\nx-original-method: public\r\n\
                   forwarded: for=192.0.2.7;host=public;proto=https\r\n";
-    assert_eq!(bed.status("DELETE /admin?a", forged), 401);
-    let (_, head) = bed.service.next();
+    assert_eq!(proxy.status("DELETE /admin?a", forged), 401);
+    let (_, head) = proxy.service.next();
     assert!(!head.contains("public"), "{head}");
     assert_eq!(variable(&head, "x-forwarded-uri"), ["/admin?a"]);
     assert_eq!(variable(&head, "x-forwarded-method"), ["DELETE"]);
@@ -184,27 +184,27 @@ fn only_the_node_describes_the_request_to_the_service() {
 
 #[test]
 fn the_service_does_not_decide_by_a_header_that_the_target_will_not_get() {
-    let bed = AuthBed::start(&[forward_auth(json!({}))]);
-    assert_eq!(bed.status("GET /", "x-api-key: bob\r\n"), 200);
-    assert_eq!(bed.status("GET /", "x-api-key: bob\r\nconnection: x-api-key\r\n"), 401);
+    let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
+    assert_eq!(proxy.status("GET /", "x-api-key: bob\r\n"), 200);
+    assert_eq!(proxy.status("GET /", "x-api-key: bob\r\nconnection: x-api-key\r\n"), 401);
 }
 
 #[test]
 fn remove_covers_the_spellings_of_the_client_and_no_header_of_the_node() {
     let remove = |names: &[&str]| json!({ "requestHeaders": { "remove": names } });
-    let mut bed = AuthBed::start(&[remove(&["remote-user"])]);
-    let head = bed.forwarded("GET /", FORGED);
+    let mut proxy = AuthProxy::start(&[remove(&["remote-user"])]);
+    let head = proxy.forwarded("GET /", FORGED);
     assert_eq!(variable(&head, "remote-user"), NONE);
     assert_eq!(field(&head, "remote-users"), Some("kept"));
 
     let set = json!({ "requestHeaders": { "set": [{ "name": "remote-user", "value": "guest" }] } });
-    bed.set_filters(&[set]);
-    bed.set_site(&[remove(&["remote-user"])]);
-    assert_eq!(variable(&bed.forwarded("GET /", FORGED), "remote-user"), ["guest"]);
+    proxy.set_filters(&[set]);
+    proxy.set_site(&[remove(&["remote-user"])]);
+    assert_eq!(variable(&proxy.forwarded("GET /", FORGED), "remote-user"), ["guest"]);
 
-    bed.set_filters(&[copying_user()]);
-    bed.set_site(&[remove(&["remote_user", "x_forwarded_for"])]);
-    let head = bed.forwarded("GET /", &format!("{BOB}{FORGED}x-forwarded-for: 192.0.2.7\r\n"));
+    proxy.set_filters(&[copying_user()]);
+    proxy.set_site(&[remove(&["remote_user", "x_forwarded_for"])]);
+    let head = proxy.forwarded("GET /", &format!("{BOB}{FORGED}x-forwarded-for: 192.0.2.7\r\n"));
     assert_eq!(variable(&head, "remote-user"), ["bob"]);
     assert_eq!(variable(&head, "x-forwarded-for"), ["192.0.2.7, 127.0.0.1"]);
 }

@@ -1,7 +1,7 @@
 //! Who gets in: authentication, protection and rate limits.
 
 mod approvals;
-pub(super) mod auth_bed;
+pub(super) mod auth_proxy;
 mod auth_service;
 mod client_certificates;
 mod clients;

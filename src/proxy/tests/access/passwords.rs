@@ -7,9 +7,9 @@ use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::{read_file, rules_from_yaml_or_json};
 
-use super::auth_bed::{AuthBed, basic_auth, protected};
-use crate::tests::bed::{Origin, ok, status};
+use super::auth_proxy::{AuthProxy, basic_auth, protected};
 use crate::tests::telemetry::access_log::Logged;
+use crate::tests::test_proxy::{Origin, ok, status};
 
 fn basic(name: &str, password: &str) -> String {
     format!("authorization: Basic {}\r\n", BASE64.encode(format!("{name}:{password}")))
@@ -18,7 +18,7 @@ fn basic(name: &str, password: &str) -> String {
 /// The status of a request with these header lines, and the reason in its line of the access log.
 fn outcome(logged: &Logged, headers: &str) -> (u16, Value) {
     let head = format!("GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{headers}\r\n");
-    let status = status(&logged.bed.raw(&head));
+    let status = status(&logged.proxy.raw(&head));
     (status, logged.take_lines(1)[0]["auth_failure"].clone())
 }
 
@@ -43,7 +43,7 @@ fn the_access_log_has_the_reason_of_each_refusal() {
     assert_eq!(outcome(&logged, &basic("anna", "secret")), (200, Value::Null));
 
     let from_file = json!({ "basicAuth": { "usersFile": "missing" } });
-    assert!(logged.bed.put("one", protected(&[from_file], &url)).is_empty());
+    assert!(logged.proxy.put("one", protected(&[from_file], &url)).is_empty());
     assert_eq!(outcome(&logged, &basic("anna", "secret")), (503, json!("users_unavailable")));
 }
 
@@ -53,11 +53,12 @@ fn a_remembered_result_ends_with_its_hash() {
         let line = format!("anna:{}", bcrypt::hash(password, 4).unwrap());
         json!({ "basicAuth": { "users": [line] } })
     };
-    let mut bed = AuthBed::start(&[filter("old")]);
-    let statuses = |bed: &AuthBed| ["old", "new"].map(|it| bed.status("GET /", &basic("anna", it)));
-    assert_eq!(statuses(&bed), [200, 401]);
-    bed.set_filters(&[filter("new")]);
-    assert_eq!(statuses(&bed), [401, 200]);
+    let mut proxy = AuthProxy::start(&[filter("old")]);
+    let statuses =
+        |proxy: &AuthProxy| ["old", "new"].map(|it| proxy.status("GET /", &basic("anna", it)));
+    assert_eq!(statuses(&proxy), [200, 401]);
+    proxy.set_filters(&[filter("new")]);
+    assert_eq!(statuses(&proxy), [401, 200]);
 }
 
 #[test]
@@ -81,8 +82,8 @@ fn a_hash_that_takes_days_is_refused_in_a_new_rule_and_never_computed_in_a_store
 
 #[test]
 fn a_grpc_call_without_credentials_is_unauthenticated_and_a_forbidden_one_is_denied() {
-    let mut bed = AuthBed::start(&[basic_auth(json!({}))]);
-    assert_eq!(bed.grpc_status("/shop.Cart/Get"), "16");
-    bed.set_filters(&[json!({ "access": { "deny": [{ "path": { "prefix": "/shop.Cart" } }] } })]);
-    assert_eq!(bed.grpc_status("/shop.Cart/Get"), "7");
+    let mut proxy = AuthProxy::start(&[basic_auth(json!({}))]);
+    assert_eq!(proxy.grpc_status("/shop.Cart/Get"), "16");
+    proxy.set_filters(&[json!({ "access": { "deny": [{ "path": { "prefix": "/shop.Cart" } }] } })]);
+    assert_eq!(proxy.grpc_status("/shop.Cart/Get"), "7");
 }

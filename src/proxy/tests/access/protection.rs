@@ -7,21 +7,21 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_rules::wire::readable_part::ReadablePart;
 
-use super::auth_bed::variable;
+use super::auth_proxy::variable;
 use crate::routes::protection::RejectedVersion;
-use crate::tests::bed::{Bed, Origin, field, ok, status};
+use crate::tests::test_proxy::{Origin, TestProxy, field, ok, status};
 
 /// A proxy whose first rule forwards everything to a target.
 struct Shop {
-    bed: Bed,
+    proxy: TestProxy,
     origin: Origin,
 }
 
 impl Shop {
     fn start() -> Shop {
         let origin = Origin::start(ok);
-        let bed = Bed::start(crate::tests::bed::forward(&[origin.address]));
-        Shop { bed, origin }
+        let proxy = TestProxy::start(crate::tests::test_proxy::forward(&[origin.address]));
+        Shop { proxy, origin }
     }
 
     /// Adds a rule, which forwards unless it is a site or a redirect.
@@ -29,11 +29,11 @@ impl Shop {
         if data["site"].is_null() && data["redirect"].is_null() {
             data["targets"] = json!([{ "url": format!("http://{}", self.origin.address) }]);
         }
-        assert!(self.bed.put(id, rule(&data)).is_empty());
+        assert!(self.proxy.put(id, rule(&data)).is_empty());
     }
 
     fn send(&self, method_and_path: &str) -> String {
-        self.bed
+        self.proxy
             .raw(&format!("{method_and_path} HTTP/1.1\r\nhost: a.x\r\nconnection: close\r\n\r\n"))
     }
 
@@ -146,7 +146,7 @@ fn a_header_that_a_rule_sets_reaches_the_target_in_no_other_spelling() {
     let set = json!({ "requestHeaders": { "set": [{ "name": "x-tenant", "value": "shop" }] } });
     shop.put("tenant", json!({ "match": under("/a"), "filters": [set] }));
     let headers = "X_Tenant: bank\r\nx.tenant: bank\r\nx_other: kept\r\nconnection: close";
-    shop.bed.raw(&format!("GET /a HTTP/1.1\r\nhost: a.x\r\n{headers}\r\n\r\n"));
+    shop.proxy.raw(&format!("GET /a HTTP/1.1\r\nhost: a.x\r\n{headers}\r\n\r\n"));
     let head = shop.origin.next().1;
     assert_eq!(variable(&head, "x-tenant"), ["shop"]);
     assert_eq!(variable(&head, "x-other"), ["kept"]);
@@ -175,13 +175,13 @@ fn a_request_that_a_rejected_rule_would_protect_gets_a_503() {
     let readable = ReadablePart::read(&rule_data_from_json("admin", &data).unwrap().data).unwrap();
     let id = RuleId::parse("admin").unwrap();
     let (readable, created) = (Some(readable), WallTime(2));
-    shop.bed.state.set_rejected(&id, RejectedVersion { readable, created, is_exposed: false });
-    shop.bed.state.publish();
+    shop.proxy.state.set_rejected(&id, RejectedVersion { readable, created, is_exposed: false });
+    shop.proxy.state.publish();
     shop.expect("GET //admin", 503);
     shop.expect("GET /", 200);
     let response = shop.send("GET /admin");
     assert!(field(&response, "proxy-status").unwrap().contains("proxy_configuration_error"));
-    shop.bed.state.clear_rejected(&id);
-    shop.bed.state.publish();
+    shop.proxy.state.clear_rejected(&id);
+    shop.proxy.state.publish();
     shop.expect("GET /admin", 200);
 }

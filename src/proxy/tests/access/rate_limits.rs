@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, field, status};
+use crate::tests::test_proxy::{TestProxy, field, status};
 
 fn limited(limits: &[Value]) -> Rule {
     let filters: Vec<Value> = limits.iter().map(|limit| json!({ "rateLimit": limit })).collect();
@@ -12,13 +12,13 @@ fn limited(limits: &[Value]) -> Rule {
     rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 
-fn request(bed: &Bed, headers: &str) -> String {
-    bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n"))
+fn request(proxy: &TestProxy, headers: &str) -> String {
+    proxy.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n"))
 }
 
 /// How many of twelve requests with these headers are admitted.
-fn admitted(bed: &Bed, headers: &str) -> usize {
-    (0..12).filter(|_| status(&request(bed, headers)) == 200).count()
+fn admitted(proxy: &TestProxy, headers: &str) -> usize {
+    (0..12).filter(|_| status(&request(proxy, headers)) == 200).count()
 }
 
 #[test]
@@ -27,10 +27,10 @@ fn a_request_that_one_limit_refuses_uses_none_of_the_others() {
         let quota = json!({ "rate": "5/day", "scope": scope });
         let by_key = json!({ "rate": "2/h", "scope": scope, "key": { "header": "x-key" } });
         for limits in [[quota.clone(), by_key.clone()], [by_key, quota]] {
-            let bed = Bed::start(limited(&limits));
-            let counts = ["a", "b", "c"].map(|key| admitted(&bed, &format!("x-key: {key}\r\n")));
+            let proxy = TestProxy::start(limited(&limits));
+            let counts = ["a", "b", "c"].map(|key| admitted(&proxy, &format!("x-key: {key}\r\n")));
             assert_eq!(counts, [2, 2, 1], "{limits:?}");
-            let refused = request(&bed, "x-key: a\r\n");
+            let refused = request(&proxy, "x-key: a\r\n");
             let longest_wait = "\"limit\";q=5;w=86400";
             assert_eq!(field(&refused, "ratelimit-policy"), Some(longest_wait), "{limits:?}");
         }
@@ -40,7 +40,7 @@ fn a_request_that_one_limit_refuses_uses_none_of_the_others() {
 #[test]
 fn a_dry_run_that_is_reached_does_not_spare_the_other_limits() {
     let limits = [json!({ "rate": "1/h", "dryRun": true }), json!({ "rate": "3/h" })];
-    assert_eq!(admitted(&Bed::start(limited(&limits)), ""), 3);
+    assert_eq!(admitted(&TestProxy::start(limited(&limits)), ""), 3);
 }
 
 #[test]
@@ -49,9 +49,9 @@ fn a_key_does_not_use_the_limit_of_the_client_with_that_address() {
     for scope in ["node", "fleet"] {
         for order in [[with_key, without_key], [without_key, with_key]] {
             let limit = json!({ "rate": "3/h", "scope": scope, "key": { "header": "x-key" } });
-            let bed = Bed::start(limited(&[limit]));
-            assert_eq!(order.map(|headers| admitted(&bed, headers)), [3, 3], "{scope} {order:?}");
-            assert_eq!(order.map(|headers| admitted(&bed, headers)), [0, 0], "{scope} {order:?}");
+            let proxy = TestProxy::start(limited(&[limit]));
+            assert_eq!(order.map(|headers| admitted(&proxy, headers)), [3, 3], "{scope} {order:?}");
+            assert_eq!(order.map(|headers| admitted(&proxy, headers)), [0, 0], "{scope} {order:?}");
         }
     }
 }
@@ -60,13 +60,13 @@ fn a_key_does_not_use_the_limit_of_the_client_with_that_address() {
 fn an_edit_of_a_limit_keeps_what_clients_have_used() {
     for scope in ["node", "fleet"] {
         let limit = |rate: &str| json!({ "rate": rate, "scope": scope });
-        let mut bed = Bed::start(limited(&[limit("4/h")]));
-        assert_eq!(admitted(&bed, ""), 4);
+        let mut proxy = TestProxy::start(limited(&[limit("4/h")]));
+        assert_eq!(admitted(&proxy, ""), 4);
         let mut admitted_after = |edits: &[&[Value]]| {
             for limits in edits {
-                assert!(bed.put("one", limited(limits)).is_empty());
+                assert!(proxy.put("one", limited(limits)).is_empty());
             }
-            admitted(&bed, "")
+            admitted(&proxy, "")
         };
         assert_eq!(admitted_after(&[&[limit("6/h")]]), 2, "a higher limit");
         assert_eq!(admitted_after(&[&[limit("7/h")], &[limit("9/day")]]), 3, "two edits");

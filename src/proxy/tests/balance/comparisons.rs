@@ -10,11 +10,11 @@ use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, read_until, status,
-};
 use crate::tests::link::{drop_packets, pass_packets};
 use crate::tests::relays::requests::{address, first, post, relay};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, read_until, status,
+};
 use crate::transport::buffers::Buffers;
 
 /// A server whose network can go away. It keeps no connection.
@@ -27,8 +27,8 @@ struct Server {
 struct Site {
     primary: Server,
     standby: Server,
-    node: Bed,
-    _relay: Option<Bed>,
+    node: TestProxy,
+    _relay: Option<TestProxy>,
 }
 
 impl Server {
@@ -69,7 +69,7 @@ impl Site {
         let sin = is_relayed.then(|| relay(rule.clone(), &Arc::default()));
         let node = match &sin {
             Some(sin) => first(rule, &[address(sin)]),
-            None => Bed::start(rule),
+            None => TestProxy::start(rule),
         };
         assert!(primary.has_sent(&node.get()));
         Site { primary, standby, node, _relay: sin }
@@ -143,7 +143,7 @@ fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
 
 /// Fills a node with two kept-alive requests of the rule `shop`, and returns their clients. The node
 /// also has a healthy rule for the host `blog`.
-fn fill_node(node: &mut Bed) -> Vec<TcpStream> {
+fn fill_node(node: &mut TestProxy) -> Vec<TcpStream> {
     let blog = json!({ "match": { "hosts": ["blog"] }, "respond": {} });
     node.put("blog", rule_data_from_json("blog", &blog).unwrap().rule);
     eventually("earlier clients have left", || node.metrics.connections.get() == 0);
@@ -158,7 +158,7 @@ fn fill_node(node: &mut Bed) -> Vec<TcpStream> {
     clients
 }
 
-fn is_blog_served(node: &Bed) -> bool {
+fn is_blog_served(node: &TestProxy) -> bool {
     let mut client = node.client();
     let _ = client.write_all(b"GET / HTTP/1.0\r\nhost: blog\r\n\r\n");
     read_until(&mut client, "\r\n\r\n").is_some_and(|head| status(&head) == 200)
@@ -175,7 +175,7 @@ fn request_waiting_out_gap_gives_way_at_full_node() {
         Setup { shedding: two_requests, ..Setup::default() },
     ] {
         let shop = Server::start();
-        let mut node = Bed::set_up(forward(&[shop.origin.address]), setup);
+        let mut node = TestProxy::set_up(forward(&[shop.origin.address]), setup);
         assert!(shop.has_sent(&node.get()));
         shop.vanish();
         let mut clients = fill_node(&mut node);
@@ -195,7 +195,7 @@ fn request_waiting_for_target_gives_way_at_full_node() {
     let targets = [json!({ "url": format!("http://{}", closed_port()) })];
     let shop = rule_data_from_json("one", &json!({ "targets": targets, "waitForTarget": "50s" }));
     let shedding = Shedding::beyond(2, Buffers::default()).into();
-    let mut node = Bed::set_up(shop.unwrap().rule, Setup { shedding, ..Setup::default() });
+    let mut node = TestProxy::set_up(shop.unwrap().rule, Setup { shedding, ..Setup::default() });
     let _clients = fill_node(&mut node);
 
     eventually("the blog is served", || is_blog_served(&node));

@@ -11,20 +11,20 @@ use tradewind_routing::balance::prior::Prior;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::routes::active::{KnownTarget, Upstreams};
-use crate::tests::bed::{Bed, Origin, echo, eventually};
 use crate::tests::relays::health::start_prober;
+use crate::tests::test_proxy::{Origin, TestProxy, echo, eventually};
 use crate::upstream::relays::Relaying;
 
-fn start(data: &Value) -> Bed {
-    Bed::start(rule_data_from_json("one", data).unwrap().rule)
+fn start(data: &Value) -> TestProxy {
+    TestProxy::start(rule_data_from_json("one", data).unwrap().rule)
 }
 
 fn url(origin: &Origin) -> String {
     format!("http://{}", origin.address)
 }
 
-fn known_targets(bed: &Bed) -> Vec<Arc<KnownTarget>> {
-    let routes = bed.state.published().load_full();
+fn known_targets(proxy: &TestProxy) -> Vec<Arc<KnownTarget>> {
+    let routes = proxy.state.published().load_full();
     let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
     route.payload.upstreams.iter().map(|upstream| upstream.known.clone()).collect()
 }
@@ -33,10 +33,10 @@ fn known_targets(bed: &Bed) -> Vec<Arc<KnownTarget>> {
 fn health_check_measures_distance() {
     for check in [json!({ "path": "/" }), json!({ "tcp": true })] {
         let origin = Origin::start(echo);
-        let mut bed = start(&json!({ "targets": [url(&origin)], "health": { "active": check } }));
-        let target = known_targets(&bed).remove(0);
+        let mut proxy = start(&json!({ "targets": [url(&origin)], "health": { "active": check } }));
+        let target = known_targets(&proxy).remove(0);
 
-        let _prober = start_prober(&mut bed, Relaying::default());
+        let _prober = start_prober(&mut proxy, Relaying::default());
 
         eventually("the distance is known", || target.cell.net_ms() > 0.0);
     }
@@ -46,15 +46,15 @@ fn health_check_measures_distance() {
 fn imported_distance_is_measured_except_for_standby() {
     let origins = [(); 2].map(|()| Origin::start(echo));
     let targets = json!([{ "url": url(&origins[0]) }, { "url": url(&origins[1]), "priority": 1 }]);
-    let mut bed = start(&json!({ "targets": targets }));
-    let known = known_targets(&bed);
+    let mut proxy = start(&json!({ "targets": targets }));
+    let known = known_targets(&proxy);
     let prior = Prior { net_ms: 50_000.0, svc_ms: 10.0, err: 0.0, age: Duration::ZERO };
     let priors: BTreeMap<_, _> =
         known.iter().map(|target| (target.endpoint.address.clone(), prior)).collect();
 
-    assert_eq!(bed.state.import(&priors, bed.clock.now()), 2);
-    assert!(!known[1].cell.is_unvisited(bed.clock.now()));
-    let _prober = start_prober(&mut bed, Relaying::default());
+    assert_eq!(proxy.state.import(&priors, proxy.clock.now()), 2);
+    assert!(!known[1].cell.is_unvisited(proxy.clock.now()));
+    let _prober = start_prober(&mut proxy, Relaying::default());
 
     eventually("the primary is measured", || known[0].cell.net_ms() < prior.net_ms);
 }
@@ -62,10 +62,10 @@ fn imported_distance_is_measured_except_for_standby() {
 #[test]
 fn rules_with_same_targets_form_one_group() {
     let [a, b, c] = ["http://127.0.0.1:1", "http://127.0.0.1:2", "http://127.0.0.1:3"];
-    let mut bed = start(&json!({ "targets": [a, b] }));
+    let mut proxy = start(&json!({ "targets": [a, b] }));
     let mut group_of = |id: &str, data: Value| -> Option<Arc<RuleGroup>> {
-        bed.put(id, rule_data_from_json(id, &data).unwrap().rule);
-        let routes = bed.state.published().load_full();
+        proxy.put(id, rule_data_from_json(id, &data).unwrap().rule);
+        let routes = proxy.state.published().load_full();
         match &routes.route(&RuleId::parse(id).unwrap())?.payload.upstreams {
             Upstreams::Many(_, state) => state.group.clone(),
             _ => None,

@@ -10,10 +10,10 @@ use http::{HeaderMap, Request, Response};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
-use crate::tests::bed::{
-    Bed, Origin, closed_port, eventually, field, ok, read_until, status, vast, with_runtime,
-};
 use crate::tests::downstream::http2::connect;
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, eventually, field, ok, read_until, status, vast, with_runtime,
+};
 use crate::tests::upstream::targets::{Origin2, call};
 
 const FIRST: &str = "balance: { policy: first }";
@@ -25,16 +25,16 @@ fn rule(origins: &[&Origin], more: &str) -> Rule {
     rules_from_yaml_or_json(&text).unwrap().remove(0).rule
 }
 
-fn send(bed: &Bed, line: &str, fields: &str) -> String {
-    bed.raw(&format!("{line} HTTP/1.1\r\nconnection: close\r\n{fields}\r\n\r\n"))
+fn send(proxy: &TestProxy, line: &str, fields: &str) -> String {
+    proxy.raw(&format!("{line} HTTP/1.1\r\nconnection: close\r\n{fields}\r\n\r\n"))
 }
 
 fn requests(origin: &Origin) -> usize {
     std::iter::from_fn(|| origin.soon().ok()).count()
 }
 
-fn ejected(bed: &Bed) -> usize {
-    bed.state.ejected(bed.clock.now()).len()
+fn ejected(proxy: &TestProxy) -> usize {
+    proxy.state.ejected(proxy.clock.now()).len()
 }
 
 /// Closes the connection: after a good response, or on `/close` without any.
@@ -57,23 +57,23 @@ fn by_default_only_a_read_goes_to_another_target_when_its_connection_ends() {
         ("GET", "{ on: [connect_failure] }", 502),
     ] {
         let (dead, well) = (Origin::start(closes), Origin::start(ok));
-        let bed = Bed::start(rule(&[&dead, &well], &format!("{FIRST}, retry: {retry}")));
-        let response = send(&bed, &format!("{method} /close"), "host: a");
+        let proxy = TestProxy::start(rule(&[&dead, &well], &format!("{FIRST}, retry: {retry}")));
+        let response = send(&proxy, &format!("{method} /close"), "host: a");
         assert_eq!((status(&response), requests(&dead)), (expected, 1), "{method}, {retry}");
     }
     let only = Origin::start(closes);
-    let bed = Bed::start(rule(&[&only], ""));
-    assert_eq!((status(&send(&bed, "GET /close", "host: a")), requests(&only)), (502, 1));
+    let proxy = TestProxy::start(rule(&[&only], ""));
+    assert_eq!((status(&send(&proxy, "GET /close", "host: a")), requests(&only)), (502, 1));
 }
 
 #[test]
 fn a_sticky_visitor_tries_its_own_target_again_before_another_one() {
     let (own, other) = (Origin::start(closes), Origin::start(ok));
     let settings = "balance: { policy: first, sticky: { cookie: at } }, retry: { attempts: 3 }";
-    let bed = Bed::start(rule(&[&own, &other], settings));
-    let first = send(&bed, "GET /", "host: a");
+    let proxy = TestProxy::start(rule(&[&own, &other], settings));
+    let first = send(&proxy, "GET /", "host: a");
     let cookie = field(&first, "set-cookie").unwrap().split(';').next().unwrap();
-    let response = send(&bed, "GET /close", &format!("host: a\r\ncookie: {cookie}"));
+    let response = send(&proxy, "GET /close", &format!("host: a\r\ncookie: {cookie}"));
     assert_eq!((status(&response), requests(&own), requests(&other)), (200, 3, 1));
 }
 
@@ -87,13 +87,13 @@ fn the_errors_of_one_host_do_not_move_another() {
     let (primary, standby) = (Origin::start(hosts), Origin::start(ok));
     let for_host =
         |host| rule(&[&primary, &standby], &format!("{FIRST}, match: {{ hosts: [{host}] }}"));
-    let mut bed = Bed::start(for_host("bank"));
-    bed.put("shop", for_host("shop"));
+    let mut proxy = TestProxy::start(for_host("bank"));
+    proxy.put("shop", for_host("shop"));
     let statuses = [1, 2, 3, 4, 5, 6]
-        .map(|client| status(&bed.raw_from(client, "GET / HTTP/1.0\r\nhost: shop\r\n\r\n")));
+        .map(|client| status(&proxy.raw_from(client, "GET / HTTP/1.0\r\nhost: shop\r\n\r\n")));
     assert_eq!((statuses, requests(&standby)), ([503, 503, 503, 503, 503, 200], 1));
-    assert_eq!((status(&send(&bed, "GET /", "host: bank")), requests(&standby)), (200, 0));
-    assert_eq!(ejected(&bed), 1, "the metric shows an ejection for any rule");
+    assert_eq!((status(&send(&proxy, "GET /", "host: bank")), requests(&standby)), (200, 0));
+    assert_eq!(ejected(&proxy), 1, "the metric shows an ejection for any rule");
 }
 
 #[test]
@@ -107,14 +107,14 @@ fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_downlo
     for buffering in ["", "buffering: { response: 64KiB }"] {
         for (clients, expected) in [(1, 0), (5, 1)] {
             let origin = Origin::start(breaks_off);
-            let bed = Bed::start(rule(&[&origin], buffering));
+            let proxy = TestProxy::start(rule(&[&origin], buffering));
             for number in 0..5 {
-                bed.raw_from(
+                proxy.raw_from(
                     number % clients,
                     &format!("GET /{number} HTTP/1.0\r\nhost: a\r\n\r\n"),
                 );
             }
-            assert_eq!(ejected(&bed), expected, "{clients} clients, {buffering}");
+            assert_eq!(ejected(&proxy), expected, "{clients} clients, {buffering}");
         }
     }
 }
@@ -122,16 +122,16 @@ fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_downlo
 #[test]
 fn bodies_that_clients_leave_are_no_failures() {
     let origin = Origin::start(vast);
-    let bed = Bed::start(rule(&[&origin], ""));
+    let proxy = TestProxy::start(rule(&[&origin], ""));
     for number in 0..6 {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         write!(client, "GET /{number} HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         read_until(&mut client, "\r\n\r\n").unwrap();
     }
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let cell = &routes.routes().next().unwrap().payload.upstreams[0].known.cell;
     eventually("the bodies have ended", || cell.open() == 0);
-    assert_eq!(cell.readings(bed.clock.now()).unwrap().err, 0.0);
+    assert_eq!(cell.readings(proxy.clock.now()).unwrap().err, 0.0);
 }
 
 #[test]
@@ -143,9 +143,9 @@ fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
     }
     for (code, expected) in [("0", 0), ("5", 0), ("14", 1)] {
         let origin = Origin2::start(ends_with_path);
-        let bed = origin.bed();
+        let proxy = origin.proxy();
         with_runtime(async {
-            let sender = connect(&bed, &h2::client::Builder::new()).await;
+            let sender = connect(&proxy, &h2::client::Builder::new()).await;
             for _ in 0..5 {
                 let mut sender = sender.clone().ready().await.unwrap();
                 let (response, _) = sender.send_request(call(&format!("/{code}")), true).unwrap();
@@ -153,7 +153,7 @@ fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
                 assert_eq!(trailers.unwrap().unwrap()["grpc-status"], code);
             }
         });
-        assert_eq!(ejected(&bed), expected, "status {code}");
+        assert_eq!(ejected(&proxy), expected, "status {code}");
     }
 }
 
@@ -168,9 +168,9 @@ fn write_leaves_region_whose_targets_refuse() {
             dead.join(", "),
             elsewhere.address
         );
-        let bed = Bed::start(rules_from_yaml_or_json(&text).unwrap().remove(0).rule);
+        let proxy = TestProxy::start(rules_from_yaml_or_json(&text).unwrap().remove(0).rule);
 
-        let response = send(&bed, "POST /", "host: a\r\ncontent-length: 0");
+        let response = send(&proxy, "POST /", "host: a\r\ncontent-length: 0");
 
         assert_eq!(status(&response), expected, "{retry}");
     }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tradewind_routing::balance::hedge::MIN_RESPONSES;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, with_runtime};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::relays::parents::Node;
 use crate::tests::relays::requests::{address, first, relay};
+use crate::tests::test_proxy::{TestProxy, with_runtime};
 use crate::tests::upstream::targets::{Origin2, fine};
 
 /// A hedged rule with two such targets, and their count of `/late`, whose first attempt never ends.
@@ -40,14 +40,14 @@ fn hedged(target: &Value) -> (Value, Arc<AtomicUsize>) {
     (json!({ "targets": targets, "retry": { "hedge": true }, "balance": balance }), attempts)
 }
 
-fn assert_one_copy_wins(bed: &Bed, attempts: &AtomicUsize) {
+fn assert_one_copy_wins(proxy: &TestProxy, attempts: &AtomicUsize) {
     // The last responses are quicker than the median, also on a busy machine. Hedging begins only
     // after them, so a pause of the machine cannot spend the budget on another copy.
     const QUICK: u16 = 12;
     let usual = (0..MIN_RESPONSES - QUICK).map(|number| format!("usual/{number}"));
     let quick = (0..QUICK).map(|number| format!("quick/{number}"));
     with_runtime(async {
-        let client = connect(bed, &h2::client::Builder::new()).await;
+        let client = connect(proxy, &h2::client::Builder::new()).await;
         for path in usual.chain(quick).chain(["late".to_owned(), "beside-the-loser".to_owned()]) {
             let response = ask(&client, get(&format!("http://a/{path}"))).await.unwrap();
             assert_eq!(whole(response.into_body()).await.unwrap().0, "ok", "{path}");
@@ -69,15 +69,15 @@ fn a_copy_does_not_join_the_late_fetch_of_a_parent() {
     let (mut data, attempts) = hedged(&json!({ "region": "fra" }));
     data["filters"] = json!([{ "cache": {} }]);
     let parent = Node::parent(&data);
-    assert_one_copy_wins(&Node::child(&data, &[parent.address()]).bed, &attempts);
-    assert!(parent.bed.records.lock().unwrap().try_recv().is_ok(), "the parent was not used");
+    assert_one_copy_wins(&Node::child(&data, &[parent.address()]).proxy, &attempts);
+    assert!(parent.proxy.records.lock().unwrap().try_recv().is_ok(), "the parent was not used");
 }
 
 #[test]
 fn a_request_that_may_end_a_sign_in_gets_no_copy() {
     let (data, _) = hedged(&json!({}));
-    let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
-    let routes = bed.state.published().load_full();
+    let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
+    let routes = proxy.state.published().load_full();
     let rule = &routes.routes().next().unwrap().payload;
     for (uri, mode, site, gets_copy) in [
         ("/callback?state=s&code=c", "cors", "same-origin", false),

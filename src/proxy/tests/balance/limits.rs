@@ -8,11 +8,11 @@ use std::time::Duration;
 use h2::client::Builder;
 
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, eventually, field, forward, ok, read_all, read_until, silent, status, vast,
+use crate::tests::downstream::http2::{ask, connect, get};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, eventually, field, forward, ok, read_all, read_until, silent, status, vast,
     with_runtime,
 };
-use crate::tests::downstream::http2::{ask, connect, get};
 
 const SHORT: Duration = Duration::from_millis(400);
 
@@ -28,19 +28,19 @@ fn beyond_the_limit_a_request_is_a_503_and_reaches_no_target() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_in_flight = Some(2);
-    let bed = Bed::start(rule);
-    let mut held = [bed.client(), bed.client()];
+    let proxy = TestProxy::start(rule);
+    let mut held = [proxy.client(), proxy.client()];
     for client in &mut held {
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         origin.next();
     }
-    let answer = bed.get();
+    let answer = proxy.get();
     assert_eq!(status(&answer), 503, "{answer}");
     assert!(answer.contains("error=http_request_denied"), "{answer}");
     assert!(origin.is_left_alone());
     drop(held);
-    eventually("aborted ones make room", || bed.metrics.in_flight.get() == 0);
-    let mut client = bed.client();
+    eventually("aborted ones make room", || proxy.metrics.in_flight.get() == 0);
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
 }
@@ -50,13 +50,13 @@ fn who_is_refused_takes_nobodys_place_while_its_body_is_taken_in() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_in_flight = Some(1);
-    let bed = Bed::start(rule);
-    let mut held = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut held = proxy.client();
     held.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let stats = routes.routes().next().unwrap().payload.stats.clone();
-    let mut refused = bed.client();
+    let mut refused = proxy.client();
     refused.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n").unwrap();
     let answer = std::thread::spawn(move || read_until(&mut refused, "\r\n\r\n").unwrap());
     let mut taken = 0;
@@ -74,9 +74,9 @@ fn a_node_may_take_no_longer_bodies_than_so() {
     let origin = Origin::start(whole);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(99);
-    let bed = Bed::within(rule, Bounds { body: 8, ..Bounds::default() });
+    let proxy = TestProxy::within(rule, Bounds { body: 8, ..Bounds::default() });
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: ";
-    assert_eq!(status(&bed.raw(&format!("{head}9\r\n\r\n123456789"))), 413);
+    assert_eq!(status(&proxy.raw(&format!("{head}9\r\n\r\n123456789"))), 413);
     assert!(origin.is_left_alone());
 }
 
@@ -86,16 +86,16 @@ fn a_limit_is_the_rules_own_and_outlives_its_versions() {
     let mut rule = forward(&[slow.address]);
     rule.hosts = vec![tradewind_model::rule::HostPattern::Exact("a".to_string())];
     rule.limits.max_in_flight = Some(1);
-    let mut bed = Bed::start(rule.clone());
-    bed.put("two", forward(&[other.address]));
-    let mut held = bed.client();
+    let mut proxy = TestProxy::start(rule.clone());
+    proxy.put("two", forward(&[other.address]));
+    let mut held = proxy.client();
     held.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     slow.next();
     rule.timeouts.idle = Duration::from_secs(99);
-    bed.put("one", rule);
-    assert_eq!(status(&bed.get()), 503, "the next version counts on");
+    proxy.put("one", rule);
+    assert_eq!(status(&proxy.get()), 503, "the next version counts on");
     let elsewhere = "GET / HTTP/1.1\r\nhost: b\r\nconnection: close\r\n\r\n";
-    assert_eq!(status(&bed.raw(elsewhere)), 200);
+    assert_eq!(status(&proxy.raw(elsewhere)), 200);
 }
 
 #[test]
@@ -103,23 +103,23 @@ fn a_body_that_is_too_large_is_a_413_and_never_the_targets_fault() {
     let origin = Origin::start(whole);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(8);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n";
-    let fits = bed.raw(&format!("{head}content-length: 8\r\n\r\n12345678"));
+    let fits = proxy.raw(&format!("{head}content-length: 8\r\n\r\n12345678"));
     assert_eq!(status(&fits), 200, "{fits}");
     origin.next();
-    let said = bed.raw(&format!("{head}content-length: 9\r\n\r\n123456789"));
+    let said = proxy.raw(&format!("{head}content-length: 9\r\n\r\n123456789"));
     assert_eq!(status(&said), 413, "{said}");
     assert!(origin.is_left_alone(), "refused by its length alone");
     let found =
-        bed.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n9\r\n123456789\r\n0\r\n\r\n"));
+        proxy.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n9\r\n123456789\r\n0\r\n\r\n"));
     assert_eq!(status(&found), 413, "{found}");
     let fits =
-        bed.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n8\r\n12345678\r\n0\r\n\r\n"));
+        proxy.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n8\r\n12345678\r\n0\r\n\r\n"));
     assert_eq!(status(&fits), 200, "{fits}");
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0));
-    assert!(!bed.shown().contains("outcome=\"failure\""), "{}", bed.shown());
+    assert!(!proxy.shown().contains("outcome=\"failure\""), "{}", proxy.shown());
 }
 
 #[test]
@@ -136,11 +136,11 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_lively() {
     let origin = Origin::start(endless);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
-    let bed = Bed::start(rule);
-    let answer = bed.get();
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 200, "{answer}");
     assert!(!answer.contains("\r\n0\r\n"), "cut off, and seen to be: {answer}");
-    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
+    eventually("nothing is left of it", || proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -148,14 +148,14 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_little_its_client_takes_in
     let origin = Origin::start(vast);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
-    let over = || bed.metrics.in_flight.get() == 0;
+    let over = || proxy.metrics.in_flight.get() == 0;
     assert!(read_until(&mut client, "\r\n\r\n").is_some() && !over());
     eventually("it is over in HTTP/1.1", over);
     with_runtime(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         let mut body = ask(&sender, get("http://a/")).await.unwrap().into_body();
         while let Some(Ok(_)) = body.data().await {
             // Never a window that is worth a frame.
@@ -170,13 +170,13 @@ fn a_target_without_an_answer_by_then_is_a_504_and_a_client_without_a_body_a_408
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
-    let bed = Bed::start(rule);
-    assert_eq!(status(&bed.get()), 504);
-    assert!(bed.shown().contains("outcome=\"timeout\"} 1"), "{}", bed.shown());
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    assert_eq!(status(&proxy.get()), 504);
+    assert!(proxy.shown().contains("outcome=\"timeout\"} 1"), "{}", proxy.shown());
+    let mut client = proxy.client();
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\n").unwrap();
     assert_eq!(status(&read_all(&mut client)), 408);
-    assert!(bed.shown().contains("outcome=\"aborted\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"aborted\"} 1"), "{}", proxy.shown());
 }
 
 #[test]
@@ -194,10 +194,10 @@ fn a_tunnel_ends_with_its_exchange() {
     let origin = Origin::start(agrees);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
                sec-websocket-key: k\r\nsec-websocket-version: 13\r\n\r\n";
-    let answer = bed.raw(ask);
+    let answer = proxy.raw(ask);
     assert_eq!(status(&answer), 101, "{answer}");
-    eventually("the tunnel is gone", || bed.metrics.in_flight.get() == 0);
+    eventually("the tunnel is gone", || proxy.metrics.in_flight.get() == 0);
 }

@@ -6,7 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 
 use tradewind_model::rule::{Action, Balance, HashKey, Rule};
 
-use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, forward, read_until, status};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, eventually, field, forward, read_until, status,
+};
 
 /// Says which of the origins it is, by its port.
 fn named(_: &str, stream: &mut TcpStream) -> bool {
@@ -31,9 +33,9 @@ fn weighted(origins: &[SocketAddr], weights: &[u32], balance: Balance) -> Rule {
 }
 
 /// The port of the target that had a request with these fields.
-fn port(bed: &Bed, fields: &str) -> u16 {
+fn port(proxy: &TestProxy, fields: &str) -> u16 {
     let answer =
-        bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"));
+        proxy.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"));
     assert_eq!(status(&answer), 200, "{answer}");
     field(&answer, "x-port").unwrap().parse().unwrap()
 }
@@ -43,9 +45,9 @@ fn the_same_key_has_the_same_target_at_every_node() {
     let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
     let mut addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
     let by_header = Balance::Hash(HashKey::Header("x-user".to_string()));
-    let one = Bed::start(balanced(&addresses, by_header.clone()));
+    let one = TestProxy::start(balanced(&addresses, by_header.clone()));
     addresses.reverse();
-    let other = Bed::start(balanced(&addresses, by_header));
+    let other = TestProxy::start(balanced(&addresses, by_header));
     let mut used = BTreeSet::new();
     for user in 0..40 {
         let fields = format!("x-user: {user}\r\n");
@@ -61,24 +63,26 @@ fn a_cookie_among_others_and_an_address_are_keys_too() {
     let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
     let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
     let by_cookie = Balance::Hash(HashKey::Cookie("session".to_string()));
-    let bed = Bed::start(balanced(&addresses, by_cookie));
+    let proxy = TestProxy::start(balanced(&addresses, by_cookie));
     for session in 0..20 {
-        let alone = port(&bed, &format!("cookie: session={session}\r\n"));
+        let alone = port(&proxy, &format!("cookie: session={session}\r\n"));
         let among = format!("cookie: xsession=9; theme=dark;session={session} ; a=b\r\n");
-        assert_eq!(port(&bed, &among), alone, "session {session}");
+        assert_eq!(port(&proxy, &among), alone, "session {session}");
     }
-    let bed = Bed::start(balanced(&addresses, Balance::Hash(HashKey::ClientIp)));
-    let had = port(&bed, "");
-    assert!((0..10).all(|_| port(&bed, "") == had), "one client, one target");
+    let proxy = TestProxy::start(balanced(&addresses, Balance::Hash(HashKey::ClientIp)));
+    let had = port(&proxy, "");
+    assert!((0..10).all(|_| port(&proxy, "") == had), "one client, one target");
 }
 
 #[test]
 fn requests_without_the_key_are_spread() {
     let origins: Vec<Origin> = (0..3).map(|_| Origin::start(named)).collect();
     let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
-    let bed =
-        Bed::start(balanced(&addresses, Balance::Hash(HashKey::Header("x-user".to_string()))));
-    let used: BTreeSet<u16> = (0..60).map(|_| port(&bed, "")).collect();
+    let proxy = TestProxy::start(balanced(
+        &addresses,
+        Balance::Hash(HashKey::Header("x-user".to_string())),
+    ));
+    let used: BTreeSet<u16> = (0..60).map(|_| port(&proxy, "")).collect();
     assert_eq!(used.len(), 3, "{used:?}");
 }
 
@@ -91,9 +95,9 @@ fn a_weight_is_a_share_of_what_many_clients_send_at_once() {
     for balance in [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin] {
         let (old, new) = (Origin::start(slow), Origin::start(named));
         let addresses = [old.address, new.address];
-        let bed = Bed::start(weighted(&addresses, &[90, 10], balance.clone()));
+        let proxy = TestProxy::start(weighted(&addresses, &[90, 10], balance.clone()));
         let new = new.address.port();
-        let client = || (0..25).filter(|_| port(&bed, "") == new).count();
+        let client = || (0..25).filter(|_| port(&proxy, "") == new).count();
         let had: usize = std::thread::scope(|scope| {
             let clients: Vec<_> = (0..8).map(|_| scope.spawn(client)).collect();
             clients.into_iter().map(|client| client.join().unwrap()).sum()
@@ -105,18 +109,18 @@ fn a_weight_is_a_share_of_what_many_clients_send_at_once() {
 #[test]
 fn the_first_target_has_everything_while_it_is_ready() {
     let (first, second) = (Origin::start(named), Origin::start(named));
-    let bed = Bed::start(balanced(&[first.address, second.address], Balance::First));
+    let proxy = TestProxy::start(balanced(&[first.address, second.address], Balance::First));
     for _ in 0..10 {
-        assert_eq!(port(&bed, ""), first.address.port());
+        assert_eq!(port(&proxy, ""), first.address.port());
     }
     assert!(second.is_left_alone());
     let nobody = closed_port();
-    let bed = Bed::start(balanced(&[nobody, second.address], Balance::First));
+    let proxy = TestProxy::start(balanced(&[nobody, second.address], Balance::First));
     for _ in 0..20 {
-        assert_eq!(port(&bed, ""), second.address.port(), "the next one has it");
+        assert_eq!(port(&proxy, ""), second.address.port(), "the next one has it");
     }
     let attempts = format!("target=\"http://{nobody}\",outcome=\"connect_error\"}} ");
-    let shown = bed.shown();
+    let shown = proxy.shown();
     let tried: u32 =
         shown.split_once(&attempts).unwrap().1.lines().next().unwrap().parse().unwrap();
     assert!((5..20).contains(&tried), "ejected after five failures in a row: {tried}");
@@ -132,9 +136,9 @@ fn what_is_failing_is_the_rules_to_say() {
     let mut rule = balanced(&[first.address, second.address], Balance::First);
     rule.health.outlier.consecutive = 4;
     rule.health.outlier.eject_for = std::time::Duration::from_secs(60);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let answers = [1, 2, 3, 4, 5]
-        .map(|client| status(&bed.raw_from(client, "GET / HTTP/1.0\r\nhost: a\r\n\r\n")));
+        .map(|client| status(&proxy.raw_from(client, "GET / HTTP/1.0\r\nhost: a\r\n\r\n")));
     assert_eq!(answers, [500, 500, 500, 500, 200], "four failures, not five");
 }
 
@@ -145,9 +149,9 @@ fn a_visitor_with_a_broken_page_moves_nobody() {
         stream.write_all(format!("HTTP/1.1 {line}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
     }
     let (first, second) = (Origin::start(broken), Origin::start(named));
-    let bed = Bed::start(balanced(&[first.address, second.address], Balance::First));
+    let proxy = TestProxy::start(balanced(&[first.address, second.address], Balance::First));
     for _ in 0..12 {
-        assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
+        assert_eq!(status(&proxy.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
     }
     assert!(second.is_left_alone(), "all others stay");
 }
@@ -161,8 +165,8 @@ fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
     let origins = [always_500, always_500, named, named].map(Origin::start);
     let mut rule = balanced(&origins.each_ref().map(|origin| origin.address), Balance::First);
     rule.health.outlier.consecutive = 1;
-    let bed = Bed::start(rule);
-    let ask = |_| status(&bed.raw("GET /graphql HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let proxy = TestProxy::start(rule);
+    let ask = |_| status(&proxy.raw("GET /graphql HTTP/1.0\r\nhost: a\r\n\r\n"));
     let answers: Vec<u16> = (0..72).map(ask).collect();
     // One trial of each target may fall into the last twenty.
     let failed = answers[52..].iter().filter(|status| **status != 200).count();
@@ -172,11 +176,12 @@ fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
 #[test]
 fn a_page_that_is_broken_everywhere_ejects_nobody() {
     let origins = [Origin::start(always_500), Origin::start(always_500)];
-    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    let proxy =
+        TestProxy::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
     for _ in 0..100 {
-        assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
+        assert_eq!(status(&proxy.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
     }
-    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+    assert!(proxy.state.ejected(proxy.clock.now()).is_empty());
 }
 
 #[test]
@@ -186,11 +191,12 @@ fn a_target_without_the_session_of_a_visitor_is_no_witness_against_the_one_that_
         stream.write_all(response).is_ok()
     }
     let origins = [Origin::start(always_500), Origin::start(to_login)];
-    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
-    let ask = |_| status(&bed.raw("GET /cart HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let proxy =
+        TestProxy::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    let ask = |_| status(&proxy.raw("GET /cart HTTP/1.0\r\nhost: a\r\n\r\n"));
     let compared = (0..100).map(ask).filter(|status| *status == 302).count();
     assert!((1..=6).contains(&compared), "{compared} requests went to the second target");
-    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+    assert!(proxy.state.ejected(proxy.clock.now()).is_empty());
 }
 
 #[test]
@@ -199,12 +205,12 @@ fn the_distance_to_a_target_without_requests_is_measured() {
     let mut rule = balanced(&[near.address, far.address], Balance::Latency);
     let Action::Forward(targets) = &mut rule.action else { panic!("it forwards") };
     targets[1].latency_hint = Some(std::time::Duration::from_secs(50));
-    let bed = Bed::start(rule);
-    assert_eq!(port(&bed, ""), near.address.port());
-    let routes = bed.state.published().load_full();
+    let proxy = TestProxy::start(rule);
+    assert_eq!(port(&proxy, ""), near.address.port());
+    let routes = proxy.state.published().load_full();
     let cell = &routes.routes().next().unwrap().payload.upstreams[1].known.cell;
     eventually("the guess is replaced", || cell.net_ms() < 5_000.0);
-    assert!(cell.readings(bed.clock.now()).is_none(), "without a request");
+    assert!(cell.readings(proxy.clock.now()).is_none(), "without a request");
 }
 
 #[test]
@@ -217,9 +223,9 @@ fn a_key_keeps_its_target_under_load_unless_the_rule_bounds_the_load() {
         let addresses = origins.each_ref().map(|it| it.address);
         let mut rule = balanced(&addresses, Balance::Hash(HashKey::ClientIp));
         rule.has_bounded_load = has_bounded_load;
-        let bed = Bed::start(rule);
+        let proxy = TestProxy::start(rule);
 
-        let mut clients = [(); 16].map(|()| bed.client());
+        let mut clients = [(); 16].map(|()| proxy.client());
         for client in &mut clients {
             client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
             read_until(client, "\r\n\r\n").unwrap();

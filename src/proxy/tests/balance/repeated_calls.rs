@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, closed_port, echo, status, with_runtime};
 use crate::tests::downstream::http2::{connect, whole};
 use crate::tests::relays::requests::{address, first, post, relay};
+use crate::tests::test_proxy::{Origin, TestProxy, closed_port, echo, status, with_runtime};
 use crate::tests::upstream::targets::{Origin2, call};
 
 /// Tries the targets in their order.
@@ -81,9 +81,9 @@ const PREVIOUS: &str = "grpc-previous-rpc-attempts";
 const LARGE: usize = 200_000;
 
 /// The response to a call whose second message is sent only after the head of the response, as in a stream.
-fn outcome(bed: &Bed, path: &str) -> String {
+fn outcome(proxy: &TestProxy, path: &str) -> String {
     with_runtime(async {
-        let mut client = connect(bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let mut client = connect(proxy, &h2::client::Builder::new()).await.ready().await.unwrap();
         let (response, mut stream) = client.send_request(call(path), false).unwrap();
         let message = if path == "/large" { "x".repeat(LARGE) } else { "one".to_owned() };
         stream.send_data(message.into(), false).unwrap();
@@ -108,7 +108,9 @@ fn a_call_is_repeated_after_a_named_status_until_its_response_has_begun() {
     let retry = json!({ "grpcStatuses": ["unavailable"] });
     let relayed = of_calls(&json!({ "region": "sin", "via": "region" }), &retry);
     let relay = relay(relayed.clone(), &Arc::default());
-    for bed in [Bed::start(of_calls(&json!({}), &retry)), first(relayed, &[address(&relay)])] {
+    for proxy in
+        [TestProxy::start(of_calls(&json!({}), &retry)), first(relayed, &[address(&relay)])]
+    {
         for (path, expected) in [
             ("/unavailable", "one two"),
             ("/reset", "one two"),
@@ -117,7 +119,7 @@ fn a_call_is_repeated_after_a_named_status_until_its_response_has_begun() {
             ("/large", "status 14"),
             ("/begun", ""),
         ] {
-            assert_eq!(outcome(&bed, path), expected, "{path}");
+            assert_eq!(outcome(&proxy, path), expected, "{path}");
         }
     }
 }
@@ -128,14 +130,18 @@ fn a_call_is_not_repeated_without_the_field_or_without_a_budget() {
     for retry in
         [json!({ "on": ["503"] }), json!({ "grpcStatuses": ["UNAVAILABLE"], "budget": no_budget })]
     {
-        assert_eq!(outcome(&Bed::start(of_calls(&json!({}), &retry)), "/unavailable"), "status 14");
+        assert_eq!(
+            outcome(&TestProxy::start(of_calls(&json!({}), &retry)), "/unavailable"),
+            "status 14"
+        );
     }
 }
 
 #[test]
 fn a_post_is_repeated_only_if_the_rule_names_the_method_and_its_body_is_kept() {
     fn busy(head: &str, stream: &mut TcpStream) -> bool {
-        let length = crate::tests::bed::field(head, "content-length").unwrap().parse().unwrap();
+        let length =
+            crate::tests::test_proxy::field(head, "content-length").unwrap().parse().unwrap();
         std::io::Read::read_exact(stream, &mut vec![0; length]).unwrap();
         stream.write_all(b"HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n").is_ok()
     }
@@ -150,20 +156,20 @@ fn a_post_is_repeated_only_if_the_rule_names_the_method_and_its_body_is_kept() {
         let origins = [Origin::start(answer), Origin::start(echo)];
         let urls = origins.each_ref().map(|it| format!("http://{}", it.address));
         let body = "x".repeat(length);
-        let response = post(&Bed::start(rule(urls, &json!({}), &retry)), &body);
+        let response = post(&TestProxy::start(rule(urls, &json!({}), &retry)), &body);
         assert_eq!(status(&response), expected, "{retry} {length}");
         assert_eq!(response.ends_with(&body), expected == 200);
     }
 }
 
 /// The head of the response to a call with one message. Unless `fields` differ, its deadline is in an hour.
-fn response_head(bed: &Bed, path: &str, fields: &[(&'static str, &str)]) -> HeaderMap {
+fn response_head(proxy: &TestProxy, path: &str, fields: &[(&'static str, &str)]) -> HeaderMap {
     let mut request = call(path);
     for (name, value) in [("grpc-timeout", "1H")].iter().chain(fields) {
         request.headers_mut().insert(*name, value.parse().unwrap());
     }
     with_runtime(async {
-        let mut client = connect(bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let mut client = connect(proxy, &h2::client::Builder::new()).await.ready().await.unwrap();
         let (response, mut stream) = client.send_request(request, false).unwrap();
         stream.send_data("one".into(), true).unwrap();
         response.await.unwrap().into_parts().0.headers
@@ -183,30 +189,32 @@ fn a_call_is_repeated_only_as_its_pushback_allows_and_with_the_remaining_time() 
     let origin = Origin2::start(failing).address;
     let relayed = reporting_after(origin, &json!({ "region": "sin", "via": "region" }));
     let relay = relay(relayed.clone(), &Arc::default());
-    for bed in [Bed::start(reporting_after(origin, &json!({}))), first(relayed, &[address(&relay)])]
+    for proxy in
+        [TestProxy::start(reporting_after(origin, &json!({}))), first(relayed, &[address(&relay)])]
     {
-        let head = response_head(&bed, "/pushback", &[("x-pushback", "300")]);
+        let head = response_head(&proxy, "/pushback", &[("x-pushback", "300")]);
         let left = head["x-timeout"].to_str().unwrap().strip_suffix('m').unwrap();
         assert!(left.parse::<u32>().unwrap() <= 3_600_000 - 300, "{left}");
         assert_eq!(head["x-previous"], "1");
         for (pushback, timeout) in [("-1", "1H"), ("soon", "1H"), ("10001", "1H"), ("10000", "10S")]
         {
             let fields = [("x-pushback", pushback), ("grpc-timeout", timeout)];
-            assert_eq!(response_head(&bed, "/pushback", &fields)[PUSHBACK], pushback);
+            assert_eq!(response_head(&proxy, "/pushback", &fields)[PUSHBACK], pushback);
         }
     }
 }
 
 #[test]
 fn both_sides_learn_how_many_earlier_attempts_have_reached_a_server() {
-    let bed = Bed::start(reporting_after(Origin2::start(failing).address, &json!({})));
+    let proxy = TestProxy::start(reporting_after(Origin2::start(failing).address, &json!({})));
     for (path, fields, expected) in
         [("/unavailable", &[][..], "1"), ("/reset", &[], "1"), ("/503", &[(PREVIOUS, "2")], "3")]
     {
-        let head = response_head(&bed, path, fields);
+        let head = response_head(&proxy, path, fields);
         assert_eq!([&head["x-previous"], &head[PREVIOUS]], [expected; 2], "{path}");
     }
-    let head = response_head(&Bed::start(reporting_after(closed_port(), &json!({}))), "/", &[]);
+    let head =
+        response_head(&TestProxy::start(reporting_after(closed_port(), &json!({}))), "/", &[]);
     assert!(!head.contains_key("x-previous") && !head.contains_key(PREVIOUS), "{head:?}");
     assert_ne!(head["x-timeout"], "1H");
 }

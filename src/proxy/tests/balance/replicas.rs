@@ -11,9 +11,9 @@ use tradewind_model::rule::Rule;
 use tradewind_model::samples::id;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Answering, Bed, Origin, Setup, field, read_until, status};
 use crate::tests::relays::health::{checks, set_health};
 use crate::tests::relays::requests::{address, first, post, relay};
+use crate::tests::test_proxy::{Answering, Origin, Setup, TestProxy, field, read_until, status};
 use crate::tests::upstream::dialling::BlackHole;
 
 /// Says the last byte of its address.
@@ -58,39 +58,39 @@ fn policy(name: &str) -> Value {
     json!({ "balance": { "policy": name } })
 }
 
-pub(crate) fn resolve(bed: &mut Bed, lasts: &[u8]) {
-    answer(bed, Ok(lasts.iter().copied().map(ip).collect()));
+pub(crate) fn resolve(proxy: &mut TestProxy, lasts: &[u8]) {
+    answer(proxy, Ok(lasts.iter().copied().map(ip).collect()));
 }
 
-fn answer(bed: &mut Bed, found: std::io::Result<Vec<IpAddr>>) {
-    let route = bed.state.published().load().route(&id("one")).unwrap().clone();
+fn answer(proxy: &mut TestProxy, found: std::io::Result<Vec<IpAddr>>) {
+    let route = proxy.state.published().load().route(&id("one")).unwrap().clone();
     let name = &route.payload.upstreams[0].known.endpoint.replica.as_ref().unwrap().name;
     name.finish_query(found, |_| true);
-    bed.state.follow_names(Instant::now());
+    proxy.state.follow_names(Instant::now());
 }
 
-pub(crate) fn start(rule: Rule, lasts: &[u8]) -> Bed {
-    let mut bed = Bed::start(rule);
-    resolve(&mut bed, lasts);
-    bed
+pub(crate) fn start(rule: Rule, lasts: &[u8]) -> TestProxy {
+    let mut proxy = TestProxy::start(rule);
+    resolve(&mut proxy, lasts);
+    proxy
 }
 
-fn get(bed: &Bed, fields: &str) -> String {
-    bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
+fn get(proxy: &TestProxy, fields: &str) -> String {
+    proxy.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
 }
 
 pub(crate) fn at(response: &str) -> u8 {
     field(response, "x-at").unwrap_or_else(|| panic!("{response}")).parse().unwrap()
 }
 
-fn spread(bed: &Bed, requests: usize) -> Vec<(u8, usize)> {
+fn spread(proxy: &TestProxy, requests: usize) -> Vec<(u8, usize)> {
     let mut counts = BTreeMap::new();
-    (0..requests).for_each(|_| *counts.entry(at(&bed.get())).or_default() += 1);
+    (0..requests).for_each(|_| *counts.entry(at(&proxy.get())).or_default() += 1);
     counts.into_iter().collect()
 }
 
-fn used(bed: &Bed) -> Vec<u8> {
-    spread(bed, 90).into_iter().map(|(last, _)| last).collect()
+fn used(proxy: &TestProxy) -> Vec<u8> {
+    spread(proxy, 90).into_iter().map(|(last, _)| last).collect()
 }
 
 fn cookie(response: &str) -> Option<String> {
@@ -103,11 +103,11 @@ fn replicas_share_the_weight_and_the_row_of_their_name() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let mut data = policy("round_robin");
     data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
-    let bed = start(rule(port, json!({}), data), &[2, 3, 4]);
-    assert_eq!(spread(&bed, 60), [(1, 30), (2, 10), (3, 10), (4, 10)]);
+    let proxy = start(rule(port, json!({}), data), &[2, 3, 4]);
+    assert_eq!(spread(&proxy, 60), [(1, 30), (2, 10), (3, 10), (4, 10)]);
     let row = format!("target=\"http://shop.test:{port}\",outcome=\"success\"}} 30");
-    assert!(bed.shown().contains(&row), "{}", bed.shown());
-    assert_eq!(bed.state.latency_rows(bed.clock.now()).len(), 2);
+    assert!(proxy.shown().contains(&row), "{}", proxy.shown());
+    assert_eq!(proxy.state.latency_rows(proxy.clock.now()).len(), 2);
 }
 
 #[test]
@@ -116,12 +116,12 @@ fn replicas_share_the_weight_and_the_row_of_their_name() {
 fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     for name in ["latency", "least_requests", "round_robin", "first"] {
-        let mut bed = start(rule(port, json!({}), policy(name)), &[2]);
-        assert_eq!(used(&bed), [2], "{name}");
-        resolve(&mut bed, &[2, 3, 4]);
-        assert_eq!(used(&bed), [2, 3, 4], "{name}");
-        resolve(&mut bed, &[4]);
-        assert_eq!(used(&bed), [4], "{name}: kept connections are not used either");
+        let mut proxy = start(rule(port, json!({}), policy(name)), &[2]);
+        assert_eq!(used(&proxy), [2], "{name}");
+        resolve(&mut proxy, &[2, 3, 4]);
+        assert_eq!(used(&proxy), [2, 3, 4], "{name}");
+        resolve(&mut proxy, &[4]);
+        assert_eq!(used(&proxy), [4], "{name}: kept connections are not used either");
     }
 }
 
@@ -129,13 +129,13 @@ fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn an_address_that_returns_has_its_connection_and_its_measurements() {
     let (port, servers) = servers(&[named as Answering; 2]);
-    let mut bed = start(rule(port, json!({}), policy("round_robin")), &[2]);
+    let mut proxy = start(rule(port, json!({}), policy("round_robin")), &[2]);
     for last in [2, 3, 2, 3, 2] {
-        resolve(&mut bed, &[last]);
-        assert_eq!(at(&bed.get()), last);
+        resolve(&mut proxy, &[last]);
+        assert_eq!(at(&proxy.get()), last);
     }
     assert_eq!([(); 3].map(|()| servers[0].next().0), [0; 3]);
-    assert_eq!(bed.state.latency_rows(bed.clock.now())[0].samples, 3);
+    assert_eq!(proxy.state.latency_rows(proxy.clock.now())[0].samples, 3);
 }
 
 #[test]
@@ -149,13 +149,13 @@ fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_ch
     };
     let mut data = policy("round_robin");
     data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
-    let mut bed = start(rule(port, json!({}), data), &[2]);
-    answer(&mut bed, Err(std::io::Error::other("Temporary failure in name resolution")));
-    assert_eq!(used(&bed), [1, 2]);
-    answer(&mut bed, unknown());
-    assert_eq!(used(&bed), [1]);
-    bed.put("one", rule(port, json!({}), json!({})));
-    assert_eq!(used(&bed), [2]);
+    let mut proxy = start(rule(port, json!({}), data), &[2]);
+    answer(&mut proxy, Err(std::io::Error::other("Temporary failure in name resolution")));
+    assert_eq!(used(&proxy), [1, 2]);
+    answer(&mut proxy, unknown());
+    assert_eq!(used(&proxy), [1]);
+    proxy.put("one", rule(port, json!({}), json!({})));
+    assert_eq!(used(&proxy), [2]);
 }
 
 #[test]
@@ -164,14 +164,14 @@ fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let data =
         json!({ "retry": { "attempts": 1 }, "health": { "outlier": { "maxEjected": "0%" } } });
-    let bed = start(rule(port, json!({}), data), &[2, 11, 12, 13]);
-    assert!((0..20).all(|_| at(&post(&bed, "")) == 2));
-    assert!(bed.state.ejected(bed.clock.now()).is_empty(), "the name works");
+    let proxy = start(rule(port, json!({}), data), &[2, 11, 12, 13]);
+    assert!((0..20).all(|_| at(&post(&proxy, "")) == 2));
+    assert!(proxy.state.ejected(proxy.clock.now()).is_empty(), "the name works");
 
     let data =
         json!({ "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }] });
-    let bed = start(rule(port, json!({}), data), &[11, 12, 13]);
-    assert_eq!(at(&post(&bed, "")), 1, "the only retry is left for another target");
+    let proxy = start(rule(port, json!({}), data), &[11, 12, 13]);
+    assert_eq!(at(&post(&proxy, "")), 1, "the only retry is left for another target");
 }
 
 #[test]
@@ -179,17 +179,17 @@ fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
 fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
     let (port, _servers) = servers(&[named as Answering; 4]);
     let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
-    let mut bed = start(rule(port, json!({}), data), &[4]);
-    let own = cookie(&get(&bed, "")).unwrap();
-    resolve(&mut bed, &[2, 3, 4, 5]);
+    let mut proxy = start(rule(port, json!({}), data), &[4]);
+    let own = cookie(&get(&proxy, "")).unwrap();
+    resolve(&mut proxy, &[2, 3, 4, 5]);
     for _ in 0..8 {
-        let kept = get(&bed, &own);
+        let kept = get(&proxy, &own);
         assert_eq!((at(&kept), cookie(&kept)), (4, None));
     }
-    resolve(&mut bed, &[2, 3]);
-    let moved = get(&bed, &own);
+    resolve(&mut proxy, &[2, 3]);
+    let moved = get(&proxy, &own);
     let new = cookie(&moved).unwrap();
-    assert!((0..8).all(|_| at(&get(&bed, &new)) == at(&moved)));
+    assert!((0..8).all(|_| at(&get(&proxy, &new)) == at(&moved)));
 }
 
 #[test]
@@ -200,8 +200,8 @@ fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
         "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } },
         "targets": [{ "url": format!("http://{}", other.address) }],
     });
-    let bed = start(rule(port, json!({}), data), &[2, 3]);
-    let tagged = std::iter::repeat_with(|| get(&bed, "")).find(|it| at(it) != 1).unwrap();
+    let proxy = start(rule(port, json!({}), data), &[2, 3]);
+    let tagged = std::iter::repeat_with(|| get(&proxy, "")).find(|it| at(it) != 1).unwrap();
     let tagged = cookie(&tagged).unwrap();
     let (released, number) = tagged.trim_end().split_once('.').unwrap();
     assert!(
@@ -209,7 +209,7 @@ fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
         "0.3.0 reads it as a time"
     );
     for _ in 0..8 {
-        let response = get(&bed, &format!("{released}\r\n"));
+        let response = get(&proxy, &format!("{released}\r\n"));
         assert!(at(&response) != 1 && cookie(&response).unwrap().starts_with(released));
     }
 }
@@ -222,18 +222,21 @@ fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priori
         "health": { "active": { "path": "/" } },
         "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }],
     });
-    let bed = start(rule(port, json!({}), data), &[2, 3, 4]);
-    let checks = checks(&bed);
+    let proxy = start(rule(port, json!({}), data), &[2, 3, 4]);
+    let checks = checks(&proxy);
     checks[3].record(true);
-    assert_eq!(used(&bed), [2, 3, 4], "nothing is known, which wakes no standby");
+    assert_eq!(used(&proxy), [2, 3, 4], "nothing is known, which wakes no standby");
     checks[0].record(true);
-    assert_eq!(used(&bed), [2]);
+    assert_eq!(used(&proxy), [2]);
     (0..2).for_each(|_| _ = checks[0].record(false));
     checks[1].record(false);
-    assert_eq!(used(&bed), [4]);
-    assert!(bed.state.verdicts().iter().all(|(.., passes)| *passes), "the name has a replica left");
+    assert_eq!(used(&proxy), [4]);
+    assert!(
+        proxy.state.verdicts().iter().all(|(.., passes)| *passes),
+        "the name has a replica left"
+    );
     checks[2].record(false);
-    assert_eq!(used(&bed), [1]);
+    assert_eq!(used(&proxy), [1]);
 }
 
 #[test]
@@ -244,52 +247,52 @@ fn new_replicas_end_no_failover_before_they_have_passed_a_check() {
         "health": { "active": { "path": "/" } },
         "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }],
     });
-    let mut bed = start(rule(port, json!({}), data), &[2]);
-    checks(&bed)[0].record(false);
-    checks(&bed)[1].record(true);
-    resolve(&mut bed, &[3, 4]);
-    assert_eq!(used(&bed), [1]);
-    assert!(checks(&bed)[..2].iter().all(|check| check.is_down()), "the name is still down");
-    checks(&bed)[1].record(true);
-    assert_eq!(used(&bed), [4]);
+    let mut proxy = start(rule(port, json!({}), data), &[2]);
+    checks(&proxy)[0].record(false);
+    checks(&proxy)[1].record(true);
+    resolve(&mut proxy, &[3, 4]);
+    assert_eq!(used(&proxy), [1]);
+    assert!(checks(&proxy)[..2].iter().all(|check| check.is_down()), "the name is still down");
+    checks(&proxy)[1].record(true);
+    assert_eq!(used(&proxy), [4]);
 }
 
-fn put(bed: &mut Bed, id: &str, data: &Value) {
-    bed.put(id, rule_data_from_json(id, data).unwrap_or_else(|it| panic!("{it}")).rule);
+fn put(proxy: &mut TestProxy, id: &str, data: &Value) {
+    proxy.put(id, rule_data_from_json(id, data).unwrap_or_else(|it| panic!("{it}")).rule);
 }
 
 /// Gives a pool the servers at these addresses, and those that are `leaving`.
-fn fill_pool(bed: &mut Bed, name: &str, port: u16, lasts: &[u8], leaving: &[u8]) {
+fn fill_pool(proxy: &mut TestProxy, name: &str, port: u16, lasts: &[u8], leaving: &[u8]) {
     let target = |last: &u8| json!({ "url": format!("http://{}:{port}", ip(*last)), "leaving": leaving.contains(last) });
     let targets: Vec<_> = lasts.iter().chain(leaving).map(target).collect();
-    put(bed, name, &json!({ "pool": { "name": name }, "targets": targets }));
+    put(proxy, name, &json!({ "pool": { "name": name }, "targets": targets }));
 }
 
-fn pass_all_checks(bed: &Bed) {
-    checks(bed).iter().for_each(|check| _ = check.record(true));
+fn pass_all_checks(proxy: &TestProxy) {
+    checks(proxy).iter().for_each(|check| _ = check.record(true));
 }
 
-fn users_at(bed: &Bed, last: u8) -> Vec<u32> {
-    (0..60).filter(|user| at(&get(bed, &format!("x-user: {user}\r\n"))) == last).collect()
+fn users_at(proxy: &TestProxy, last: u8) -> Vec<u32> {
+    (0..60).filter(|user| at(&get(proxy, &format!("x-user: {user}\r\n"))) == last).collect()
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn unchecked_pods_end_no_failover() {
     let (port, _servers) = servers(&[named as Answering; 3]);
-    let mut bed = Bed::start(rule(port, json!({}), json!({})));
-    fill_pool(&mut bed, "standby", port, &[2], &[]);
-    fill_pool(&mut bed, "primary", port, &[3], &[]);
+    let mut proxy = TestProxy::start(rule(port, json!({}), json!({})));
+    fill_pool(&mut proxy, "standby", port, &[2], &[]);
+    fill_pool(&mut proxy, "primary", port, &[3], &[]);
     let targets = json!([{ "pool": "primary" }, { "pool": "standby", "priority": 1 }]);
-    put(&mut bed, "one", &json!({ "targets": targets, "health": { "active": { "path": "/" } } }));
-    pass_all_checks(&bed);
-    fill_pool(&mut bed, "primary", port, &[4], &[]);
-    assert_eq!(used(&bed), [4], "and they begin none");
-    checks(&bed)[0].record(false);
-    fill_pool(&mut bed, "primary", port, &[3], &[]);
-    assert_eq!(used(&bed), [2]);
-    pass_all_checks(&bed);
-    assert_eq!(used(&bed), [3]);
+    put(&mut proxy, "one", &json!({ "targets": targets, "health": { "active": { "path": "/" } } }));
+    pass_all_checks(&proxy);
+    fill_pool(&mut proxy, "primary", port, &[4], &[]);
+    assert_eq!(used(&proxy), [4], "and they begin none");
+    checks(&proxy)[0].record(false);
+    fill_pool(&mut proxy, "primary", port, &[3], &[]);
+    assert_eq!(used(&proxy), [2]);
+    pass_all_checks(&proxy);
+    assert_eq!(used(&proxy), [3]);
 }
 
 #[test]
@@ -302,41 +305,41 @@ fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
         "health": { "active": { "path": "/" } },
         "targets": [{ "url": format!("http://{}:{port}", ip(2)), "group": "canary" }],
     });
-    let mut bed = start(rule(port, json!({ "group": "stable" }), data.clone()), &[3]);
-    pass_all_checks(&bed);
-    let users = users_at(&bed, 2);
+    let mut proxy = start(rule(port, json!({ "group": "stable" }), data.clone()), &[3]);
+    pass_all_checks(&proxy);
+    let users = users_at(&proxy, 2);
     assert!((10..50).contains(&users.len()));
     for lasts in [&[3, 4, 5][..], &[6, 7]] {
-        resolve(&mut bed, lasts);
-        assert_eq!(users_at(&bed, 2), users, "before the first check of {lasts:?}");
-        pass_all_checks(&bed);
-        assert_eq!(users_at(&bed, 2), users, "{lasts:?}");
+        resolve(&mut proxy, lasts);
+        assert_eq!(users_at(&proxy, 2), users, "before the first check of {lasts:?}");
+        pass_all_checks(&proxy);
+        assert_eq!(users_at(&proxy, 2), users, "{lasts:?}");
     }
 
-    fill_pool(&mut bed, "canary", port, &[2], &[]);
-    fill_pool(&mut bed, "stable", port, &[3], &[]);
+    fill_pool(&mut proxy, "canary", port, &[2], &[]);
+    fill_pool(&mut proxy, "stable", port, &[3], &[]);
     data["targets"] = json!([{ "pool": "stable" }, { "pool": "canary" }]);
-    put(&mut bed, "one", &data);
-    pass_all_checks(&bed);
-    let users = users_at(&bed, 2);
+    put(&mut proxy, "one", &data);
+    pass_all_checks(&proxy);
+    let users = users_at(&proxy, 2);
     assert!((10..50).contains(&users.len()));
     for (lasts, leaving) in [([4, 5], &[3][..]), ([6, 7], &[])] {
-        fill_pool(&mut bed, "stable", port, &lasts, leaving);
-        assert_eq!(users_at(&bed, 2), users, "before the first check of {lasts:?}");
-        pass_all_checks(&bed);
-        assert_eq!(users_at(&bed, 2), users, "{lasts:?}");
+        fill_pool(&mut proxy, "stable", port, &lasts, leaving);
+        assert_eq!(users_at(&proxy, 2), users, "before the first check of {lasts:?}");
+        pass_all_checks(&proxy);
+        assert_eq!(users_at(&proxy, 2), users, "{lasts:?}");
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
-    let mut bed = start(rule(80, json!({}), json!({})), &[2, 3]);
-    bed.put("same", rule(80, json!({}), json!({ "match": { "hosts": ["a.example"] } })));
-    bed.put("other", rule(80, json!({ "weight": 2 }), json!({})));
+    let mut proxy = start(rule(80, json!({}), json!({})), &[2, 3]);
+    proxy.put("same", rule(80, json!({}), json!({ "match": { "hosts": ["a.example"] } })));
+    proxy.put("other", rule(80, json!({ "weight": 2 }), json!({})));
     for lasts in [&[2, 3][..], &[3, 4, 5]] {
-        resolve(&mut bed, lasts);
-        let routes = bed.state.published().load();
+        resolve(&mut proxy, lasts);
+        let routes = proxy.state.published().load();
         let [one, same, other] = ["one", "same", "other"]
             .map(|it| &routes.route(&id(it)).unwrap().payload.upstreams[..]);
         assert!(std::ptr::eq(one, same) && one.len() == lasts.len());
@@ -356,13 +359,13 @@ fn a_node_gives_a_key_the_same_name_and_replica_through_a_relay_as_in_its_region
     let (node, _relay) = behind_relay(port, data.clone(), &[2, 3, 4]);
     let relaying = crate::tests::relays::requests::node("sin", &Arc::default());
     let rule = rule(port, json!({ "region": "sin", "via": "region" }), data);
-    let mut in_region = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    let mut in_region = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
     resolve(&mut in_region, &[2, 3, 4]);
     assert!((1..=4).all(|last| users_at(&node, last) == users_at(&in_region, last)));
     assert!((10..50).contains(&users_at(&node, 1).len()));
 }
 
-fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (Bed, Bed) {
+fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (TestProxy, TestProxy) {
     let rule = rule(port, json!({ "region": "sin", "via": "region" }), data);
     let mut relay = relay(rule.clone(), &Arc::default());
     resolve(&mut relay, lasts);
@@ -386,8 +389,8 @@ fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
     let data = json!({ "balance": { "policy": "hash", "hash": { "header": "x-user" } } });
     let (node, _relay) = behind_relay(port, data.clone(), &[2, 3, 4]);
     let local = start(rule(port, json!({}), data), &[2, 3, 4]);
-    for bed in [node, local] {
-        let owners = || (0..40).map(|user| at(&get(&bed, &format!("x-user: {user}\r\n"))));
+    for proxy in [node, local] {
+        let owners = || (0..40).map(|user| at(&get(&proxy, &format!("x-user: {user}\r\n"))));
         assert!(owners().eq(owners()) && (2..=4).all(|last| owners().any(|it| it == last)));
     }
 }
@@ -417,10 +420,10 @@ fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reach
     let mut data = policy("round_robin");
     data["timeouts"] = json!({ "connect": "60s" });
     data["retry"] = json!({ "attempts": 1 });
-    let bed = start(rule(port, json!({}), data.clone()), &[2, 21, 22]);
+    let proxy = start(rule(port, json!({}), data.clone()), &[2, 21, 22]);
     let (node, _relay) = behind_relay(port, data, &[2, 21, 22]);
-    assert!((0..3).all(|_| at(&post(&bed, "")) == 2 && at(&post(&node, "")) == 2));
-    let route = bed.state.published().load().route(&id("one")).unwrap().clone();
+    assert!((0..3).all(|_| at(&post(&proxy, "")) == 2 && at(&post(&node, "")) == 2));
+    let route = proxy.state.published().load().route(&id("one")).unwrap().clone();
     assert!(route.payload.upstreams[1..].iter().any(|it| it.known.cell.is_failing()));
 }
 
@@ -437,11 +440,11 @@ fn a_request_that_meets_a_closing_connection_stays_at_its_target_and_keeps_its_r
         (json!({ "policy": "latency" }), 1),
     ] {
         let targets = json!([{ "url": format!("http://{}", other.address), "priority": priority }]);
-        let bed =
+        let proxy =
             start(rule(port, json!({}), json!({ "balance": balance, "targets": targets })), &[2]);
         let mut users = (0..100).map(|user| format!("x-user: {user}\r\n"));
-        let user = users.find(|user| at(&get(&bed, user)) == 2).unwrap();
-        assert!((0..2).all(|_| at(&get(&bed, &user)) == 2), "{balance}");
-        assert_eq!(at(&get(&bed, &format!("{user}x-crash: 1\r\n"))), 1, "{balance}");
+        let user = users.find(|user| at(&get(&proxy, user)) == 2).unwrap();
+        assert!((0..2).all(|_| at(&get(&proxy, &user)) == 2), "{balance}");
+        assert_eq!(at(&get(&proxy, &format!("{user}x-crash: 1\r\n"))), 1, "{balance}");
     }
 }

@@ -10,8 +10,8 @@ use serde_json::json;
 use tradewind_model::rule::{Balance, RetryOn, Rule};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{
-    Bed, Origin, closed_port, forward, ok, read_all, read_until, silent, status,
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, forward, ok, read_all, read_until, silent, status,
 };
 
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 4\r\n\r\nbusy";
@@ -41,12 +41,16 @@ fn a_status_that_the_rule_names_is_asked_again_elsewhere() {
     let (sick, well) = (Origin::start(busy), Origin::start(ok));
     let mut rule = retried(&[sick.address, well.address], 2, &[RetryOn::Status(503)]);
     rule.balance = Balance::RoundRobin;
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     for _ in 0..10 {
-        assert_eq!(status(&bed.get()), 200);
+        assert_eq!(status(&proxy.get()), 200);
     }
     let failures = heads(&sick);
-    assert!(bed.shown().contains(&format!("outcome=\"failure\"}} {failures}")), "{}", bed.shown());
+    assert!(
+        proxy.shown().contains(&format!("outcome=\"failure\"}} {failures}")),
+        "{}",
+        proxy.shown()
+    );
     assert!(failures > 0, "the fault happened");
     assert_eq!(heads(&well), 10);
 }
@@ -57,8 +61,8 @@ fn a_retry_without_a_response_does_not_hide_the_last_one() {
     let mut rule = retried(&[sick.address, hangs.address], 2, &[RetryOn::Status(503)]);
     rule.balance = Balance::First;
     rule.timeouts.request = Duration::from_millis(300);
-    let bed = Bed::start(rule);
-    let answer = bed.get();
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.get();
     assert!(status(&answer) == 503 && answer.ends_with("busy"), "{answer}");
     assert_eq!(heads(&hangs), 1);
 }
@@ -70,8 +74,8 @@ fn the_only_target_is_asked_again_over_the_same_connection() {
         if ASKED.fetch_add(1, Relaxed) < 2 { busy(head, stream) } else { ok(head, stream) }
     }
     let origin = Origin::start(third_time_lucky);
-    let bed = Bed::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
-    assert_eq!(status(&bed.get()), 200);
+    let proxy = TestProxy::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
+    assert_eq!(status(&proxy.get()), 200);
     let connections: Vec<usize> = (0..3).map(|_| origin.next().0).collect();
     // How fast an unwanted body is taken in decides whether the next attempt finds the connection.
     assert!(connections.iter().all(|number| *number <= 2), "{connections:?}");
@@ -88,9 +92,9 @@ fn an_unwanted_answer_with_two_framings_leaves_no_connection_behind() {
     let (sick, well) = (Origin::start(both), Origin::start(ok));
     let mut rule = retried(&[sick.address, well.address], 2, &[RetryOn::Status(503)]);
     rule.balance = Balance::RoundRobin;
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     for _ in 0..10 {
-        assert_eq!(status(&bed.get()), 200);
+        assert_eq!(status(&proxy.get()), 200);
     }
     let connections: Vec<usize> = std::iter::from_fn(|| Some(sick.soon().ok()?.0)).collect();
     assert!(connections.len() > 1, "the fault happened: {connections:?}");
@@ -101,8 +105,8 @@ fn an_unwanted_answer_with_two_framings_leaves_no_connection_behind() {
 #[test]
 fn when_attempts_run_out_the_last_answer_is_the_answer() {
     let origin = Origin::start(busy);
-    let bed = Bed::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
-    let answer = bed.get();
+    let proxy = TestProxy::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
+    let answer = proxy.get();
     assert_eq!(status(&answer), 503);
     assert!(answer.ends_with("busy"), "the target's own: {answer}");
     assert!(!answer.contains("proxy-status"), "{answer}");
@@ -112,7 +116,7 @@ fn when_attempts_run_out_the_last_answer_is_the_answer() {
 #[test]
 fn what_may_have_been_done_already_is_never_asked_again() {
     let origin = Origin::start(busy);
-    let bed = Bed::start(retried(&[origin.address], 5, &[RetryOn::Status(503)]));
+    let proxy = TestProxy::start(retried(&[origin.address], 5, &[RetryOn::Status(503)]));
     let with_body = |method: &str, length: usize| {
         let head = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
         format!("{head}content-length: {length}\r\n\r\n{}", "x".repeat(length))
@@ -126,7 +130,7 @@ fn what_may_have_been_done_already_is_never_asked_again() {
         // This one was received as a whole.
         (with_body("PUT", 2), 5),
     ] {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(request.as_bytes()).unwrap();
         assert_eq!(status(&read_all(&mut client)), 503);
         assert_eq!(heads(&origin), asked, "{}", &request[..60.min(request.len())]);
@@ -140,17 +144,17 @@ fn a_status_stands_for_the_failures_that_are_answered_with_it() {
         ASKED.fetch_add(1, Relaxed) > 0 && ok(head, stream)
     }
     let origin = Origin::start(breaks_off);
-    let bed = Bed::start(retried(&[origin.address], 2, &[RetryOn::Status(502)]));
-    assert_eq!(status(&bed.get()), 200, "it broke off the first time");
+    let proxy = TestProxy::start(retried(&[origin.address], 2, &[RetryOn::Status(502)]));
+    assert_eq!(status(&proxy.get()), 200, "it broke off the first time");
     assert_eq!(heads(&origin), 2);
-    assert!(bed.shown().contains("outcome=\"failure\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"failure\"} 1"), "{}", proxy.shown());
 
     let origin = Origin::start(silent);
     let mut rule = retried(&[origin.address], 3, &[RetryOn::Status(504)]);
     rule.timeouts.per_try = Duration::from_millis(300);
-    let bed = Bed::start(rule);
-    assert_eq!(status(&bed.get()), 504);
-    let shown = bed.shown();
+    let proxy = TestProxy::start(rule);
+    assert_eq!(status(&proxy.get()), 504);
+    let shown = proxy.shown();
     assert!(shown.contains("outcome=\"timeout\"} 3"), "each has a deadline of its own: {shown}");
 }
 
@@ -160,9 +164,9 @@ fn all_attempts_together_have_the_time_of_one_request() {
     let mut rule = retried(&[origin.address], 10, &[RetryOn::Status(504)]);
     rule.timeouts.per_try = Duration::from_millis(400);
     rule.timeouts.request = Duration::from_millis(600);
-    let bed = Bed::start(rule);
-    assert_eq!(status(&bed.get()), 504);
-    let shown = bed.shown();
+    let proxy = TestProxy::start(rule);
+    assert_eq!(status(&proxy.get()), 504);
+    let shown = proxy.shown();
     let tried = |times: u32| shown.contains(&format!("outcome=\"timeout\"}} {times}"));
     assert!(tried(1) || tried(2), "{shown}");
 }
@@ -177,17 +181,17 @@ fn repeats_are_bounded_by_the_budget() {
     rule.retry.budget.ratio = 0.2;
     rule.retry.budget.min_per_second = 0;
     rule.retry.budget.window = Duration::from_secs(3_600);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     for _ in 0..50 {
-        assert_eq!(status(&bed.get()), 503);
+        assert_eq!(status(&proxy.get()), 503);
     }
     assert_eq!(heads(&origin), 50, "failures earn nothing");
     for _ in 0..50 {
-        let well = bed.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        assert_eq!((status(&well), status(&bed.get())), (200, 503));
+        let well = proxy.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        assert_eq!((status(&well), status(&proxy.get())), (200, 503));
     }
     assert_eq!(heads(&origin), 110, "a fifth of fifty successes");
-    let left = bed.state.retry_budgets(100, bed.clock.now());
+    let left = proxy.state.retry_budgets(100, proxy.clock.now());
     assert_eq!(left.len(), 1);
     assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);
 }
@@ -200,9 +204,9 @@ fn forgetful(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 /// Asks twice; what became of the second request, for which there is a kept connection.
-fn second(bed: &Bed, request: &str) -> u16 {
+fn second(proxy: &TestProxy, request: &str) -> u16 {
     let ask = |head: &str| {
-        status(&bed.raw(&format!("{head} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
+        status(&proxy.raw(&format!("{head} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
     };
     assert_eq!(ask("GET /first"), 200);
     ask(request)
@@ -214,10 +218,10 @@ fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
         let origin = Origin::start(forgetful);
         let mut rule = forward(&[origin.address]);
         change(&mut rule);
-        let bed = Bed::start(rule);
-        let status = second(&bed, "GET /");
-        let left = bed.state.retry_budgets(100, bed.clock.now());
-        let rows = bed.state.latency_rows(bed.clock.now());
+        let proxy = TestProxy::start(rule);
+        let status = second(&proxy, "GET /");
+        let left = proxy.state.retry_budgets(100, proxy.clock.now());
+        let rows = proxy.state.latency_rows(proxy.clock.now());
         assert!(status != 200 || rows[0].err == 0.0, "the target is not to blame");
         (status, left.len())
     };
@@ -228,8 +232,8 @@ fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
     };
     assert_eq!(get(without_budget), (502, 0));
     let origin = Origin::start(forgetful);
-    let bed = Bed::start(forward(&[origin.address]));
-    assert_eq!(second(&bed, "POST /"), 502, "it may have been done already");
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    assert_eq!(second(&proxy, "POST /"), 502, "it may have been done already");
 }
 
 #[test]
@@ -239,9 +243,9 @@ fn a_request_whose_kept_connection_breaks_goes_to_another_target_if_the_rule_all
         let targets = [&dying, &well].map(|it| json!({ "url": format!("http://{}", it.address) }));
         let data =
             json!({ "targets": targets, "balance": { "policy": "round_robin" }, "retry": retry });
-        let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
-        assert_eq!(status(&bed.get()), 200);
-        assert_eq!(second(&bed, request), 200, "{request} {retry}");
+        let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
+        assert_eq!(status(&proxy.get()), 200);
+        assert_eq!(second(&proxy, request), 200, "{request} {retry}");
         heads(&well) == 2
     };
     assert!(repeats_elsewhere("GET /", json!({})));
@@ -260,8 +264,9 @@ fn a_repeat_at_a_target_that_is_gone_leaves_the_retry_for_another_one() {
         let _ = read_until(&mut stream, "\r\n\r\n");
         forgetful("", &mut stream);
     });
-    let bed = Bed::start(Rule { balance: Balance::First, ..forward(&[gone, well.address]) });
-    assert_eq!(second(&bed, "DELETE /"), 200);
+    let proxy =
+        TestProxy::start(Rule { balance: Balance::First, ..forward(&[gone, well.address]) });
+    assert_eq!(second(&proxy, "DELETE /"), 200);
 }
 
 #[test]
@@ -276,18 +281,18 @@ fn a_target_that_is_gone_with_its_kept_connections_costs_a_single_attempt() {
     });
     let mut rule = forward(&[gone, well.address]);
     rule.balance = Balance::First;
-    let bed = Bed::start(rule);
-    assert_eq!(second(&bed, "GET /"), 200, "the repeat was not sent there");
+    let proxy = TestProxy::start(rule);
+    assert_eq!(second(&proxy, "GET /"), 200, "the repeat was not sent there");
     assert_eq!(heads(&well), 1);
 }
 
 #[test]
 fn a_target_that_is_not_there_yet_is_asked_again_after_a_pause() {
     let nobody = closed_port();
-    let bed = Bed::start(retried(&[nobody], 4, &[RetryOn::ConnectFailure]));
-    let answer = bed.get();
+    let proxy = TestProxy::start(retried(&[nobody], 4, &[RetryOn::ConnectFailure]));
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
-    assert!(bed.shown().contains("outcome=\"connect_error\"} 4"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"connect_error\"} 4"), "{}", proxy.shown());
 }
 
 #[test]
@@ -306,9 +311,9 @@ fn nobody_waits_long_for_a_target_on_trial_that_another_one_can_stand_in_for() {
     rule.timeouts.request = Duration::from_secs(3_600);
     rule.health.outlier.consecutive = 2;
     rule.health.outlier.eject_for = Duration::from_millis(10);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let get = |path: &str| {
-        status(&bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
+        status(&proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
     };
     assert_eq!([get("/"), get("/busy"), get("/busy")], [200, 503, 503]);
     assert_eq!(heads(&first), 3, "what it usually takes is known, and it is ejected");
@@ -316,5 +321,5 @@ fn nobody_waits_long_for_a_target_on_trial_that_another_one_can_stand_in_for() {
     while first.is_left_alone() {
         assert_eq!(get("/silent"), 200);
     }
-    assert!(bed.shown().contains("outcome=\"timeout\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"timeout\"} 1"), "{}", proxy.shown());
 }

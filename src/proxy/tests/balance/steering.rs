@@ -10,11 +10,11 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::access::auth_bed::forward_auth;
-use crate::tests::bed::{Bed, Origin, Setup, closed_port, field, read_until, status};
+use crate::tests::access::auth_proxy::forward_auth;
 use crate::tests::messages::tunnels::{ASK, shouting};
 use crate::tests::relays::requests::{address, first, relay};
 use crate::tests::telemetry::access_log::Logged;
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, closed_port, field, read_until, status};
 use crate::upstream::relays::Relaying;
 
 /// Says its port, sets a cookie of its own, and lets every cache store the response.
@@ -41,13 +41,13 @@ fn sticky(targets: &[Value]) -> Rule {
     rule(&json!({ "targets": targets, "balance": balance }))
 }
 
-fn in_fra(rule: Rule) -> Bed {
+fn in_fra(rule: Rule) -> TestProxy {
     let relaying = Relaying { region: "fra".into(), ..Relaying::default() };
-    Bed::set_up(rule, Setup { relaying, ..Setup::default() })
+    TestProxy::set_up(rule, Setup { relaying, ..Setup::default() })
 }
 
-fn get(bed: &Bed, fields: &str) -> String {
-    bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
+fn get(proxy: &TestProxy, fields: &str) -> String {
+    proxy.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
 }
 
 fn port(response: &str) -> u16 {
@@ -72,15 +72,15 @@ fn the_response_that_sets_the_cookie_is_private_and_later_ones_are_left_alone() 
     let origin = Origin::start(named);
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let rule = sticky(&[target(origin.address, json!({}))]);
-    let bed = Bed::set_up(rule, Setup { trusted_proxies, ..Setup::default() });
-    let new = get(&bed, "");
+    let proxy = TestProxy::set_up(rule, Setup { trusted_proxies, ..Setup::default() });
+    let new = get(&proxy, "");
     assert!(set_cookie(&new).unwrap().ends_with("; Path=/; HttpOnly; SameSite=Lax"), "{new}");
     assert!(new.contains("set-cookie: own=1\r\n"), "{new}");
     assert_eq!(field(&new, "cache-control"), Some("private, max-age=5"));
-    let kept = get(&bed, &cookie(&new));
+    let kept = get(&proxy, &cookie(&new));
     assert_eq!(set_cookie(&kept), None);
     assert_eq!(field(&kept, "cache-control"), Some("public, max-age=5, s-maxage=60"));
-    let secure = get(&bed, "x-forwarded-for: 10.0.0.1\r\nx-forwarded-proto: https\r\n");
+    let secure = get(&proxy, "x-forwarded-for: 10.0.0.1\r\nx-forwarded-proto: https\r\n");
     assert!(set_cookie(&secure).unwrap().ends_with("; Secure"), "{secure}");
 }
 
@@ -91,22 +91,22 @@ fn the_cookie_names_the_target_that_responded_and_the_log_says_what_happened() {
     let mut logged = Logged::start(sticky(&[target(closed_port(), json!({})), b.clone()]));
     let mut results = Vec::new();
     let mut visit = |logged: &mut Logged, fields: &str| {
-        let response = get(&logged.bed, fields);
+        let response = get(&logged.proxy, fields);
         results.push(logged.take_lines(1)[0]["sticky"].clone());
         response
     };
     let at_b = cookie(&visit(&mut logged, "cookie: at=unreadable\r\n"));
-    logged.bed.put("one", sticky(&[a.clone(), b]));
+    logged.proxy.put("one", sticky(&[a.clone(), b]));
     assert_eq!(port(&visit(&mut logged, &at_b)), origins[1].address.port());
-    logged.bed.put("one", sticky(&[a]));
+    logged.proxy.put("one", sticky(&[a]));
     assert_ne!(cookie(&visit(&mut logged, &at_b)), at_b);
-    logged.bed.put("one", sticky(&[target(closed_port(), json!({}))]));
+    logged.proxy.put("one", sticky(&[target(closed_port(), json!({}))]));
     let failed = visit(&mut logged, "");
     assert_eq!((status(&failed), set_cookie(&failed)), (502, None));
     assert_eq!(Value::from(results), json!(["new", "kept", "moved", null]));
     for result in ["new", "kept", "moved"] {
         let line = format!("tradewind_sticky_requests_total{{result=\"{result}\"}} 1\n");
-        assert!(logged.bed.shown().contains(&line), "{line}");
+        assert!(logged.proxy.shown().contains(&line), "{line}");
     }
 }
 
@@ -119,12 +119,12 @@ fn the_cache_stores_neither_the_cookie_nor_its_private() {
     let targets = [target(origin.address, json!({}))];
     let balance = json!({ "sticky": { "cookie": "at" } });
     let data = json!({ "targets": targets, "balance": balance, "filters": [{ "cache": {} }] });
-    let bed = Bed::start(rule(&data));
-    let miss = get(&bed, "");
+    let proxy = TestProxy::start(rule(&data));
+    let miss = get(&proxy, "");
     assert!(set_cookie(&miss).is_some(), "{miss}");
     assert_eq!(field(&miss, "cache-control"), Some("private, max-age=600"));
     origin.next();
-    let hit = get(&bed, "");
+    let hit = get(&proxy, "");
     assert!(origin.is_left_alone() && set_cookie(&hit).is_none(), "{hit}");
     assert_eq!(field(&hit, "cache-control"), Some("public, max-age=600"));
 }
@@ -132,8 +132,8 @@ fn the_cache_stores_neither_the_cookie_nor_its_private() {
 #[test]
 fn a_101_carries_the_cookie() {
     let origin = Origin::start(shouting);
-    let bed = Bed::start(sticky(&[target(origin.address, json!({}))]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(sticky(&[target(origin.address, json!({}))]));
+    let mut client = proxy.client();
     client.write_all(ASK.as_bytes()).unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
     assert!(status(&head) == 101 && set_cookie(&head).is_some(), "{head}");
@@ -143,7 +143,7 @@ fn a_101_carries_the_cookie() {
 fn the_values_change_when_a_node_learns_its_cluster() {
     let origin = Origin::start(named);
     let rule = sticky(&[target(origin.address, json!({}))]);
-    let (mut early, mut late) = (Bed::start(rule.clone()), Bed::start(rule.clone()));
+    let (mut early, mut late) = (TestProxy::start(rule.clone()), TestProxy::start(rule.clone()));
     let with_fixed_key = cookie(&get(&early, ""));
     early.state.set_cluster(Some(ClusterId([1; 32])));
     late.state.set_cluster(Some(ClusterId([1; 32])));
@@ -156,8 +156,8 @@ fn the_values_change_when_a_node_learns_its_cluster() {
 fn neither_a_cookie_nor_an_authenticated_connection_opens_a_standby_or_a_left_out_target() {
     for closed in [json!({ "region": "iad" }), json!({ "region": "fra", "priority": 1 })] {
         let (own, other) = (Origin::start(named), Origin::start(named));
-        let mut bed = in_fra(sticky(&[target(other.address, json!({}))]));
-        let mut client = bed.client();
+        let mut proxy = in_fra(sticky(&[target(other.address, json!({}))]));
+        let mut client = proxy.client();
         let mut ask = |fields: &str| {
             let request =
                 format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM a\r\n{fields}\r\n");
@@ -169,7 +169,7 @@ fn neither_a_cookie_nor_an_authenticated_connection_opens_a_standby_or_a_left_ou
         let targets =
             [target(other.address, closed), target(own.address, json!({ "region": "fra" }))];
         let balance = json!({ "regions": [{ "use": [["own"]] }], "sticky": { "cookie": "at" } });
-        bed.put("one", rule(&json!({ "targets": targets, "balance": balance })));
+        proxy.put("one", rule(&json!({ "targets": targets, "balance": balance })));
         assert_eq!(port(&ask(&cookie)), own.address.port());
         assert!(other.is_left_alone());
     }
@@ -182,21 +182,21 @@ fn a_left_out_target_has_no_check_and_no_state_and_the_503_names_the_cause() {
     let balance = json!({ "regions": [{ "use": [["own"]] }] });
     let data =
         json!({ "targets": targets, "balance": balance, "health": { "active": { "tcp": true } } });
-    let mut bed = in_fra(rule(&data));
-    let response = bed.get();
+    let mut proxy = in_fra(rule(&data));
+    let response = proxy.get();
     let cause = field(&response, "proxy-status").unwrap();
     assert_eq!(status(&response), 503);
     assert!(cause.contains("destination_unavailable"), "{cause}");
     assert!(response.contains("in the regions that this node may use"), "{response}");
-    assert!(bed.state.new_checks().is_empty() && bed.state.known_targets() == 0);
+    assert!(proxy.state.new_checks().is_empty() && proxy.state.known_targets() == 0);
 
     let open = Origin::start(named);
     let targets = [target(open.address, json!({}))];
     let filters = [forward_auth(json!({}))];
-    bed.put("login", rule(&data));
+    proxy.put("login", rule(&data));
     let protected = json!({ "match": { "hosts": ["a"] }, "targets": targets, "filters": filters });
-    bed.put("one", rule(&protected));
-    assert_eq!(status(&bed.get()), 503, "the auth service is left out");
+    proxy.put("one", rule(&protected));
+    assert_eq!(status(&proxy.get()), 503, "the auth service is left out");
     assert!(far.is_left_alone() && open.is_left_alone());
 }
 
@@ -233,10 +233,11 @@ fn a_page_that_fails_everywhere_moves_no_visitor_and_replaces_no_session() {
         write!(stream, "HTTP/1.1 500 Broken\r\n{fields}\r\n\r\n").is_ok()
     }
     let origins = [(); 2].map(|()| Origin::start(with_widget));
-    let bed = Bed::start(sticky(&origins.each_ref().map(|it| target(it.address, json!({})))));
-    let own = cookie(&get(&bed, ""));
+    let proxy =
+        TestProxy::start(sticky(&origins.each_ref().map(|it| target(it.address, json!({})))));
+    let own = cookie(&get(&proxy, ""));
     let ask = format!("GET /widget HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{own}\r\n");
-    let responses: Vec<String> = (0..40).map(|_| bed.raw(&ask)).collect();
+    let responses: Vec<String> = (0..40).map(|_| proxy.raw(&ask)).collect();
     assert!(responses.iter().all(|response| set_cookie(response).is_none()));
     let compared = responses.iter().find(|it| port(it) == origins[1].address.port());
     assert_eq!(field(compared.expect("a comparison"), "set-cookie"), None);

@@ -11,14 +11,16 @@ use tradewind_model::reports::outcome_counts::Outcomes;
 use tradewind_model::rule::Scheme;
 use tradewind_model::samples::id;
 
-use crate::tests::bed::{Bed, Origin, PATIENCE, forward, forward_by, ok, with_runtime as run};
 use crate::tests::downstream::http2::{ask, connect, get};
 use crate::tests::messages::tunnels::extended;
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, forward, forward_by, ok, with_runtime as run,
+};
 use crate::tests::upstream::targets::{Origin2, call};
 
 /// Of the only target: its errors, and the least that it ever took.
-fn known(bed: &Bed) -> (f64, f64) {
-    let rows = bed.state.latency_rows(bed.clock.now());
+fn known(proxy: &TestProxy) -> (f64, f64) {
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!(rows.len(), 1);
     (rows[0].err, rows[0].net_ms)
 }
@@ -47,34 +49,34 @@ fn hurried(path: &str, timeout: &str) -> Request<()> {
 #[test]
 fn a_caller_without_time_says_nothing_of_its_target() {
     let origin = Origin2::start(unhurried);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, call("/s/M")).await.unwrap().status(), 200);
-        let before = known(&bed);
+        let before = known(&proxy);
         assert_eq!(before.0, 0.0);
         for timeout in ["1n", "0u", "1m", "3m", "1m", "1m"] {
             let answer = ask(&sender, hurried("/s/M", timeout)).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], "4", "{timeout}");
         }
-        assert_eq!(known(&bed), before);
+        assert_eq!(known(&proxy), before);
     });
-    let shown = bed.shown();
+    let shown = proxy.shown();
     assert!(shown.contains("outcome=\"timeout\"} 6"), "counted as what they were: {shown}");
 }
 
 #[test]
 fn a_caller_without_time_has_not_spent_it_on_a_connection_either() {
     let origin = Origin2::start(unhurried);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for _ in 0..6 {
             let answer = ask(&sender, hurried("/s/M", "1n")).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], "4");
         }
     });
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0), "{rows:?}");
 }
 
@@ -87,14 +89,14 @@ fn only_its_caller_and_its_rule_limit_how_long_a_call_is_silent() {
     });
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.request = Duration::from_millis(200);
-    let mut bed = Bed::start(rule.clone());
+    let mut proxy = TestProxy::start(rule.clone());
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 504);
         let answer = ask(&sender, call("/s/M")).await.unwrap();
         assert!(!answer.headers().contains_key("grpc-status"), "the target's: {answer:?}");
         rule.timeouts.grpc = rule.timeouts.request;
-        bed.put("one", rule);
+        proxy.put("one", rule);
         let answer = ask(&sender, call("/s/M")).await.unwrap();
         assert_eq!(answer.headers()["grpc-status"], "4", "the rule may say so, too");
     });
@@ -106,9 +108,9 @@ fn a_call_without_a_connection_is_unavailable_unless_its_caller_has_no_more_time
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.connect = Duration::from_millis(50);
     rule.retry.attempts = 1;
-    let bed = Bed::far(rule, PATIENCE);
+    let proxy = TestProxy::far(rule, PATIENCE);
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (request, status) in [(call("/s/M"), "14"), (hurried("/s/M", "10m"), "4")] {
             let answer = ask(&sender, request).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status);
@@ -120,9 +122,9 @@ fn a_call_without_a_connection_is_unavailable_unless_its_caller_has_no_more_time
 #[test]
 fn a_call_is_over_when_its_caller_says_also_where_it_has_a_body() {
     let origin = Origin2::start(unhurried);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         let begun = std::time::Instant::now();
         let (answer, mut up) = sender.send_request(hurried("/silent", "300m"), false).unwrap();
@@ -142,34 +144,34 @@ fn a_call_that_fails_as_a_success_of_http_is_a_failure_of_its_target() {
             respond.send_response(response.header("grpc-status", status).body(()).unwrap(), true);
     }
     let origin = Origin2::start(failing);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (status, blamed) in [("0", false), ("5", false), ("4", false), ("12", false)] {
             let answer = ask(&sender, call(&format!("/{status}"))).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status);
-            assert_eq!(known(&bed).0 > 0.0, blamed, "{status}");
+            assert_eq!(known(&proxy).0 > 0.0, blamed, "{status}");
         }
         let mut last = 0.0;
         for status in ["14", "13", "2", "15"] {
             let answer = ask(&sender, call(&format!("/{status}"))).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status, "it is passed on as it is");
-            let err = known(&bed).0;
+            let err = known(&proxy).0;
             assert!(err > last, "{status}: {err} after {last}");
             last = err;
         }
         let answer = ask(&sender, get("http://a/14")).await.unwrap();
         assert_eq!(answer.status(), 200);
-        assert!(known(&bed).0 < last, "what is no call is judged as HTTP");
+        assert!(known(&proxy).0 < last, "what is no call is judged as HTTP");
     });
 }
 
 #[test]
 fn a_target_need_not_speak_websocket() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         for _ in 0..6 {
             let mut sender = sender.clone().ready().await.unwrap();
@@ -177,15 +179,15 @@ fn a_target_need_not_speak_websocket() {
             assert_eq!(answer.await.unwrap().status(), 502, "a 2xx would open the tunnel");
         }
     });
-    assert_eq!(known(&bed).0, 0.0, "RFC 9110 7.8: it may ignore Upgrade");
+    assert_eq!(known(&proxy).0, 0.0, "RFC 9110 7.8: it may ignore Upgrade");
 }
 
 #[test]
 fn a_query_without_a_path_reaches_an_http2_target_behind_one() {
     let origin = Origin2::start(unhurried);
-    let bed = origin.bed();
-    let answer = bed.raw("GET http://a?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert_eq!(crate::tests::bed::status(&answer), 200, "{answer}");
+    let proxy = origin.proxy();
+    let answer = proxy.raw("GET http://a?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    assert_eq!(crate::tests::test_proxy::status(&answer), 200, "{answer}");
     let (_, seen) = origin.next();
     assert_eq!(seen.uri(), "http://a/?x=1", "RFC 9113 8.3.1");
     assert_eq!(seen.version(), Version::HTTP_2);
@@ -205,16 +207,18 @@ fn a_grpc_status_counts_once_for_its_request_from_the_head_or_the_trailers() {
             }
         },
     );
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for path in ["/head/13", "/end/0", "/end/13", "/head/5", "/end/5", "/end/7"] {
             let _ = ask(&sender, call(path)).await.unwrap().into_body().trailers().await;
         }
     });
-    let outcomes = || bed.state.figures(&id("one")).outcomes;
-    crate::tests::bed::eventually("all are counted", || {
+    let outcomes = || proxy.state.figures(&id("one")).outcomes;
+    crate::tests::test_proxy::eventually("all are counted", || {
         outcomes() == Outcomes::from_counts(&[6, 2, 3])
     });
-    assert!(bed.shown().contains("unsuccessful_requests_total{rule=\"one\",outcome=\"failed\"} 2"));
+    assert!(
+        proxy.shown().contains("unsuccessful_requests_total{rule=\"one\",outcome=\"failed\"} 2")
+    );
 }

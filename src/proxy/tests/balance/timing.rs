@@ -8,8 +8,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Scheme;
 
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, eventually, forward, forward_by, ok, read_all, read_until, silent, status,
+use crate::tests::test_proxy::{
+    Origin, TestProxy, eventually, forward, forward_by, ok, read_all, read_until, silent, status,
 };
 use crate::tests::upstream::targets::Origin2;
 
@@ -20,11 +20,11 @@ fn a_target_that_does_not_answer_in_time_is_a_504_and_its_own_fault() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
-    let bed = Bed::start(rule);
-    let answer = bed.get();
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 504, "{answer}");
     assert!(answer.contains("error=http_response_timeout"));
-    assert!(bed.shown().contains("outcome=\"timeout\"} 1"));
+    assert!(proxy.shown().contains("outcome=\"timeout\"} 1"));
 }
 
 #[test]
@@ -32,14 +32,14 @@ fn a_client_that_does_not_send_its_body_is_never_the_targets_fault() {
     let origin = Origin::start(|_, _| true);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf").unwrap();
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 408, "{answer}");
-    assert!(bed.shown().contains("outcome=\"aborted\"} 1"), "{}", bed.shown());
-    assert!(!bed.shown().contains("outcome=\"timeout\""));
-    let rows = bed.state.latency_rows(bed.clock.now());
+    assert!(proxy.shown().contains("outcome=\"aborted\"} 1"), "{}", proxy.shown());
+    assert!(!proxy.shown().contains("outcome=\"timeout\""));
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.samples == 0 && row.err == 0.0));
 }
 
@@ -53,8 +53,8 @@ fn an_upload_lasts_as_long_as_it_moves() {
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
     rule.timeouts.request = SHORT;
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n").as_bytes()).unwrap();
     for _ in 0..12 {
@@ -70,13 +70,13 @@ fn an_upload_lasts_as_long_as_it_moves() {
 #[test]
 fn a_target_that_takes_no_more_of_an_upload_is_a_504_and_its_own_fault() {
     let origin = Origin::start(|_, _| {
-        std::thread::park_timeout(crate::tests::bed::PATIENCE);
+        std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
         false
     });
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     // More than all buffers on the way take in.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     client.write_all(head.as_bytes()).unwrap();
@@ -86,7 +86,7 @@ fn a_target_that_takes_no_more_of_an_upload_is_a_504_and_its_own_fault() {
     };
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&answer), 504, "{answer}");
-    assert!(bed.shown().contains("outcome=\"timeout\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"timeout\"} 1"), "{}", proxy.shown());
     let _ = client.shutdown(std::net::Shutdown::Both);
     writer.join().unwrap();
 }
@@ -98,15 +98,15 @@ const EARLY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 fn an_upload_that_outlives_its_answer_is_under_way_and_over_once_nothing_moves() {
     let origin = Origin::start(|_, stream| {
         let _ = stream.write_all(EARLY);
-        std::thread::park_timeout(crate::tests::bed::PATIENCE);
+        std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
         false
     });
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
-    let mut bed = Bed::within(forward(&[origin.address]), bounds);
+    let mut proxy = TestProxy::within(forward(&[origin.address]), bounds);
     // More than all buffers on the way take in.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
-    let begin = |bed: &Bed| {
-        let mut client = bed.client();
+    let begin = |proxy: &TestProxy| {
+        let mut client = proxy.client();
         client.write_all(head.as_bytes()).unwrap();
         let mut sending = client.try_clone().unwrap();
         let writer =
@@ -115,15 +115,15 @@ fn an_upload_that_outlives_its_answer_is_under_way_and_over_once_nothing_moves()
         assert_eq!(status(&answer), 200, "{answer}");
         (client, writer)
     };
-    let under_way = |bed: &Bed| bed.metrics.in_flight.get();
-    let (patient, waiting) = begin(&bed);
-    assert_eq!(under_way(&bed), 1, "the request is not gone yet");
+    let under_way = |proxy: &TestProxy| proxy.metrics.in_flight.get();
+    let (patient, waiting) = begin(&proxy);
+    assert_eq!(under_way(&proxy), 1, "the request is not gone yet");
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
-    bed.put("one", rule);
-    let (_client, writer) = begin(&bed);
-    eventually("and the client is let go", || bed.metrics.connections.get() == 1);
-    assert_eq!(under_way(&bed), 1, "it is over; the other rule had more patience");
+    proxy.put("one", rule);
+    let (_client, writer) = begin(&proxy);
+    eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
+    assert_eq!(under_way(&proxy), 1, "it is over; the other rule had more patience");
     writer.join().unwrap();
     patient.shutdown(std::net::Shutdown::Both).unwrap();
     waiting.join().unwrap();
@@ -137,8 +137,8 @@ fn an_upload_that_outlives_its_answer_lasts_as_long_as_it_moves() {
     }
     let origin = Origin::start(early);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let mut client = bed.client();
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
@@ -150,7 +150,7 @@ fn an_upload_that_outlives_its_answer_lasts_as_long_as_it_moves() {
     }
     client.write_all(b"0\r\n\r\nGET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
     assert_eq!(status(&read_all(&mut client)), 200, "its connection serves on");
-    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
+    eventually("nothing is left of it", || proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -160,9 +160,9 @@ fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
         ok("", stream)
     }
     let origin = Origin::start(whole);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let begun = std::time::Instant::now();
-    let mut client = bed.client();
+    let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n4\r\nslow\r\n").as_bytes()).unwrap();
     origin.next();
@@ -170,7 +170,7 @@ fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
     std::thread::sleep(Duration::from_millis(600));
     client.write_all(b"0\r\n\r\n").unwrap();
     assert_eq!(status(&read_all(&mut client)), 200);
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!(rows.len(), 1);
     // However slow the machine is, at least half of the pause is missing from the latency.
     let whole_ms = begun.elapsed().as_secs_f64() * 1e3;
@@ -185,12 +185,12 @@ fn a_target_owes_an_answer_only_once_the_request_is_whole() {
     });
     let origin = Origin::start(silent);
     for rule in [forward(&[origin.address]), forward_by(Scheme::H2c, &[over_http2.address])] {
-        let bed = Bed::start(rule);
-        let routes = bed.state.published().load_full();
+        let proxy = TestProxy::start(rule);
+        let routes = proxy.state.published().load_full();
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
         let cell = &route.payload.upstreams[0].known.cell;
         let counted = || (cell.in_flight(), cell.open());
-        let mut client = bed.client();
+        let mut client = proxy.client();
         let half = [b'x'; 50_000];
         client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100000\r\n\r\n").unwrap();
         client.write_all(&half).unwrap();
@@ -212,8 +212,8 @@ fn a_body_that_stops_on_its_way_to_the_client_is_cut_off() {
     let origin = Origin::start(stuck);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
-    let bed = Bed::start(rule);
-    let answer = bed.raw("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.raw("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.contains("hi") && !answer.contains("\r\n0\r\n"), "{answer}");
 }
 
@@ -230,8 +230,8 @@ fn a_stream_outlives_the_request_time_out() {
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
     rule.timeouts.request = SHORT;
-    let bed = Bed::start(rule);
-    assert!(bed.get().ends_with("........"), "only idle time counts after the head");
+    let proxy = TestProxy::start(rule);
+    assert!(proxy.get().ends_with("........"), "only idle time counts after the head");
 }
 
 #[test]
@@ -239,13 +239,13 @@ fn a_stalled_upload_does_not_stand_in_the_way_of_others() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
-    let mut bed = Bed::start(rule);
-    let mut stalled = bed.client();
+    let mut proxy = TestProxy::start(rule);
+    let mut stalled = proxy.client();
     stalled.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\n").unwrap();
     origin.next();
     let other = Origin::start(ok);
-    bed.put("one", forward(&[other.address]));
-    eventually("the new rule serves", || status(&bed.get()) == 200);
+    proxy.put("one", forward(&[other.address]));
+    eventually("the new rule serves", || status(&proxy.get()) == 200);
     assert_eq!(status(&read_all(&mut stalled)), 408);
 }
 
@@ -253,15 +253,15 @@ fn a_stalled_upload_does_not_stand_in_the_way_of_others() {
 fn distance_is_added_to_every_exchange_with_a_target_and_seen_as_its_network() {
     let origin = Origin::start(ok);
     let far = Duration::from_millis(40);
-    let bed = Bed::far(forward(&[origin.address]), far);
+    let proxy = TestProxy::far(forward(&[origin.address]), far);
     let begun = std::time::Instant::now();
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert!(begun.elapsed() >= far * 4, "a connection and an exchange: {:?}", begun.elapsed());
     let first = begun;
     let begun = std::time::Instant::now();
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert!(begun.elapsed() >= far * 2, "an exchange: {:?}", begun.elapsed());
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     let without_exchanges_ms = (first.elapsed() - far * 4).as_secs_f64() * 1e3;
     assert!((80.0..without_exchanges_ms).contains(&rows[0].net_ms), "{} ms", rows[0].net_ms);
 }

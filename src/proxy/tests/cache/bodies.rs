@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::scripted::{Asked, CacheBed, Client, FRESH};
+use super::scripted::{Asked, CachingProxy, Client, FRESH};
 use crate::cache::store::CacheStore;
-use crate::tests::bed::{Setup, eventually};
+use crate::tests::test_proxy::{Setup, eventually};
 
 const LIMIT: u64 = 1 << 20;
 
-fn small_cache() -> CacheBed {
+fn small_cache() -> CachingProxy {
     let cache_store = Arc::new(CacheStore::new(LIMIT));
-    CacheBed::set_up(&json!({}), Setup { cache_store, ..Setup::default() })
+    CachingProxy::set_up(&json!({}), Setup { cache_store, ..Setup::default() })
 }
 
 /// A body in which a part that is lost or repeated shows.
@@ -26,11 +26,11 @@ fn numbered(length: usize) -> Vec<u8> {
 }
 
 /// Two clients that have received the head of one fetch, whose body follows in chunks.
-fn two_readers(bed: &CacheBed) -> (Asked, [Client; 2]) {
-    let first = bed.send("GET /", "");
-    let mut asked = bed.target.next();
+fn two_readers(proxy: &CachingProxy) -> (Asked, [Client; 2]) {
+    let first = proxy.send("GET /", "");
+    let mut asked = proxy.target.next();
     asked.begin_chunks(FRESH);
-    let mut clients = [first, bed.send("GET /", "")];
+    let mut clients = [first, proxy.send("GET /", "")];
     for client in &mut clients {
         client.head();
     }
@@ -44,14 +44,14 @@ fn send_all(asked: &mut Asked, body: &[u8]) {
 
 #[test]
 fn a_body_of_the_largest_size_is_stored_and_a_longer_one_passes_through() {
-    let bed = small_cache();
-    let largest = "x".repeat(bed.store.max_body());
-    bed.miss("GET /largest", "", FRESH, &largest);
-    assert!(bed.hit("GET /largest", "").text() == largest);
+    let proxy = small_cache();
+    let largest = "x".repeat(proxy.store.max_body());
+    proxy.miss("GET /largest", "", FRESH, &largest);
+    assert!(proxy.hit("GET /largest", "").text() == largest);
 
     let longer = largest + "x";
     for _ in 0..2 {
-        let reply = bed.miss("GET /longer", "", FRESH, &longer);
+        let reply = proxy.miss("GET /longer", "", FRESH, &longer);
         assert_eq!(reply.cache_status(), "fwd=uri-miss; detail=too_large");
         assert!(reply.text() == longer);
     }
@@ -59,37 +59,37 @@ fn a_body_of_the_largest_size_is_stored_and_a_longer_one_passes_through() {
 
 #[test]
 fn a_body_that_outgrows_the_limit_reaches_all_its_readers_unstored() {
-    let bed = small_cache();
-    let body = numbered(3 * bed.store.max_body());
-    let (mut asked, clients) = two_readers(&bed);
+    let proxy = small_cache();
+    let body = numbered(3 * proxy.store.max_body());
+    let (mut asked, clients) = two_readers(&proxy);
     std::thread::scope(|scope| {
         for client in clients {
             scope.spawn(|| assert!(client.rest() == body));
         }
         send_all(&mut asked, &body);
     });
-    assert_eq!(bed.miss("GET /", "", "", "again").text(), "again");
-    bed.await_in_flight(0);
-    assert_eq!(bed.store.statistics().entries, 0);
+    assert_eq!(proxy.miss("GET /", "", "", "again").text(), "again");
+    proxy.await_in_flight(0);
+    assert_eq!(proxy.store.statistics().entries, 0);
 }
 
 #[test]
 fn a_client_that_does_not_read_does_not_delay_an_entry() {
-    let bed = CacheBed::start();
-    let body = numbered(bed.store.max_body());
-    let (mut asked, [paused, other]) = two_readers(&bed);
+    let proxy = CachingProxy::start();
+    let body = numbered(proxy.store.max_body());
+    let (mut asked, [paused, other]) = two_readers(&proxy);
     send_all(&mut asked, &body);
     assert!(other.rest() == body);
-    assert!(bed.hit("GET /", "").body == body);
+    assert!(proxy.hit("GET /", "").body == body);
     assert!(paused.rest() == body);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
 fn nightly_a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
-    let bed = small_cache();
+    let proxy = small_cache();
     let body = numbered(32 << 20);
-    let (mut asked, [mut slow, fast]) = two_readers(&bed);
+    let (mut asked, [mut slow, fast]) = two_readers(&proxy);
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(fast.rest() == body));
         scope.spawn(|| send_all(&mut asked, &body));
@@ -105,15 +105,15 @@ fn nightly_a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
 
 #[test]
 fn a_client_that_stops_in_an_unstored_body_is_cut_off_and_the_memory_stays_bounded() {
-    let bed = small_cache();
+    let proxy = small_cache();
     // More than the sockets of the paused client can hold.
     let body = numbered(32 << 20);
-    let (mut asked, [paused, other]) = two_readers(&bed);
+    let (mut asked, [paused, other]) = two_readers(&proxy);
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(other.rest() == body));
         for chunk in body.chunks(50_000) {
             asked.chunk(chunk);
-            assert!(bed.store.statistics().bytes <= LIMIT);
+            assert!(proxy.store.statistics().bytes <= LIMIT);
         }
         asked.chunk(b"");
     });
@@ -123,25 +123,25 @@ fn a_client_that_stops_in_an_unstored_body_is_cut_off_and_the_memory_stays_bound
 
 #[test]
 fn an_unstored_fetch_ends_when_its_last_reader_leaves() {
-    let bed = small_cache();
-    let (mut asked, clients) = two_readers(&bed);
+    let proxy = small_cache();
+    let (mut asked, clients) = two_readers(&proxy);
     drop(clients);
     let chunk = [b"10000\r\n".as_slice(), &numbered(0x10000), b"\r\n"].concat();
     while asked.stream.write_all(&chunk).is_ok() {}
-    bed.await_in_flight(0);
-    eventually("the memory is free again", || bed.store.statistics().bytes == 0);
+    proxy.await_in_flight(0);
+    eventually("the memory is free again", || proxy.store.statistics().bytes == 0);
 }
 
 #[test]
 fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     let request = || {
-        let mut stream = bed.bed.client();
+        let mut stream = proxy.inner.client();
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n").unwrap();
         Client(stream)
     };
     let first = request();
-    let mut asked = bed.target.next();
+    let mut asked = proxy.target.next();
     asked.begin_chunks(FRESH);
     asked.chunk(b"half");
     let mut clients = [first, request()];
@@ -152,17 +152,17 @@ fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
     for client in clients {
         assert_eq!(client.rest(), b"", "no last chunk");
     }
-    assert_eq!(bed.miss("GET /", "", FRESH, "whole").text(), "whole");
+    assert_eq!(proxy.miss("GET /", "", FRESH, "whole").text(), "whole");
 }
 
 #[test]
 fn a_body_with_unannounced_trailers_is_not_stored() {
-    let bed = CacheBed::start();
-    let (mut asked, clients) = two_readers(&bed);
+    let proxy = CachingProxy::start();
+    let (mut asked, clients) = two_readers(&proxy);
     asked.chunk(b"page");
     asked.write("0\r\nx-checksum: 1\r\n\r\n");
     for client in clients {
         assert_eq!(client.rest(), b"page");
     }
-    assert_eq!(bed.miss("GET /", "", FRESH, "again").text(), "again");
+    assert_eq!(proxy.miss("GET /", "", FRESH, "again").text(), "again");
 }

@@ -3,12 +3,17 @@
 use http::{Request, Version};
 use serde_json::json;
 
-use super::scripted::{CacheBed, FRESH, STALE};
+use super::scripted::{CachingProxy, FRESH, STALE};
 use crate::phases::explain::{ExplainingNode, explain};
 use crate::phases::rate_limit::limiter::RateLimiter;
 
 /// The action of a request, and the texts of the steps of its cache.
-fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'static str, String) {
+fn explained(
+    proxy: &CachingProxy,
+    method: &str,
+    path: &str,
+    language: &str,
+) -> (&'static str, String) {
     let request = Request::builder().method(method).uri(format!("http://shop{path}"));
     let request = request.version(Version::HTTP_10).header("accept-language", language);
     let limiter = RateLimiter::default();
@@ -18,12 +23,13 @@ fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'sta
         region: "",
         is_provisional: false,
         limiter: &limiter,
-        cache: &bed.store,
-        clock: bed.bed.clock,
+        cache: &proxy.store,
+        clock: proxy.inner.clock,
         https_port: None,
         certificates: None,
     };
-    let found = explain(&bed.bed.state.published().load(), &request.body(()).unwrap(), Some(node));
+    let found =
+        explain(&proxy.inner.state.published().load(), &request.body(()).unwrap(), Some(node));
     let steps = found.trace.steps.iter().filter(|step| step.phase == "cache");
     (found.verdict.action, steps.map(|step| step.text.as_str()).collect::<Vec<_>>().join("\n"))
 }
@@ -33,8 +39,8 @@ fn explain_finds_the_entry_of_a_real_request_and_shows_no_secret() {
     let set = json!([{ "name": "x-api-key", "value": "secret" }]);
     let filters = json!([{ "cache": { "ignoreQuery": ["utm"] } }, { "requestHeaders": { "set": set } },
                          { "rewrite": { "host": "inner" } }]);
-    let bed = CacheBed::with(&json!({ "filters": filters }));
-    let (action, text) = explained(&bed, "GET", "/a?id=1&utm=2", "de");
+    let proxy = CachingProxy::with(&json!({ "filters": filters }));
+    let (action, text) = explained(&proxy, "GET", "/a?id=1&utm=2", "de");
     assert_eq!(action, "targets");
     for part in ["rule one", "target's host inner", "path /a?id=1,", "header x-api-key", "no entry"]
     {
@@ -43,29 +49,29 @@ fn explain_finds_the_entry_of_a_real_request_and_shows_no_secret() {
     assert!(!text.contains("secret"));
 
     let fields = format!("{FRESH}vary: accept-language\r\ncache-tag: product-7\r\n");
-    bed.miss("GET /a?id=1", "accept-language: de\r\n", &fields, "page");
-    let (action, text) = explained(&bed, "GET", "/a?id=1&utm=2", "de");
+    proxy.miss("GET /a?id=1", "accept-language: de\r\n", &fields, "page");
+    let (action, text) = explained(&proxy, "GET", "/a?id=1&utm=2", "de");
     assert_eq!(action, "cache");
-    let address = bed.target.address.to_string();
+    let address = proxy.target.address.to_string();
     for part in ["1 variant", "selected by accept-language", "4 bytes", &address, "tags: product-7"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }
-    assert!(explained(&bed, "GET", "/a?id=1", "fr").1.contains("no entry suits"));
+    assert!(explained(&proxy, "GET", "/a?id=1", "fr").1.contains("no entry suits"));
 }
 
 #[test]
 fn explain_says_why_a_request_would_reach_a_target() {
-    let bed = CacheBed::start();
-    bed.miss("GET /cookie", "", &format!("{FRESH}set-cookie: a=1\r\n"), "");
-    bed.miss("GET /stale", "", STALE, "");
+    let proxy = CachingProxy::start();
+    proxy.miss("GET /cookie", "", &format!("{FRESH}set-cookie: a=1\r\n"), "");
+    proxy.miss("GET /stale", "", STALE, "");
     for (method, path, reason) in [
         ("GET", "/cookie", "(set_cookie)"),
         ("GET", "/stale", "is stale"),
         ("GET", "/stale", "if the targets fail, it answers for "),
         ("POST", "/", "bypasses"),
     ] {
-        let (action, text) = explained(&bed, method, path, "de");
+        let (action, text) = explained(&proxy, method, path, "de");
         assert_eq!(action, "targets");
         assert!(text.contains(reason), "{text}");
     }

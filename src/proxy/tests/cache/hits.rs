@@ -5,23 +5,23 @@ use std::io::{Read, Write};
 use serde_json::json;
 use tradewind_model::reports::traffic::Requests;
 
-use super::scripted::{CacheBed, Client, FRESH};
-use crate::tests::bed::{Setup, block_on};
+use super::scripted::{CachingProxy, Client, FRESH};
 use crate::tests::downstream::draining::long_hand_over_grace;
 use crate::tests::downstream::http2;
+use crate::tests::test_proxy::{Setup, block_on};
 
 const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
                       last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";
 
 #[test]
 fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     let fields = "cache-control: max-age=600\r\nage: 30\r\nx-request-id: first\r\nx-own: 1\r\n\
                   surrogate-key: a b\r\ncache-tag: c\r\ncache-groups: \"d\"\r\n";
-    let miss = bed.miss("GET /", "", fields, "page");
+    let miss = proxy.miss("GET /", "", fields, "page");
     assert_eq!((miss.text(), miss.cache_status()), ("page", "fwd=uri-miss; stored"));
 
-    let hit = bed.hit("GET /", "x-request-id: second\r\ncache-control: no-cache\r\n");
+    let hit = proxy.hit("GET /", "x-request-id: second\r\ncache-control: no-cache\r\n");
     assert_eq!((hit.status(), hit.text(), hit.field("x-own")), (200, "page", Some("1")));
     assert_eq!(hit.field("x-request-id"), Some("second"));
     let age: u64 = hit.field("age").unwrap().parse().unwrap();
@@ -34,79 +34,79 @@ fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
 
 #[test]
 fn a_client_of_http2_gets_the_entry_that_one_of_http1_has_fetched() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     let page = "x".repeat(300_000);
-    bed.miss("GET /", "", FRESH, &page);
+    proxy.miss("GET /", "", FRESH, &page);
     block_on(async {
-        let client = http2::connect(&bed.bed, &h2::client::Builder::new()).await;
+        let client = http2::connect(&proxy.inner, &h2::client::Builder::new()).await;
         let response = http2::ask(&client, http2::get("http://shop/")).await.unwrap();
         assert_eq!(response.headers()["content-length"], "300000");
         assert!(http2::whole(response.into_body()).await.unwrap().0 == page);
     });
-    assert!(bed.target.is_left_alone());
+    assert!(proxy.target.is_left_alone());
 }
 
 #[test]
 fn a_late_request_after_a_hand_over_bypasses_the_cache() {
     let setup = Setup { bounds: long_hand_over_grace(), ..Setup::default() };
-    let bed = CacheBed::set_up(&json!({}), setup);
-    let mut idle = bed.bed.client();
-    bed.miss("GET /", "", FRESH, "purged in the new process");
-    bed.hit("GET /", "");
-    bed.bed.hand_over();
+    let proxy = CachingProxy::set_up(&json!({}), setup);
+    let mut idle = proxy.inner.client();
+    proxy.miss("GET /", "", FRESH, "purged in the new process");
+    proxy.hit("GET /", "");
+    proxy.inner.hand_over();
     idle.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
-    bed.target.next().respond(200, FRESH, "new");
+    proxy.target.next().respond(200, FRESH, "new");
     let reply = Client(idle).reply();
     assert_eq!((reply.text(), reply.cache_status()), ("new", "fwd=bypass; detail=handed_over"));
 }
 
 #[test]
 fn a_response_that_is_not_stored_names_the_reason() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     for (fields, reason) in [
         ("", "no_lifetime"),
         ("cache-control: private, max-age=60\r\n", "private"),
         ("cache-control: max-age=60\r\nset-cookie: a=1\r\n", "set_cookie"),
     ] {
         for body in ["first", "second"] {
-            let reply = bed.miss("GET /", "", fields, body);
+            let reply = proxy.miss("GET /", "", fields, body);
             assert_eq!(reply.text(), body);
             assert_eq!(reply.cache_status(), format!("fwd=uri-miss; detail={reason}"));
         }
     }
-    bed.miss("GET /", "", FRESH, "stored at last");
-    assert_eq!(bed.hit("GET /", "").text(), "stored at last");
+    proxy.miss("GET /", "", FRESH, "stored at last");
+    assert_eq!(proxy.hit("GET /", "").text(), "stored at last");
 }
 
 #[test]
 fn head_uses_an_entry_and_makes_none() {
-    let bed = CacheBed::start();
-    let client = bed.send("HEAD /", "");
-    let mut asked = bed.target.next();
+    let proxy = CachingProxy::start();
+    let client = proxy.send("HEAD /", "");
+    let mut asked = proxy.target.next();
     assert!(asked.head.starts_with("HEAD / "));
     asked
         .write(format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n{FRESH}\r\n"));
     assert_eq!(client.reply().field("content-length"), Some("4"));
 
-    let client = bed.send("GET /", "");
-    let mut asked = bed.target.next();
+    let client = proxy.send("GET /", "");
+    let mut asked = proxy.target.next();
     asked.begin_chunks(FRESH);
     asked.chunk(b"page");
     asked.chunk(b"");
     assert_eq!(client.reply().text(), "page");
-    let head = bed.hit("HEAD /", "");
+    let head = proxy.hit("HEAD /", "");
     assert_eq!((head.text(), head.field("content-length")), ("", Some("4")));
 }
 
 #[test]
 fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
-    let bed = CacheBed::start();
-    let client = bed.send("GET /", "if-none-match: \"1\"\r\n");
-    let asked = bed.target.next();
+    let proxy = CachingProxy::start();
+    let client = proxy.send("GET /", "if-none-match: \"1\"\r\n");
+    let asked = proxy.target.next();
     assert_eq!(asked.field("if-none-match"), None);
     asked.respond(200, TAGGED, "page");
     assert_eq!(client.reply().status(), 304);
-    bed.await_in_flight(0);
+    proxy.await_in_flight(0);
 
     for (condition, status, body) in [
         ("if-none-match: W/\"0\", \"1\"\r\n", 304, ""),
@@ -114,7 +114,7 @@ fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
         ("if-modified-since: Tue, 15 Nov 1994 08:12:31 GMT\r\n", 304, ""),
         ("if-modified-since: Tue, 15 Nov 1994 08:12:30 GMT\r\n", 200, "page"),
     ] {
-        let hit = bed.hit("GET /", condition);
+        let hit = proxy.hit("GET /", condition);
         assert_eq!((hit.status(), hit.text()), (status, body), "{condition}");
         assert_eq!(hit.field("etag"), Some("\"1\""));
     }
@@ -122,27 +122,27 @@ fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
 
 #[test]
 fn ranges_are_cut_from_an_entry() {
-    let bed = CacheBed::start();
-    bed.miss("GET /", "", TAGGED, "0123456789");
+    let proxy = CachingProxy::start();
+    proxy.miss("GET /", "", TAGGED, "0123456789");
     for (headers, status, range, body) in [
         ("range: bytes=2-4\r\n", 206, Some("bytes 2-4/10"), "234"),
         ("range: bytes=-2\r\nif-range: \"1\"\r\n", 206, Some("bytes 8-9/10"), "89"),
         ("range: bytes=-2\r\nif-range: \"2\"\r\n", 200, None, "0123456789"),
         ("range: bytes=10-\r\n", 416, Some("bytes */10"), ""),
     ] {
-        let hit = bed.hit("GET /", headers);
+        let hit = proxy.hit("GET /", headers);
         assert_eq!((hit.status(), hit.field("content-range"), hit.text()), (status, range, body));
     }
 }
 
 #[test]
 fn missed_ranges_share_one_fetch_and_are_cut_while_it_arrives() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     let [early, late] =
-        ["0-1", "3-"].map(|range| bed.send("GET /", &format!("range: bytes={range}\r\n")));
-    let mut whole = bed.target.next();
+        ["0-1", "3-"].map(|range| proxy.send("GET /", &format!("range: bytes={range}\r\n")));
+    let mut whole = proxy.target.next();
     assert_eq!(whole.field("range"), None);
-    bed.await_in_flight(3);
+    proxy.await_in_flight(3);
     whole.write(format!("HTTP/1.1 200 OK\r\ncontent-length: 6\r\n{FRESH}\r\n0123"));
     let early = early.reply();
     assert_eq!(
@@ -151,19 +151,23 @@ fn missed_ranges_share_one_fetch_and_are_cut_while_it_arrives() {
     );
     whole.write("45");
     assert_eq!(late.reply().text(), "345");
-    assert_eq!(bed.hit("GET /", "").text(), "012345");
+    assert_eq!(proxy.hit("GET /", "").text(), "012345");
 }
 
 #[test]
 fn conditions_and_ranges_apply_to_a_response_that_is_not_stored() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     for (path, headers, expected) in [
         ("a", "if-none-match: \"1\"", (304, "")),
         ("b", "if-none-match: \"0\"", (200, "0123")),
         ("c", "range: bytes=1-2", (206, "12")),
     ] {
-        let reply =
-            bed.miss(&format!("GET /{path}"), &format!("{headers}\r\n"), "etag: \"1\"\r\n", "0123");
+        let reply = proxy.miss(
+            &format!("GET /{path}"),
+            &format!("{headers}\r\n"),
+            "etag: \"1\"\r\n",
+            "0123",
+        );
         assert_eq!((reply.status(), reply.text()), expected);
     }
 }
@@ -176,40 +180,40 @@ fn an_error_is_kept_for_seconds_unless_the_rule_asks_for_more() {
         (json!({}), 404, 31..=60),
         (json!({ "errorTtl": "30s" }), 500, 6..=30),
     ] {
-        let bed = CacheBed::with(&json!({ "filters": [{ "cache": settings }] }));
-        let client = bed.send("GET /", "");
-        bed.target.next().respond(status, FRESH, "error");
+        let proxy = CachingProxy::with(&json!({ "filters": [{ "cache": settings }] }));
+        let client = proxy.send("GET /", "");
+        proxy.target.next().respond(status, FRESH, "error");
         assert_eq!(client.reply().cache_status(), "fwd=uri-miss; stored");
-        let ttl: u32 = bed.hit("GET /", "").cache_status()["hit; ttl=".len()..].parse().unwrap();
+        let ttl: u32 = proxy.hit("GET /", "").cache_status()["hit; ttl=".len()..].parse().unwrap();
         assert!(seconds.contains(&ttl), "{status}: {ttl}");
     }
 }
 
 #[test]
 fn some_requests_neither_use_nor_fill_the_cache() {
-    let bed = CacheBed::start();
-    bed.miss("GET /", "", FRESH, "stored");
+    let proxy = CachingProxy::start();
+    proxy.miss("GET /", "", FRESH, "stored");
     for (request, headers, status) in [
         ("OPTIONS /", "", "fwd=method"),
         ("GET /", "x-original-url: /admin\r\n", "fwd=bypass; detail=override"),
         ("GET /", "x_http_method_override: DELETE\r\n", "fwd=bypass; detail=override"),
         ("GET /", "if-match: \"1\"\r\n", "fwd=bypass; detail=precondition"),
     ] {
-        let reply = bed.miss(request, headers, FRESH, "other");
+        let reply = proxy.miss(request, headers, FRESH, "other");
         assert_eq!((reply.text(), reply.cache_status()), ("other", status), "{headers}");
     }
-    let mut client = bed.send("GET /", "content-length: 1\r\n");
+    let mut client = proxy.send("GET /", "content-length: 1\r\n");
     client.0.write_all(b"x").unwrap();
-    let mut asked = bed.target.next();
+    let mut asked = proxy.target.next();
     asked.stream.read_exact(&mut [0]).unwrap();
     asked.respond(200, FRESH, "other");
     assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=body");
-    assert_eq!(bed.hit("GET /", "").text(), "stored");
+    assert_eq!(proxy.hit("GET /", "").text(), "stored");
 }
 
 #[test]
 fn a_target_receives_what_an_s3_client_has_signed() {
-    let bed = CacheBed::start();
+    let proxy = CachingProxy::start();
     let signing = |names: &str| {
         format!("authorization: AWS4-HMAC-SHA256 SignedHeaders={names}, Signature=0\r\n")
     };
@@ -221,50 +225,54 @@ fn a_target_receives_what_an_s3_client_has_signed() {
         ("GET /e", "authorization: SharedKey a:b\r\n".to_owned(), "range: bytes=0-3"),
         ("HEAD /f", signing("host"), "accept: */*"),
     ] {
-        let client = bed.send(request, &format!("{signature}{line}\r\n"));
-        let asked = bed.target.next();
+        let client = proxy.send(request, &format!("{signature}{line}\r\n"));
+        let asked = proxy.target.next();
         assert!(asked.head.starts_with(request) && asked.head.contains(line), "{}", asked.head);
         asked.respond(200, FRESH, "");
         assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=signed");
     }
     let presigned = "GET /g?X-Amz-SignedHeaders=host";
-    bed.miss(presigned, "", FRESH, "stored");
-    assert_eq!(bed.hit(presigned, "range: bytes=0-3\r\n").text(), "stor");
+    proxy.miss(presigned, "", FRESH, "stored");
+    assert_eq!(proxy.hit(presigned, "range: bytes=0-3\r\n").text(), "stor");
 }
 
 #[test]
 fn a_successful_unsafe_request_drops_its_url_and_the_one_that_it_names() {
     let when = json!([{ "methods": ["GET"] }]);
-    let bed = CacheBed::with(&json!({ "filters": [{ "cache": {}, "when": when }] }));
+    let proxy = CachingProxy::with(&json!({ "filters": [{ "cache": {}, "when": when }] }));
     for path in ["/a", "/b", "/c"] {
-        bed.miss(&format!("GET {path}"), "", FRESH, "old");
+        proxy.miss(&format!("GET {path}"), "", FRESH, "old");
     }
-    let client = bed.send("DELETE /a", "");
-    bed.target.next().respond(403, "", "");
+    let client = proxy.send("DELETE /a", "");
+    proxy.target.next().respond(403, "", "");
     assert_eq!(client.reply().cache_status(), "", "the filter does not apply");
-    bed.hit("GET /a", "");
+    proxy.hit("GET /a", "");
 
-    bed.miss(
+    proxy.miss(
         "DELETE /a",
         "",
         "location: http://shop/b\r\ncontent-location: http://other/c\r\n",
         "",
     );
-    assert_eq!(bed.miss("GET /a", "", FRESH, "new").text(), "new");
-    assert_eq!(bed.miss("GET /b", "", FRESH, "new").text(), "new");
-    bed.hit("GET /c", "");
+    assert_eq!(proxy.miss("GET /a", "", FRESH, "new").text(), "new");
+    assert_eq!(proxy.miss("GET /b", "", FRESH, "new").text(), "new");
+    proxy.hit("GET /c", "");
 }
 
 #[test]
 fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
     let template = json!({ "name": "x-for", "template": "{header.x-who}" });
     let filters = json!([{ "cache": {} }, { "responseHeaders": { "add": [template] } }]);
-    let bed = CacheBed::with(&json!({ "filters": filters }));
-    let client = bed.send("GET /", "x-who: anna\r\n");
-    bed.target.next().respond(301, &format!("{FRESH}location: {}/new\r\n", bed.target.url()), "");
+    let proxy = CachingProxy::with(&json!({ "filters": filters }));
+    let client = proxy.send("GET /", "x-who: anna\r\n");
+    proxy.target.next().respond(
+        301,
+        &format!("{FRESH}location: {}/new\r\n", proxy.target.url()),
+        "",
+    );
     assert_eq!(client.reply().field("location"), Some("http://shop/new"));
 
-    let hit = bed.hit("GET /", "x-who: bob\r\n");
+    let hit = proxy.hit("GET /", "x-who: bob\r\n");
     assert_eq!((hit.status(), hit.field("location")), (301, Some("http://shop/new")));
     assert_eq!(hit.field("x-for"), Some("bob"));
     assert!(!hit.head.contains("anna"), "{}", hit.head);
@@ -272,59 +280,59 @@ fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
 
 #[test]
 fn a_stored_error_gets_the_page_that_the_rule_has_now() {
-    let mut bed = CacheBed::start();
-    let client = bed.send("GET /", "");
-    bed.target.next().respond(404, FRESH, "the target's text");
+    let mut proxy = CachingProxy::start();
+    let client = proxy.send("GET /", "");
+    proxy.target.next().respond(404, FRESH, "the target's text");
     assert_eq!(client.reply().text(), "the target's text");
     let page = json!({ "statuses": ["404"], "replaceTargets": true, "html": "<p>own page</p>" });
     let filters = json!([{ "cache": {} }, { "errors": { "pages": [page] } }]);
-    assert!(bed.bed.put("one", bed.target.rule(&json!({ "filters": filters }))).is_empty());
-    let hit = bed.hit("GET /", "");
+    assert!(proxy.inner.put("one", proxy.target.rule(&json!({ "filters": filters }))).is_empty());
+    let hit = proxy.hit("GET /", "");
     assert_eq!((hit.status(), hit.text()), (404, "<p>own page</p>"));
 }
 
 #[test]
 fn hits_take_no_place_of_max_in_flight_and_count_for_no_rollout() {
-    let bed = CacheBed::with(&json!({ "limits": { "maxInFlight": 1 } }));
-    bed.miss("GET /", "", FRESH, "page");
-    bed.await_in_flight(0);
-    let slow = bed.send("GET /slow", "");
-    let asked = bed.target.next();
-    assert_eq!(bed.send("GET /other", "").reply().status(), 503);
-    let before = bed.judged();
+    let proxy = CachingProxy::with(&json!({ "limits": { "maxInFlight": 1 } }));
+    proxy.miss("GET /", "", FRESH, "page");
+    proxy.await_in_flight(0);
+    let slow = proxy.send("GET /slow", "");
+    let asked = proxy.target.next();
+    assert_eq!(proxy.send("GET /other", "").reply().status(), 503);
+    let before = proxy.judged();
     for _ in 0..5 {
-        bed.hit("GET /", "");
+        proxy.hit("GET /", "");
     }
-    assert_eq!(bed.judged(), before);
+    assert_eq!(proxy.judged(), before);
     asked.respond(200, "", "");
     slow.reply();
-    bed.await_in_flight(0);
-    assert_eq!(bed.judged(), Requests { answered: 3, failed: 1 });
+    proxy.await_in_flight(0);
+    assert_eq!(proxy.judged(), Requests { answered: 3, failed: 1 });
 }
 
 #[test]
 fn each_coding_is_made_once_and_kept() {
-    let bed = CacheBed::with(&json!({ "filters": [{ "cache": {} }, { "compression": {} }] }));
+    let proxy = CachingProxy::with(&json!({ "filters": [{ "cache": {} }, { "compression": {} }] }));
     let page = "a line of a page\n".repeat(20_000);
-    bed.miss("GET /", "", &format!("{TAGGED}content-type: text/html\r\n"), &page);
-    bed.await_in_flight(0);
-    let plain = bed.store.statistics().bytes;
+    proxy.miss("GET /", "", &format!("{TAGGED}content-type: text/html\r\n"), &page);
+    proxy.await_in_flight(0);
+    let plain = proxy.store.statistics().bytes;
 
-    let first = bed.hit("GET /", "accept-encoding: gzip\r\n");
+    let first = proxy.hit("GET /", "accept-encoding: gzip\r\n");
     assert_eq!(first.field("content-encoding"), Some("gzip"));
     assert_eq!(first.field("etag"), Some("W/\"1-tw-gzip\""));
     assert_eq!(first.field("content-length"), Some(&*first.body.len().to_string()));
     let mut read = String::new();
     flate2::read::GzDecoder::new(&*first.body).read_to_string(&mut read).unwrap();
     assert!(read == page);
-    let with_gzip = bed.store.statistics().bytes;
+    let with_gzip = proxy.store.statistics().bytes;
     assert!(with_gzip > plain);
-    assert_eq!(bed.hit("GET /", "accept-encoding: deflate, gzip\r\n").body, first.body);
-    assert_eq!(bed.store.statistics().bytes, with_gzip);
+    assert_eq!(proxy.hit("GET /", "accept-encoding: deflate, gzip\r\n").body, first.body);
+    assert_eq!(proxy.store.statistics().bytes, with_gzip);
 
-    let zstd = bed.hit("GET /", "accept-encoding: zstd\r\n");
+    let zstd = proxy.hit("GET /", "accept-encoding: zstd\r\n");
     assert!(zstd::decode_all(&*zstd.body).unwrap() == page.as_bytes());
-    assert!(bed.hit("GET /", "").text() == page);
-    let known = bed.hit("GET /", "accept-encoding: gzip\r\nif-none-match: W/\"1-tw-gzip\"\r\n");
+    assert!(proxy.hit("GET /", "").text() == page);
+    let known = proxy.hit("GET /", "accept-encoding: gzip\r\nif-none-match: W/\"1-tw-gzip\"\r\n");
     assert_eq!((known.status(), known.field("etag")), (304, Some("W/\"1-tw-gzip\"")));
 }

@@ -19,8 +19,8 @@ use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::jwt::key_set::KeySet;
 use crate::routes::auth_sources::NewSource;
-use crate::tests::access::auth_bed::{forward_auth, protected};
-use crate::tests::bed::{Bed, Origin, field, read_all, status};
+use crate::tests::access::auth_proxy::{forward_auth, protected};
+use crate::tests::test_proxy::{Origin, TestProxy, field, read_all, status};
 
 /// The fields from which the target learns the user.
 const USER_FIELDS: [&str; 5] = ["remote-user", "authorization", "cookie", "x-token", "x-api-key"];
@@ -138,7 +138,7 @@ fn check(scheme: &Scheme) {
 /// Requests a new page with each marking in random rounds. The requests of a round are simultaneous.
 fn check_with(scheme: &Scheme, session_cookie: Option<&str>) {
     let (target, service) = (Origin::start(personal_page), Origin::start(approve));
-    let bed = start(scheme, session_cookie, &target, &service);
+    let proxy = start(scheme, session_cookie, &target, &service);
     let users_bypass = session_cookie == Some(SESSION_PATTERN);
     let further = vec!["", "", "range: bytes=0-\r\n", "if-none-match: \"1\"\r\n", "x-fail: 1\r\n"];
     let visit =
@@ -154,7 +154,7 @@ fn check_with(scheme: &Scheme, session_cookie: Option<&str>) {
             let in_turn = ["anna", "bob", NOBODY, "anna"].map(|user| vec![(user, "GET", "")]);
             for round in rounds.iter().chain(&in_turn) {
                 let clients: Vec<_> =
-                    round.iter().map(|it| send(&bed, scheme, &path, *it)).collect();
+                    round.iter().map(|it| send(&proxy, scheme, &path, *it)).collect();
                 for (mut client, visit) in clients.into_iter().zip(round) {
                     judge(scheme, users_bypass, *visit, &read_all(&mut client))?;
                 }
@@ -167,7 +167,7 @@ fn check_with(scheme: &Scheme, session_cookie: Option<&str>) {
     // The cache was in use, also for users without a session cookie.
     let path = format!("/{}/shared", MARKINGS.len() - 1);
     let [_, second] =
-        [(); 2].map(|()| read_all(&mut send(&bed, scheme, &path, ("bob", "GET", ""))));
+        [(); 2].map(|()| read_all(&mut send(&proxy, scheme, &path, ("bob", "GET", ""))));
     let result = field(&second, "cache-status").unwrap_or_default();
     assert_eq!(result.contains("hit") || result.contains("collapsed"), !users_bypass, "{second}");
 }
@@ -194,7 +194,12 @@ fn judge(
 }
 
 /// A proxy with the scheme's filter, from which requests with `x-anonymous` are exempt.
-fn start(scheme: &Scheme, session_cookie: Option<&str>, target: &Origin, service: &Origin) -> Bed {
+fn start(
+    scheme: &Scheme,
+    session_cookie: Option<&str>,
+    target: &Origin,
+    service: &Origin,
+) -> TestProxy {
     let mut filters = vec![json!({ "cache": { "ttl": "10m" } })];
     if let Some(name) = session_cookie {
         filters[0]["cache"]["sessionCookies"] = json!([name]);
@@ -204,29 +209,29 @@ fn start(scheme: &Scheme, session_cookie: Option<&str>, target: &Origin, service
         filters.push(filter);
     }
     let url = format!("http://{}", target.address);
-    let mut bed = Bed::start(protected(&[], &url));
-    let mut sources = bed.state.auth_sources().subscribe();
+    let mut proxy = TestProxy::start(protected(&[], &url));
+    let mut sources = proxy.state.auth_sources().subscribe();
     let targets = json!([{ "url": format!("http://{}", service.address) }]);
     let login = json!({ "match": { "hosts": ["login"] }, "targets": targets });
-    assert!(bed.put("login", rule_data_from_json("login", &login).unwrap().rule).is_empty());
+    assert!(proxy.put("login", rule_data_from_json("login", &login).unwrap().rule).is_empty());
     let mut rule = protected(&filters, &url);
     // The failures that clients ask for must not eject the target.
     rule.health.outlier.consecutive = u32::MAX;
-    assert!(bed.put("one", rule).is_empty());
+    assert!(proxy.put("one", rule).is_empty());
     if let Ok(NewSource::Keys(_, publisher)) = sources.try_recv() {
         let public = URL_SAFE_NO_PAD.encode(signing_key().public_key());
         let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": public }] });
         publisher.publish(Some(Arc::new(KeySet::read(keys.to_string().as_bytes()).unwrap())), None);
     }
-    bed
+    proxy
 }
 
-fn send(bed: &Bed, scheme: &Scheme, path: &str, visit: Visit) -> TcpStream {
+fn send(proxy: &TestProxy, scheme: &Scheme, path: &str, visit: Visit) -> TcpStream {
     let (user, method, further) = visit;
     let (name, value) =
         if user == NOBODY { ("x-anonymous", "1".to_owned()) } else { (scheme.credentials)(user) };
     let fields = format!("host: shop\r\nconnection: close\r\n{name}: {value}\r\n{further}");
-    let mut client = bed.client();
+    let mut client = proxy.client();
     client.write_all(format!("{method} {path} HTTP/1.1\r\n{fields}\r\n").as_bytes()).unwrap();
     client
 }

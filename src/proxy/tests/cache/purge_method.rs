@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::scripted::CacheBed;
+use super::scripted::CachingProxy;
 
 #[test]
 fn a_purge_that_is_not_issued_is_an_error_and_reaches_no_target() {
@@ -13,16 +13,16 @@ fn a_purge_that_is_not_issued_is_an_error_and_reaches_no_target() {
         ("127.0.0.1", "PURGE /a", "host: *.shop\r\n", 400),
         ("10.0.0.0/8", "PURGE /a", "x-forwarded-for: 10.0.0.1\r\n", 403),
     ] {
-        let bed = CacheBed::with(&json!({
+        let proxy = CachingProxy::with(&json!({
             "match": { "any": [{ "scheme": "https", "methods": ["GET"] }] },
             "filters": [{ "cache": { "purgeFrom": [network] } }],
         }));
-        assert_eq!(bed.send(request, headers).reply().status(), status, "{request} {headers}");
-        assert!(bed.target.is_left_alone());
+        assert_eq!(proxy.send(request, headers).reply().status(), status, "{request} {headers}");
+        assert!(proxy.target.is_left_alone());
     }
 }
 
 #[test]
 fn without_purge_from_the_target_answers() {
-    assert_eq!(CacheBed::start().miss("PURGE /a", "", "", "page").text(), "page");
+    assert_eq!(CachingProxy::start().miss("PURGE /a", "", "", "page").text(), "page");
 }

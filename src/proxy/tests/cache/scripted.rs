@@ -12,7 +12,7 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::cache::store::CacheStore;
-use crate::tests::bed::{Bed, PATIENCE, Setup, eventually, field, read_until, status};
+use crate::tests::test_proxy::{PATIENCE, Setup, TestProxy, eventually, field, read_until, status};
 
 /// The fields of a response that is fresh for a minute.
 pub(super) const FRESH: &str = "cache-control: max-age=60\r\n";
@@ -20,8 +20,8 @@ pub(super) const FRESH: &str = "cache-control: max-age=60\r\n";
 pub(super) const STALE: &str = "cache-control: max-age=60\r\nage: 100\r\netag: \"1\"\r\n";
 
 /// The rule `one` has a cache and one target.
-pub(super) struct CacheBed {
-    pub(super) bed: Bed,
+pub(super) struct CachingProxy {
+    pub(super) inner: TestProxy,
     pub(super) store: Arc<CacheStore>,
     pub(super) target: Target,
 }
@@ -46,26 +46,26 @@ pub(super) struct Reply {
     pub(super) body: Vec<u8>,
 }
 
-impl CacheBed {
-    pub(super) fn start() -> CacheBed {
-        CacheBed::with(&json!({}))
+impl CachingProxy {
+    pub(super) fn start() -> CachingProxy {
+        CachingProxy::with(&json!({}))
     }
 
     /// With these fields of the rule. Without `filters` it has only the cache.
-    pub(super) fn with(fields: &Value) -> CacheBed {
-        CacheBed::set_up(fields, Setup::default())
+    pub(super) fn with(fields: &Value) -> CachingProxy {
+        CachingProxy::set_up(fields, Setup::default())
     }
 
-    pub(super) fn set_up(fields: &Value, setup: Setup) -> CacheBed {
+    pub(super) fn set_up(fields: &Value, setup: Setup) -> CachingProxy {
         let target = Target::start();
         let store = setup.cache_store.clone();
-        CacheBed { bed: Bed::set_up(target.rule(fields), setup), store, target }
+        CachingProxy { inner: TestProxy::set_up(target.rule(fields), setup), store, target }
     }
 
     /// Sends a request such as `GET /` with these header lines. In HTTP/1.0 a body needs no decoding.
     pub(super) fn send(&self, request: &str, headers: &str) -> Client {
         let host = if headers.starts_with("host:") { "" } else { "host: shop\r\n" };
-        let mut stream = self.bed.client();
+        let mut stream = self.inner.client();
         write!(stream, "{request} HTTP/1.0\r\n{host}{headers}\r\n").unwrap();
         Client(stream)
     }
@@ -86,13 +86,13 @@ impl CacheBed {
 
     /// Waits until so many requests and fetches are in progress.
     pub(super) fn await_in_flight(&self, count: usize) {
-        let in_flight = || self.bed.metrics.in_flight.get();
+        let in_flight = || self.inner.metrics.in_flight.get();
         eventually("the requests are in progress", || in_flight() == count as i64);
     }
 
     /// The requests of the rule as a rollout counts them.
     pub(super) fn judged(&self) -> Requests {
-        self.bed.state.figures(&RuleId::parse("one").unwrap()).figures.requests
+        self.inner.state.figures(&RuleId::parse("one").unwrap()).figures.requests
     }
 }
 

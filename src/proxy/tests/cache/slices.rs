@@ -10,9 +10,9 @@ use serde_json::json;
 use tradewind_model::protocol::purge::PurgeScope;
 
 use super::fetches::purge;
-use super::scripted::{Asked, CacheBed, Reply, Target};
+use super::scripted::{Asked, CachingProxy, Reply, Target};
 use crate::cache::store::CacheStore;
-use crate::tests::bed::Setup;
+use crate::tests::test_proxy::Setup;
 
 const MIB: usize = 1 << 20;
 const LENGTH: usize = 3 * MIB + 500;
@@ -76,51 +76,52 @@ fn answer(mut asked: Asked, file: &Mutex<File>) {
 }
 
 /// A cache of 16 MiB, whose largest entry has 2 MiB.
-fn start(length: usize) -> (CacheBed, Arc<Mutex<File>>) {
+fn start(length: usize) -> (CachingProxy, Arc<Mutex<File>>) {
     let setup = Setup { cache_store: Arc::new(CacheStore::new(16 << 20)), ..Setup::default() };
-    let mut bed = CacheBed::set_up(&json!({}), setup);
+    let mut proxy = CachingProxy::set_up(&json!({}), setup);
     let file = Arc::new(Mutex::new(File { length, ..File::default() }));
-    let (target, shared) = (std::mem::replace(&mut bed.target, Target::start()), file.clone());
+    let (target, shared) = (std::mem::replace(&mut proxy.target, Target::start()), file.clone());
     std::thread::spawn(move || {
         for asked in target.requests {
             let file = shared.clone();
             std::thread::spawn(move || answer(asked, &file));
         }
     });
-    (bed, file)
+    (proxy, file)
 }
 
-fn get(bed: &CacheBed, bytes: &Range<usize>, headers: &str) -> Reply {
-    bed.send("GET /", &format!("range: bytes={}-{}\r\n{headers}", bytes.start, bytes.end - 1))
+fn get(proxy: &CachingProxy, bytes: &Range<usize>, headers: &str) -> Reply {
+    proxy
+        .send("GET /", &format!("range: bytes={}-{}\r\n{headers}", bytes.start, bytes.end - 1))
         .reply()
 }
 
 #[test]
 fn seeking_costs_only_the_missing_slices_and_a_purge_removes_all() {
-    let (bed, file) = start(LENGTH);
+    let (proxy, file) = start(LENGTH);
     let fetched = || file.lock().unwrap().ranges.len();
     for (bytes, slices) in
         [(LENGTH - 9..LENGTH, 1), (MIB - 5..MIB + 5, 3), (7..MIB + 99, 3), (0..LENGTH, 4)]
     {
-        assert!(get(&bed, &bytes, "").body == content(0, bytes.clone()), "{bytes:?}");
-        bed.await_in_flight(0);
+        assert!(get(&proxy, &bytes, "").body == content(0, bytes.clone()), "{bytes:?}");
+        proxy.await_in_flight(0);
         assert_eq!(fetched(), slices, "{bytes:?}");
     }
-    assert!(bed.hit("GET /", "").body == content(0, 0..LENGTH));
-    assert_eq!(bed.hit("HEAD /", "").field("content-length"), Some(&*LENGTH.to_string()));
-    assert_eq!(bed.hit("GET /", "if-none-match: \"0\"\r\n").status(), 304);
-    assert_eq!((get(&bed, &(LENGTH..LENGTH + 1), "").status(), fetched()), (416, 4));
-    bed.store.apply(&[purge(PurgeScope::All)], bed.bed.clock.now());
-    bed.store.sweep();
-    assert_eq!(bed.store.statistics().entries, 0);
+    assert!(proxy.hit("GET /", "").body == content(0, 0..LENGTH));
+    assert_eq!(proxy.hit("HEAD /", "").field("content-length"), Some(&*LENGTH.to_string()));
+    assert_eq!(proxy.hit("GET /", "if-none-match: \"0\"\r\n").status(), 304);
+    assert_eq!((get(&proxy, &(LENGTH..LENGTH + 1), "").status(), fetched()), (416, 4));
+    proxy.store.apply(&[purge(PurgeScope::All)], proxy.inner.clock.now());
+    proxy.store.sweep();
+    assert_eq!(proxy.store.statistics().entries, 0);
 }
 
 #[test]
 fn a_file_of_more_than_half_of_the_cache_passes_through() {
-    let ((bed, file), bytes) = (start(8 * MIB + 1), 5 * MIB..5 * MIB + 9);
-    assert_eq!(get(&bed, &bytes, "").body, content(0, bytes.clone()));
+    let ((proxy, file), bytes) = (start(8 * MIB + 1), 5 * MIB..5 * MIB + 9);
+    assert_eq!(get(&proxy, &bytes, "").body, content(0, bytes.clone()));
     assert_eq!(
-        (&file.lock().unwrap().ranges[..], bed.store.statistics().entries),
+        (&file.lock().unwrap().ranges[..], proxy.store.statistics().entries),
         (&[bytes][..], 0)
     );
 }
@@ -129,7 +130,7 @@ fn a_file_of_more_than_half_of_the_cache_passes_through() {
 #[ignore = "slow"]
 fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
     for seed in 0..12 {
-        let ((bed, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
+        let ((proxy, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
         file.lock().unwrap().is_weak = seed % 2 == 1;
         let (mut oldest, mut newest) = (0, 0);
         for step in 0..12 {
@@ -137,14 +138,14 @@ fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
                 newest += 1;
                 file.lock().unwrap().version = newest;
                 if rng.random() {
-                    bed.store.apply(&[purge(PurgeScope::All)], bed.bed.clock.now());
+                    proxy.store.apply(&[purge(PurgeScope::All)], proxy.inner.clock.now());
                     oldest = newest;
                 }
             }
             let (start, is_user) = (rng.random_range(0..LENGTH), rng.random_ratio(1, 5));
             let bytes = start..rng.random_range(start + 1..=LENGTH);
             let reply =
-                get(&bed, &bytes, if is_user { "authorization: Bearer anna\r\n" } else { "" });
+                get(&proxy, &bytes, if is_user { "authorization: Bearer anna\r\n" } else { "" });
             let version: u8 =
                 reply.field("etag").unwrap().trim_matches(['W', '/', '"']).parse().unwrap();
             let allowed = if is_user { PRIVATE..=PRIVATE } else { oldest..=newest };
@@ -163,8 +164,8 @@ fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
 
 #[test]
 fn the_first_download_stores_all_slices() {
-    let (bed, file) = start(LENGTH);
-    for reply in [bed.send("GET /", "").reply(), bed.hit("GET /", "")] {
+    let (proxy, file) = start(LENGTH);
+    for reply in [proxy.send("GET /", "").reply(), proxy.hit("GET /", "")] {
         assert!(reply.body == content(0, 0..LENGTH));
     }
     assert!(file.lock().unwrap().ranges.is_empty());
@@ -176,12 +177,12 @@ fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_tha
     for (version, fails_at, headers) in
         [(1, None, ""), (0, Some(2 * MIB), ""), (0, None, "cookie: a=1\r\n")]
     {
-        let (bed, file) = start(LENGTH);
-        get(&bed, &(0..9), "");
-        bed.await_in_flight(0);
+        let (proxy, file) = start(LENGTH);
+        get(&proxy, &(0..9), "");
+        proxy.await_in_flight(0);
         *file.lock().unwrap() = File { version, fails_at, length: LENGTH, ..File::default() };
         assert!(
-            bed.send("GET /", headers).reply().body == content(version, 0..LENGTH),
+            proxy.send("GET /", headers).reply().body == content(version, 0..LENGTH),
             "{fails_at:?} {headers}"
         );
         assert!(fails_at.is_some() || file.lock().unwrap().ranges.len() == 1);
@@ -190,28 +191,28 @@ fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_tha
 
 #[test]
 fn a_file_with_a_weak_tag_is_stored_although_ranges_are_not_announced() {
-    let (bed, file) = start(LENGTH);
+    let (proxy, file) = start(LENGTH);
     file.lock().unwrap().is_weak = true;
-    assert!(get(&bed, &(1..LENGTH), "").body == content(0, 1..LENGTH));
-    bed.await_in_flight(0);
-    assert!(bed.hit("GET /", "").body == content(0, 0..LENGTH));
+    assert!(get(&proxy, &(1..LENGTH), "").body == content(0, 1..LENGTH));
+    proxy.await_in_flight(0);
+    assert!(proxy.hit("GET /", "").body == content(0, 0..LENGTH));
 }
 
 #[test]
 fn a_file_arrives_whole_from_a_server_that_ignores_ranges() {
-    let (bed, file) = start(LENGTH);
+    let (proxy, file) = start(LENGTH);
     *file.lock().unwrap() =
         File { length: LENGTH, is_weak: true, ignores_ranges_from: Some(0), ..File::default() };
-    let part = get(&bed, &(MIB..MIB + 9), "");
+    let part = get(&proxy, &(MIB..MIB + 9), "");
     assert!(part.body == content(0, if part.status() == 206 { MIB..MIB + 9 } else { 0..LENGTH }));
-    assert!(bed.send("GET /", "").reply().body == content(0, 0..LENGTH));
+    assert!(proxy.send("GET /", "").reply().body == content(0, 0..LENGTH));
 }
 
 #[test]
 fn a_download_is_complete_if_only_its_later_ranges_are_ignored() {
-    let (bed, file) = start(LENGTH);
+    let (proxy, file) = start(LENGTH);
     file.lock().unwrap().ignores_ranges_from = Some(2 * MIB);
-    get(&bed, &(0..9), "");
-    bed.await_in_flight(0);
-    assert!(bed.send("GET /", "").reply().body == content(0, 0..LENGTH));
+    get(&proxy, &(0..9), "");
+    proxy.await_in_flight(0);
+    assert!(proxy.send("GET /", "").reply().body == content(0, 0..LENGTH));
 }

@@ -4,84 +4,85 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::scripted::{CacheBed, FRESH, STALE};
+use super::scripted::{CachingProxy, FRESH, STALE};
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{Setup, eventually};
+use crate::tests::test_proxy::{Setup, eventually};
 
 #[test]
 fn a_stale_entry_answers_everybody_while_its_fetch_hangs() {
-    let bed = CacheBed::start();
-    bed.miss("GET /", "", STALE, "old");
-    let clients = [bed.send("GET /", ""), bed.send("GET /", "")];
-    let hanging = bed.target.next();
+    let proxy = CachingProxy::start();
+    proxy.miss("GET /", "", STALE, "old");
+    let clients = [proxy.send("GET /", ""), proxy.send("GET /", "")];
+    let hanging = proxy.target.next();
     for client in clients {
         assert_eq!(client.reply().text(), "old");
     }
-    assert_eq!(bed.hit("GET /", "").text(), "old");
-    assert!(bed.target.is_left_alone());
+    assert_eq!(proxy.hit("GET /", "").text(), "old");
+    assert!(proxy.target.is_left_alone());
     hanging.respond(200, FRESH, "new");
-    bed.await_in_flight(0);
-    assert_eq!(bed.hit("GET /", "").text(), "new");
+    proxy.await_in_flight(0);
+    assert_eq!(proxy.hit("GET /", "").text(), "new");
 }
 
 #[test]
 fn one_waiter_repeats_a_stalled_fetch_and_all_take_the_first_response() {
     for first_to_answer in [0, 1] {
-        let bed = CacheBed::start();
-        let _owner = bed.send("GET /", "");
-        let mut asked = vec![bed.target.next()];
-        let waiters: Vec<_> = (0..5).map(|_| bed.send("GET /", "")).collect();
-        asked.push(bed.target.next());
+        let proxy = CachingProxy::start();
+        let _owner = proxy.send("GET /", "");
+        let mut asked = vec![proxy.target.next()];
+        let waiters: Vec<_> = (0..5).map(|_| proxy.send("GET /", "")).collect();
+        asked.push(proxy.target.next());
         asked.remove(first_to_answer).respond(200, FRESH, "page");
         assert!(
-            waiters.into_iter().all(|it| it.reply().text() == "page") && bed.target.is_left_alone()
+            waiters.into_iter().all(|it| it.reply().text() == "page")
+                && proxy.target.is_left_alone()
         );
     }
 }
 
 #[test]
 fn users_wait_for_a_purged_page_that_was_shared_even_if_the_repetition_fails() {
-    let (bed, public) = (CacheBed::start(), "cache-control: public, max-age=60\r\n");
-    bed.miss("GET /", "", public, "old");
-    bed.store.empty();
-    let _owner = bed.send("GET /", "cookie: a=0\r\n");
-    let slow = bed.target.next();
-    let waiters = [1, 2, 3].map(|user| bed.send("GET /", &format!("cookie: a={user}\r\n")));
-    bed.target.next().respond(500, "", "busy");
-    bed.await_in_flight(5);
+    let (proxy, public) = (CachingProxy::start(), "cache-control: public, max-age=60\r\n");
+    proxy.miss("GET /", "", public, "old");
+    proxy.store.empty();
+    let _owner = proxy.send("GET /", "cookie: a=0\r\n");
+    let slow = proxy.target.next();
+    let waiters = [1, 2, 3].map(|user| proxy.send("GET /", &format!("cookie: a={user}\r\n")));
+    proxy.target.next().respond(500, "", "busy");
+    proxy.await_in_flight(5);
     slow.respond(200, public, "new");
     assert!(waiters.into_iter().all(|it| it.reply().text() == "new"));
 }
 
 #[test]
 fn nobody_joins_a_body_that_has_stalled() {
-    let bed = CacheBed::with(&json!({ "timeouts": { "request": "4s" } }));
-    let mut first = bed.send("GET /", "");
-    let mut stalled = bed.target.next();
+    let proxy = CachingProxy::with(&json!({ "timeouts": { "request": "4s" } }));
+    let mut first = proxy.send("GET /", "");
+    let mut stalled = proxy.target.next();
     stalled.begin_chunks(FRESH);
     first.head();
     let begun = std::time::Instant::now();
     eventually("a quarter of the timeout has passed", || begun.elapsed() > Duration::from_secs(1));
-    assert_eq!(bed.miss("GET /", "", FRESH, "whole").text(), "whole");
+    assert_eq!(proxy.miss("GET /", "", FRESH, "whole").text(), "whole");
 }
 
 #[test]
 fn after_a_failure_the_stale_entry_answers_without_a_fetch() {
     let bounds = Bounds { stale_after_failure: Duration::from_secs(60), ..Bounds::default() };
-    let bed = CacheBed::set_up(&json!({}), Setup { bounds, ..Setup::default() });
-    bed.miss("GET /", "", STALE, "old");
-    let client = bed.send("GET /", "");
-    bed.target.next().respond(500, "", "error");
-    for reply in [client.reply(), bed.send("GET /", "").reply()] {
+    let proxy = CachingProxy::set_up(&json!({}), Setup { bounds, ..Setup::default() });
+    proxy.miss("GET /", "", STALE, "old");
+    let client = proxy.send("GET /", "");
+    proxy.target.next().respond(500, "", "error");
+    for reply in [client.reply(), proxy.send("GET /", "").reply()] {
         assert!(reply.cache_status().ends_with("detail=stale_if_error"), "{}", reply.head);
     }
-    assert!(bed.target.is_left_alone());
+    assert!(proxy.target.is_left_alone());
 }
 
 #[test]
 fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
-    let bed =
-        CacheBed::with(&json!({ "filters": [{ "cache": { "staleWhileRevalidate": "5m" } }] }));
+    let proxy =
+        CachingProxy::with(&json!({ "filters": [{ "cache": { "staleWhileRevalidate": "5m" } }] }));
     for (directive, expected) in [
         ("must-revalidate", "new"),
         ("stale-while-revalidate=0", "new"),
@@ -89,18 +90,18 @@ fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
         ("public", "old"),
     ] {
         let line = format!("GET /{directive}");
-        bed.miss(&line, "", &format!("{STALE}cache-control: {directive}\r\n"), "old");
-        assert_eq!(bed.miss(&line, "", FRESH, "new").text(), expected, "{directive}");
+        proxy.miss(&line, "", &format!("{STALE}cache-control: {directive}\r\n"), "old");
+        assert_eq!(proxy.miss(&line, "", FRESH, "new").text(), expected, "{directive}");
     }
 }
 
 #[test]
 fn a_stale_entry_answers_in_place_of_a_body_that_stalls_or_breaks_off() {
     for stalls in [false, true] {
-        let bed = CacheBed::start();
-        bed.miss("GET /", "", STALE, "old");
-        let client = bed.send("GET /", "");
-        let mut asked = bed.target.next();
+        let proxy = CachingProxy::start();
+        proxy.miss("GET /", "", STALE, "old");
+        let client = proxy.send("GET /", "");
+        let mut asked = proxy.target.next();
         asked.begin_chunks(FRESH);
         asked.chunk(b"ne");
         let _open = stalls.then_some(asked);

@@ -4,137 +4,138 @@ use serde_json::{Value, json};
 use tradewind_model::reports::traffic::Requests;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use super::scripted::{CacheBed, FRESH, STALE, Target};
+use super::scripted::{CachingProxy, FRESH, STALE, Target};
 
 /// A rule with a sticky cookie and a `ttl`, and the cookie that it sets.
-fn sticky() -> (CacheBed, String) {
+fn sticky() -> (CachingProxy, String) {
     let filters = json!([{ "cache": { "ttl": "5m" } }]);
     let balance = json!({ "sticky": { "cookie": "at" } });
-    let bed = CacheBed::with(&json!({ "filters": filters, "balance": balance }));
-    let first = bed.miss("GET /first", "", "", "first");
+    let proxy = CachingProxy::with(&json!({ "filters": filters, "balance": balance }));
+    let first = proxy.miss("GET /first", "", "", "first");
     let cookie = first.field("set-cookie").unwrap().split(';').next().unwrap().to_owned();
-    (bed, cookie)
+    (proxy, cookie)
 }
 
 #[test]
 fn the_sticky_cookie_alone_is_no_credential_and_does_not_reach_the_target() {
-    let (bed, cookie) = sticky();
+    let (proxy, cookie) = sticky();
     let header = format!("cookie: {cookie}\r\n");
-    assert_eq!(bed.hit("GET /first", &header).text(), "first");
+    assert_eq!(proxy.hit("GET /first", &header).text(), "first");
 
-    let client = bed.send("GET /", &header);
-    let asked = bed.target.next();
+    let client = proxy.send("GET /", &header);
+    let asked = proxy.target.next();
     assert_eq!(asked.field("cookie"), None);
     asked.respond(200, &format!("{FRESH}vary: cookie\r\n"), "page");
     assert_eq!(client.reply().field("set-cookie"), None, "the visitor has stayed");
     for headers in [&header, ""] {
-        assert_eq!(bed.hit("GET /", headers).text(), "page");
+        assert_eq!(proxy.hit("GET /", headers).text(), "page");
     }
 }
 
 #[test]
 fn other_cookies_of_a_sticky_rule_stay_credentials() {
-    let (bed, cookie) = sticky();
+    let (proxy, cookie) = sticky();
     for sent in [format!("{cookie}; session=anna"), "at=anna".to_owned()] {
-        let client = bed.send("GET /first", &format!("cookie: {sent}\r\n"));
-        let asked = bed.target.next();
+        let client = proxy.send("GET /first", &format!("cookie: {sent}\r\n"));
+        let asked = proxy.target.next();
         assert_eq!(asked.field("cookie"), Some(&*sent));
         asked.respond(200, FRESH, "anna");
         assert!(client.reply().cache_status().ends_with("detail=credentials"), "{sent}");
     }
-    assert_eq!(bed.hit("GET /first", "").text(), "first");
+    assert_eq!(proxy.hit("GET /first", "").text(), "first");
 }
 
 /// Gives the rule a standby, which gets the request after a 503.
-fn with_standby(outlier: &Value) -> (CacheBed, Target) {
-    let (mut bed, standby) = (CacheBed::start(), Target::start());
-    let rule = bed.target.rule(&json!({
-        "targets": [{ "url": bed.target.url() }, { "url": standby.url(), "priority": 1 }],
+fn with_standby(outlier: &Value) -> (CachingProxy, Target) {
+    let (mut proxy, standby) = (CachingProxy::start(), Target::start());
+    let rule = proxy.target.rule(&json!({
+        "targets": [{ "url": proxy.target.url() }, { "url": standby.url(), "priority": 1 }],
         "retry": { "attempts": 2, "on": ["503"] },
         "health": { "outlier": outlier },
     }));
-    assert!(bed.bed.put("one", rule).is_empty());
-    (bed, standby)
+    assert!(proxy.inner.put("one", rule).is_empty());
+    (proxy, standby)
 }
 
 #[test]
 fn the_entry_of_a_standby_only_hides_failures_while_the_primary_is_in_service() {
-    let (bed, standby) = with_standby(&json!({ "maxEjected": "0%" }));
-    let first = bed.send("GET /", "");
-    let asked = bed.target.next();
-    let waiter = bed.send("GET /", "");
-    bed.await_in_flight(3);
+    let (proxy, standby) = with_standby(&json!({ "maxEjected": "0%" }));
+    let first = proxy.send("GET /", "");
+    let asked = proxy.target.next();
+    let waiter = proxy.send("GET /", "");
+    proxy.await_in_flight(3);
     asked.respond(503, "", "down");
     standby.next().respond(200, FRESH, "sorry");
     assert_eq!((first.reply().text(), waiter.reply().text()), ("sorry", "sorry"));
 
-    let client = bed.send("GET /", "");
-    bed.target.next().respond(500, "", "error");
+    let client = proxy.send("GET /", "");
+    proxy.target.next().respond(500, "", "error");
     assert_eq!(client.reply().text(), "sorry");
 
-    assert_eq!(bed.miss("GET /", "", FRESH, "page").text(), "page");
-    assert_eq!(bed.hit("GET /", "").text(), "page");
+    assert_eq!(proxy.miss("GET /", "", FRESH, "page").text(), "page");
+    assert_eq!(proxy.hit("GET /", "").text(), "page");
 }
 
 #[test]
 fn the_entry_of_a_standby_counts_while_the_primary_is_ejected() {
-    let (bed, standby) = with_standby(&json!({ "consecutive": 1 }));
-    let client = bed.send("GET /", "");
-    bed.target.next().respond(503, "retry-after: 30\r\n", "down");
+    let (proxy, standby) = with_standby(&json!({ "consecutive": 1 }));
+    let client = proxy.send("GET /", "");
+    proxy.target.next().respond(503, "retry-after: 30\r\n", "down");
     standby.next().respond(200, FRESH, "sorry");
     client.reply();
-    assert_eq!(bed.hit("GET /", "").text(), "sorry");
+    assert_eq!(proxy.hit("GET /", "").text(), "sorry");
 }
 
 #[test]
 fn the_header_that_selects_the_target_is_a_part_of_the_key() {
     let balance = json!({ "policy": "hash", "hash": { "header": "x-tenant" } });
-    let bed = CacheBed::with(&json!({ "balance": balance }));
+    let proxy = CachingProxy::with(&json!({ "balance": balance }));
     let tenants = ["x-tenant: 1\r\n", "x-tenant: 2\r\n", ""];
     for tenant in tenants {
-        assert_eq!(bed.miss("GET /", tenant, FRESH, tenant).text(), tenant);
+        assert_eq!(proxy.miss("GET /", tenant, FRESH, tenant).text(), tenant);
     }
     for tenant in tenants {
-        assert_eq!(bed.hit("GET /", tenant).text(), tenant);
+        assert_eq!(proxy.hit("GET /", tenant).text(), tenant);
     }
 }
 
-fn set_pool(bed: &mut CacheBed, urls: &[String]) {
+fn set_pool(proxy: &mut CachingProxy, urls: &[String]) {
     let targets: Vec<Value> = urls.iter().map(|url| json!({ "url": url })).collect();
     let data = json!({ "pool": { "name": "shop" }, "targets": targets });
-    assert!(bed.bed.put("pods", rule_data_from_json("pods", &data).unwrap().rule).is_empty());
+    assert!(proxy.inner.put("pods", rule_data_from_json("pods", &data).unwrap().rule).is_empty());
 }
 
 #[test]
 fn entries_hide_that_the_pools_of_their_rule_are_empty() {
     let filters = json!([{ "cache": { "staleIfError": "5m" } }]);
-    let mut bed = CacheBed::with(&json!({ "filters": filters, "targets": [{ "pool": "shop" }] }));
-    let url = bed.target.url();
-    set_pool(&mut bed, std::slice::from_ref(&url));
-    bed.miss("GET /fresh", "", FRESH, "page");
-    bed.miss("GET /stale", "", &format!("{STALE}content-location: {url}/here\r\n"), "page");
-    bed.miss("GET /old", "", "cache-control: max-age=60\r\nage: 900\r\netag: \"1\"\r\n", "page");
+    let mut proxy =
+        CachingProxy::with(&json!({ "filters": filters, "targets": [{ "pool": "shop" }] }));
+    let url = proxy.target.url();
+    set_pool(&mut proxy, std::slice::from_ref(&url));
+    proxy.miss("GET /fresh", "", FRESH, "page");
+    proxy.miss("GET /stale", "", &format!("{STALE}content-location: {url}/here\r\n"), "page");
+    proxy.miss("GET /old", "", "cache-control: max-age=60\r\nage: 900\r\netag: \"1\"\r\n", "page");
 
-    set_pool(&mut bed, &[]);
+    set_pool(&mut proxy, &[]);
     let [fresh, stale, old] =
-        ["GET /fresh", "GET /stale", "GET /old"].map(|request| bed.send(request, "").reply());
+        ["GET /fresh", "GET /stale", "GET /old"].map(|request| proxy.send(request, "").reply());
     for reply in [&fresh, &stale] {
         assert_eq!(reply.text(), "page");
         assert!(reply.cache_status().ends_with("detail=stale_if_error"), "{}", reply.head);
     }
     assert_eq!(stale.field("content-location"), Some("http://shop/here"));
     assert_eq!(old.status(), 503);
-    assert_eq!(bed.judged(), Requests { answered: 6, failed: 3 });
-    assert_eq!(bed.send("GET /fresh", "authorization: Bearer anna\r\n").reply().status(), 503);
+    assert_eq!(proxy.judged(), Requests { answered: 6, failed: 3 });
+    assert_eq!(proxy.send("GET /fresh", "authorization: Bearer anna\r\n").reply().status(), 503);
 
     let new = Target::start();
-    set_pool(&mut bed, &[new.url()]);
-    assert_eq!(bed.hit("GET /fresh", "").text(), "page", "the new pod stands in for the old one");
+    set_pool(&mut proxy, &[new.url()]);
+    assert_eq!(proxy.hit("GET /fresh", "").text(), "page", "the new pod stands in for the old one");
 
     let canary = json!({ "pool": { "name": "canary" }, "targets": [{ "url": new.url() }] });
-    bed.bed.put("canary", rule_data_from_json("canary", &canary).unwrap().rule);
-    bed.bed.put("one", new.rule(&json!({ "targets": [{ "pool": "canary" }] })));
-    let client = bed.send("GET /fresh", "");
+    proxy.inner.put("canary", rule_data_from_json("canary", &canary).unwrap().rule);
+    proxy.inner.put("one", new.rule(&json!({ "targets": [{ "pool": "canary" }] })));
+    let client = proxy.send("GET /fresh", "");
     new.next().respond(503, "", "down");
     assert_eq!(client.reply().status(), 503, "the entries of another pool do not count");
 }
@@ -143,16 +144,16 @@ fn entries_hide_that_the_pools_of_their_rule_are_empty() {
 fn a_stream_that_breaks_off_has_failed_unless_its_target_has_left_the_rule() {
     for (is_replaced, failed) in [(false, 1), (true, 0)] {
         let uncached = json!({ "filters": [{ "cache": { "off": true } }] });
-        let mut bed = CacheBed::with(&uncached);
-        let mut client = bed.send("GET /", "");
-        let mut stream = bed.target.next();
+        let mut proxy = CachingProxy::with(&uncached);
+        let mut client = proxy.send("GET /", "");
+        let mut stream = proxy.target.next();
         stream.begin_chunks("");
         client.head();
         if is_replaced {
-            bed.bed.put("one", Target::start().rule(&uncached));
+            proxy.inner.put("one", Target::start().rule(&uncached));
         }
         drop(stream);
         client.rest();
-        assert_eq!(bed.judged(), Requests { answered: 1, failed });
+        assert_eq!(proxy.judged(), Requests { answered: 1, failed });
     }
 }

@@ -7,8 +7,8 @@ use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use serde_json::{Value, json};
 
-use crate::tests::access::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
-use crate::tests::bed::{Origin, field, status};
+use crate::tests::access::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth};
+use crate::tests::test_proxy::{Origin, field, status};
 
 /// What a target may state without marking its response as shared.
 const UNSHARED: [&str; 7] = [
@@ -37,18 +37,18 @@ fn assert_users_stay_apart(auth: Option<Value>, users: &[&str]) {
     let seed = tradewind_test_support::seed_or(1);
     let filters: Vec<Value> =
         auth.into_iter().chain([json!({ "cache": { "ttl": "1m" } })]).collect();
-    let bed = AuthBed::with_target(&filters, Origin::start(personal));
+    let proxy = AuthProxy::with_target(&filters, Origin::start(personal));
     let mut requests: Vec<(usize, usize)> = (0..3 * UNSHARED.len() * users.len())
         .map(|number| (number % UNSHARED.len(), number / UNSHARED.len() % users.len()))
         .collect();
     requests.shuffle(&mut rand_chacha::ChaCha8Rng::seed_from_u64(seed));
-    let address = bed.bed.proxy.addresses()[0];
+    let address = proxy.inner.handle.addresses()[0];
     let ask = |(path, user): &(usize, usize)| {
         let headers = users[*user];
         let mut client = TcpStream::connect(address).unwrap();
         write!(client, "GET /{path} HTTP/1.0\r\nhost: shop\r\nx-who: {user}\r\n{headers}\r\n")
             .unwrap();
-        let response = crate::tests::bed::read_all(&mut client);
+        let response = crate::tests::test_proxy::read_all(&mut client);
         assert_eq!(status(&response), 200, "{response}");
         let owner: usize = field(&response, "x-for").unwrap().parse().unwrap();
         let may_be_anonymous = users[owner].is_empty() && headers.starts_with("cookie");
@@ -84,13 +84,14 @@ fn a_shared_response_needs_authentication_and_is_kept_per_identity() {
         stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").as_bytes()).is_ok()
     }
     let filters = [forward_auth(json!({ "copyHeaders": ["remote-user"] })), json!({ "cache": {} })];
-    let bed = AuthBed::with_target(&filters, Origin::start(shared));
+    let proxy = AuthProxy::with_target(&filters, Origin::start(shared));
     for result in ["stored", "hit"] {
         for (headers, user) in [("x-api-key: bob\r\n", "bob"), (ANNA, "anna@example.com")] {
-            let response = bed.bed.raw(&format!("GET / HTTP/1.0\r\nhost: shop\r\n{headers}\r\n"));
+            let response =
+                proxy.inner.raw(&format!("GET / HTTP/1.0\r\nhost: shop\r\n{headers}\r\n"));
             assert_eq!(field(&response, "x-for"), Some(user));
             assert!(field(&response, "cache-status").unwrap().contains(result), "{response}");
         }
     }
-    assert_eq!(bed.status("GET /", ""), 401);
+    assert_eq!(proxy.status("GET /", ""), 401);
 }

@@ -4,17 +4,19 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{Bed, Origin, Setup, eventually, field, forward, ok, read_until, status};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, eventually, field, forward, ok, read_until, status,
+};
 use crate::transport::buffers::Buffers;
 use crate::transport::cuts::Cut;
 
 #[test]
 fn a_client_that_sends_slowly_occupies_no_target() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut slow = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut slow = proxy.client();
     slow.write_all(b"POST /slow HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\nha").unwrap();
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert!(origin.next().1.starts_with("GET"), "only the other request has arrived");
     assert!(origin.is_left_alone());
     slow.write_all(b"lf").unwrap();
@@ -35,10 +37,10 @@ fn a_body_of_unknown_length_gets_one_where_the_rule_buffers() {
     let mut rule = forward(&[origin.address]);
     // More than the memory for all buffers.
     rule.buffering.request = Some(1 << 30);
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let chunked =
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
-    let answer = bed.raw(&format!("{chunked}\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"));
+    let answer = proxy.raw(&format!("{chunked}\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"));
     assert!(answer.ends_with("\r\n\r\nabcde"), "{answer}");
 }
 
@@ -52,11 +54,11 @@ fn a_target_is_free_while_its_client_still_reads() {
     let origin = Origin::start(large);
     let mut rule = forward(&[origin.address]);
     rule.buffering.response = Some(16 << 20);
-    let bed = Bed::start(rule);
-    let mut slow = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut slow = proxy.client();
     slow.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut slow, "\r\n\r\n").unwrap()), 200);
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let open = || routes.routes().next().unwrap().payload.upstreams[0].known.cell.open();
     eventually("the target has sent everything", || open() == 0);
     let mut body = vec![0; LENGTH];
@@ -70,13 +72,13 @@ fn a_body_for_which_there_is_no_memory_is_streamed_and_counted() {
     let mut rule = forward(&[origin.address]);
     rule.buffering.request = Some(1 << 20);
     let shedding = Shedding::beyond(10, Buffers::of(1_000)).into();
-    let bed = Bed::set_up(rule, Setup { shedding, ..Setup::default() });
-    let (mut client, chunk) = (bed.client(), "x".repeat(0x800));
+    let proxy = TestProxy::set_up(rule, Setup { shedding, ..Setup::default() });
+    let (mut client, chunk) = (proxy.client(), "x".repeat(0x800));
     write!(
         client,
         "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n800\r\n{chunk}"
     )
     .unwrap();
     assert_eq!(field(&origin.next().1, "transfer-encoding"), Some("chunked"));
-    assert_eq!(bed.metrics.cuts.count(Cut::Buffering), 1);
+    assert_eq!(proxy.metrics.cuts.count(Cut::Buffering), 1);
 }

@@ -13,9 +13,9 @@ use tokio::time::{Instant, advance, sleep};
 use crate::downstream::drain::{AcceptGrace, DrainSignal};
 use crate::exchange::bounds::Bounds;
 use crate::listener::threads::{ACCEPT_GRACE, DrainCause, TrafficPhase};
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
-    status,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
+    silent, status,
 };
 
 /// Bounds with a grace period that does not end during a test.
@@ -30,14 +30,14 @@ fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
         ok("", stream)
     }
     let origin = Origin::start(slow);
-    let bed = Bed::start(forward(&[origin.address]));
-    let at = bed.proxy.addresses()[0];
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let at = proxy.handle.addresses()[0];
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
     let (ended, drained) = channel();
     std::thread::spawn(move || {
-        block_on(bed.drain(PATIENCE));
+        block_on(proxy.drain(PATIENCE));
         let _ = ended.send(());
     });
     let answer = read_all(&mut client);
@@ -50,18 +50,18 @@ fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
 #[test]
 fn a_drain_does_not_wait_for_idle_connections() {
     let origin = Origin::start(ok);
-    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
-    let _idle = idle_connection(&bed);
-    let silent = bed.client();
-    eventually("both are connected", || bed.metrics.connections.get() == 2);
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let _idle = idle_connection(&proxy);
+    let silent = proxy.client();
+    eventually("both are connected", || proxy.metrics.connections.get() == 2);
     let begun = Instant::now();
-    block_on(bed.drain(PATIENCE));
+    block_on(proxy.drain(PATIENCE));
     assert!(begun.elapsed() < PATIENCE / 2);
     drop(silent);
 }
 
-fn idle_connection(bed: &Bed) -> TcpStream {
-    let mut client = bed.client();
+fn idle_connection(proxy: &TestProxy) -> TcpStream {
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some());
     client
@@ -70,9 +70,9 @@ fn idle_connection(bed: &Bed) -> TcpStream {
 #[test]
 fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
     let origin = Origin::start(ok);
-    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
-    let mut client = idle_connection(&bed);
-    let draining = bed.hand_over();
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = idle_connection(&proxy);
+    let draining = proxy.hand_over();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     let answer = read_all(&mut client);
     assert_eq!((status(&answer), field(&answer, "connection")), (200, Some("close")), "{answer}");
@@ -84,9 +84,9 @@ fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
 fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
     let origin = Origin::start(ok);
     let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let client = idle_connection(&bed);
-    let draining = bed.hand_over();
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let client = idle_connection(&proxy);
+    let draining = proxy.hand_over();
     assert_eq!(client.peek(&mut [0]).unwrap(), 0);
     eventually("the drain ends", || draining.is_finished());
 }
@@ -107,26 +107,26 @@ async fn only_a_hand_over_has_the_longer_grace_period() {
 #[test]
 fn a_drain_ends_when_patience_does() {
     let origin = Origin::start(silent);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    block_on(bed.drain(Duration::from_millis(100)));
+    block_on(proxy.drain(Duration::from_millis(100)));
     assert_eq!(read_all(&mut client), "", "cut off");
 }
 
 #[test]
 fn who_was_already_at_the_door_is_still_served() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let clients: Vec<TcpStream> = (0..32)
         .map(|_| {
-            let mut client = bed.client();
+            let mut client = proxy.client();
             client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
             client
         })
         .collect();
-    let waiting = std::thread::spawn(move || block_on(bed.drain(PATIENCE)));
+    let waiting = std::thread::spawn(move || block_on(proxy.drain(PATIENCE)));
     for mut client in clients {
         let answer = read_all(&mut client);
         assert_eq!(status(&answer), 200, "{answer}");

@@ -9,7 +9,7 @@ use serde_json::json;
 use tradewind_model::network::Network;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Setup, field, read_all, status};
+use crate::tests::test_proxy::{Setup, TestProxy, field, read_all, status};
 
 const ALLOWED_CLIENT: &str = "198.51.100.7";
 const DENIED_CLIENT: &str = "203.0.113.9";
@@ -75,7 +75,7 @@ fn reports(client: &str, scheme: &str) -> [[(&'static str, Option<String>); 3]; 
 }
 
 /// Starts a node that admits its trusted proxies and one client, and reports what it has derived.
-fn start_node() -> Bed {
+fn start_node() -> TestProxy {
     let derived = [
         json!({ "name": "x-address", "template": "{clientAddress}" }),
         json!({ "name": "x-scheme", "template": "{scheme}" }),
@@ -87,10 +87,10 @@ fn start_node() -> Bed {
     let rule = rule_data_from_json("one", &json!({ "filters": filters, "respond": {} })).unwrap();
 
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
-    Bed::set_up(rule.rule, Setup { trusted_proxies, ..Setup::default() })
+    TestProxy::set_up(rule.rule, Setup { trusted_proxies, ..Setup::default() })
 }
 
-fn ask(node: &Bed, report: &[(&str, Option<String>)], forged: &[ForgedHeader]) -> Conclusion {
+fn ask(node: &TestProxy, report: &[(&str, Option<String>)], forged: &[ForgedHeader]) -> Conclusion {
     let mut request = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n".to_vec();
     for ((name, reported), forged) in report.iter().zip(forged) {
         let mut lines = forged.lines.clone();

@@ -9,13 +9,17 @@ use h2::{Reason, RecvStream};
 use http::{HeaderMap, Request, Response, Version};
 use tradewind_model::rule::Alternative;
 
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, field, forward, ok, read_all, read_until, status, with_runtime as run,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, field, forward, ok, read_all, read_until, status,
+    with_runtime as run,
 };
 
-/// Speaks HTTP/2 to the bed; the connection is driven beside the test.
-pub(crate) async fn connect(bed: &Bed, builder: &h2::client::Builder) -> SendRequest<Bytes> {
-    let stream = tokio::net::TcpStream::connect(bed.proxy.addresses()[0]).await.unwrap();
+/// Speaks HTTP/2 to the proxy; the connection is driven beside the test.
+pub(crate) async fn connect(
+    proxy: &TestProxy,
+    builder: &h2::client::Builder,
+) -> SendRequest<Bytes> {
+    let stream = tokio::net::TcpStream::connect(proxy.handle.addresses()[0]).await.unwrap();
     let (sender, connection) = builder.handshake(stream).await.unwrap();
     tokio::spawn(connection);
     sender
@@ -53,9 +57,9 @@ fn a_client_may_speak_http2_and_the_target_sees_http1() {
     // A rule sees what the target sees.
     let headers = vec![("cookie".to_string(), "a=1; b=2; c=3".to_string())];
     rule.alternatives = vec![Alternative { headers, ..Alternative::default() }];
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = get("http://shop.example:81/x?y=z");
         request.headers_mut().insert("te", "trailers".parse().unwrap());
         for crumb in ["a=1", "b=2", "c=3"] {
@@ -66,7 +70,7 @@ fn a_client_may_speak_http2_and_the_target_sees_http1() {
         assert!(answer.headers().get("connection").is_none());
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
     });
-    assert!(bed.shown().contains("protocol=\"http/2\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("protocol=\"http/2\"} 1"), "{}", proxy.shown());
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /x?y=z HTTP/1.1\r\n"), "{head}");
     assert_eq!(field(&head, "host"), Some("shop.example:81"), "RFC 9113 8.3.1: {head}");
@@ -79,9 +83,9 @@ fn a_client_may_speak_http2_and_the_target_sees_http1() {
 #[test]
 fn what_only_http2_leaves_unsaid_is_said_to_a_target_of_http1() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for method in ["POST", "GET"] {
             let mut request = get("http://a:80/");
             *request.method_mut() = method.parse().unwrap();
@@ -107,9 +111,9 @@ fn streams_do_not_wait_for_each_other() {
         ok(head, stream)
     }
     let origin = Origin::start(slow);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let slow = ask(&sender, get("http://a/slow"));
         tokio::pin!(slow);
         tokio::select! {
@@ -136,9 +140,9 @@ fn a_body_goes_through_with_its_length_or_without() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(echo);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (length, seen) in [(Some("5"), "query"), (None, "query")] {
             let mut request = Request::post("http://a/").version(Version::HTTP_2).body(()).unwrap();
             if let Some(length) = length {
@@ -156,7 +160,7 @@ fn a_body_goes_through_with_its_length_or_without() {
 #[test]
 fn a_body_whose_stream_is_reset_without_an_error_does_not_end_whole() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = Bed::start(forward(&[listener.local_addr().unwrap()]));
+    let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
     let (came, first) = tokio::sync::oneshot::channel();
     let origin = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
@@ -166,7 +170,7 @@ fn a_body_whose_stream_is_reset_without_an_error_does_not_end_whole() {
         read_all(&mut stream)
     });
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let request = Request::post("http://a/").version(Version::HTTP_2).body(()).unwrap();
         let mut sender = sender.ready().await.unwrap();
         let (_answer, mut body) = sender.send_request(request, false).unwrap();
@@ -186,9 +190,9 @@ fn trailers_reach_the_client_but_for_what_only_a_head_may_say() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(trailing);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let answer = ask(&sender, get("http://a/")).await.unwrap();
         let (body, trailers) = whole(answer.into_body()).await.unwrap();
         assert_eq!(body, "hi");
@@ -201,9 +205,9 @@ fn trailers_reach_the_client_but_for_what_only_a_head_may_say() {
 #[test]
 fn one_authority_is_all_that_a_request_has() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (host, code) in [("A.example", 200), ("b.example", 400), ("a.example:81", 400)] {
             let mut request = get("http://a.example/");
             request.headers_mut().insert("host", host.parse().unwrap());
@@ -264,7 +268,7 @@ fn refusal(client: &mut TcpStream) -> (u8, u32) {
 #[test]
 fn a_malformed_request_is_reset_and_reaches_nobody() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let line = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
     let mut cases: Vec<Vec<(&str, &str)>> = Vec::new();
     for field in [
@@ -286,7 +290,7 @@ fn a_malformed_request_is_reset_and_reaches_nobody() {
     cases.push([line[0], line[1], (":path", "no-slash"), line[3]].to_vec());
     cases.push([line[0], line[1], (":path", "/a b"), line[3]].to_vec());
     for case in cases {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         client.write_all(&frame(4, 0, 0, &[])).unwrap();
         client.write_all(&frame(1, 0x5, 1, &literals(&case))).unwrap();
@@ -303,8 +307,8 @@ fn a_malformed_request_is_reset_and_reaches_nobody() {
 #[test]
 fn the_preface_is_only_good_at_the_beginning() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut client, "\r\n\r\nok").unwrap()), 200);
     origin.next();

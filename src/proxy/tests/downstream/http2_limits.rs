@@ -15,8 +15,9 @@ use tradewind_model::rule::{Alternative, TargetAddress};
 use super::http2::{ask, connect, get, whole};
 use super::impatient_clients as raw;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, Setup, eventually, forward, ok, read_until, silent, with_runtime as run,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, Setup, TestProxy, eventually, forward, ok, read_until, silent,
+    with_runtime as run,
 };
 use crate::tests::upstream::targets::Origin2;
 use crate::upstream::dial::Distance;
@@ -24,8 +25,8 @@ use crate::upstream::dial::Distance;
 const SHORT: Duration = Duration::from_millis(200);
 
 /// A connection, and how it ends.
-async fn watched(bed: &Bed) -> (SendRequest<Bytes>, JoinHandle<Result<(), h2::Error>>) {
-    let stream = tokio::net::TcpStream::connect(bed.proxy.addresses()[0]).await.unwrap();
+async fn watched(proxy: &TestProxy) -> (SendRequest<Bytes>, JoinHandle<Result<(), h2::Error>>) {
+    let stream = tokio::net::TcpStream::connect(proxy.handle.addresses()[0]).await.unwrap();
     let (sender, connection) = h2::client::handshake(stream).await.unwrap();
     (sender, tokio::spawn(connection))
 }
@@ -33,25 +34,25 @@ async fn watched(bed: &Bed) -> (SendRequest<Bytes>, JoinHandle<Result<(), h2::Er
 #[test]
 fn a_client_that_mostly_gives_up_is_shown_the_door() {
     let origin = Origin::start(silent);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = raw::connect(&bed);
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = raw::connect(&proxy);
     // It ignores the GOAWAY, and writes until the connection is closed.
     let is_closed = (1..2_000_000)
         .step_by(2)
         .any(|stream| client.write_all(&raw::cancelled_request(stream)).is_err());
     assert!(is_closed, "CVE-2023-44487: nobody minds");
     eventually("nothing is left of them", || {
-        bed.metrics.in_flight.get() == 0 && bed.metrics.connections.get() == 0
+        proxy.metrics.in_flight.get() == 0 && proxy.metrics.connections.get() == 0
     });
 }
 
 #[test]
 fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
     let origin = Origin::start(silent);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
-        let in_flight = || bed.metrics.in_flight.get();
+        let sender = connect(&proxy, &Builder::new()).await;
+        let in_flight = || proxy.metrics.in_flight.get();
         for _ in 0..2 {
             let mut streams = Vec::new();
             for _ in 0..110 {
@@ -64,7 +65,7 @@ fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
             drop(streams);
             eventually("all are given up", || in_flight() == 0);
         }
-        assert_eq!(bed.metrics.connections.get(), 1, "others may be under way there");
+        assert_eq!(proxy.metrics.connections.get(), 1, "others may be under way there");
     });
 }
 
@@ -79,9 +80,9 @@ fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
     }
     let origin = Origin::start(large);
     let bounds = Bounds { stalled: SHORT, ..Bounds::default() };
-    let bed = Bed::impatient(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::impatient(forward(&[origin.address]), bounds);
     run(async {
-        let sender = connect(&bed, Builder::new().initial_window_size(1_000)).await;
+        let sender = connect(&proxy, Builder::new().initial_window_size(1_000)).await;
         let answer = ask(&sender, get("http://a/large")).await.unwrap();
         let mut body = answer.into_body();
         let mut taken = 0;
@@ -96,7 +97,7 @@ fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
         let answer = ask(&sender, get("http://a/small")).await.unwrap();
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
     });
-    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
+    eventually("nothing is left of it", || proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -109,9 +110,9 @@ fn a_stream_that_waits_for_its_target_is_not_stalled() {
     }
     let origin = Origin::start(dripping);
     let bounds = Bounds { stalled: SHORT, head: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         let answer = ask(&sender, get("http://a/")).await.unwrap();
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "abcd");
     });
@@ -121,14 +122,14 @@ fn a_stream_that_waits_for_its_target_is_not_stalled() {
 fn a_connection_without_streams_ends() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     run(async {
-        let (sender, connection) = watched(&bed).await;
+        let (sender, connection) = watched(&proxy).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let ended = tokio::time::timeout(PATIENCE, connection).await.expect("an end in time");
         ended.unwrap().unwrap();
     });
-    let mut rude: Vec<TcpStream> = (0..8).map(|_| bed.client()).collect();
+    let mut rude: Vec<TcpStream> = (0..8).map(|_| proxy.client()).collect();
     for rude in &mut rude {
         rude.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         rude.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
@@ -138,7 +139,7 @@ fn a_connection_without_streams_ends() {
         rude.read_to_end(&mut all).unwrap();
         assert!(frames(&all).contains(&GOAWAY), "RFC 9113 6.8: {all:?}");
     }
-    eventually("who says nothing is let go", || bed.metrics.connections.get() == 0);
+    eventually("who says nothing is let go", || proxy.metrics.connections.get() == 0);
 }
 
 /// The types of these frames.
@@ -158,12 +159,12 @@ const GOAWAY: u8 = 7;
 fn with_few_places_left_a_connection_ends_with_the_streams_under_way() {
     let origin = Origin::start(ok);
     let bounds = Bounds { connections: 32, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     run(async {
-        let (sender, connection) = watched(&bed).await;
+        let (sender, connection) = watched(&proxy).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
-        let crowd: Vec<TcpStream> = (0..30).map(|_| bed.client()).collect();
-        eventually("all are served", || bed.metrics.connections.get() == 31);
+        let crowd: Vec<TcpStream> = (0..30).map(|_| proxy.client()).collect();
+        eventually("all are served", || proxy.metrics.connections.get() == 31);
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200, "the last one");
         let ended = tokio::time::timeout(PATIENCE, connection).await.expect("it makes room");
         ended.unwrap().unwrap();
@@ -179,9 +180,9 @@ fn a_connection_with_an_upload_behind_its_answer_does_not_end() {
     }
     let origin = Origin::start(early);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         let request = Request::post("http://a/").version(Version::HTTP_2).body(()).unwrap();
         let mut ready = sender.clone().ready().await.unwrap();
         let (answer, mut body) = ready.send_request(request, false).unwrap();
@@ -193,16 +194,16 @@ fn a_connection_with_an_upload_behind_its_answer_does_not_end() {
         }
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         body.send_data(Bytes::new(), true).unwrap();
-        eventually("it is over", || bed.metrics.in_flight.get() == 0);
+        eventually("it is over", || proxy.metrics.in_flight.get() == 0);
     });
 }
 
 #[test]
 fn a_head_that_is_too_large_is_refused() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         let mut request = get("http://a/");
         request.headers_mut().insert("x", "y".repeat(100 << 10).parse().unwrap());
         match ask(&sender, request).await {
@@ -220,7 +221,7 @@ fn a_head_that_is_too_large_is_refused() {
 fn a_head_that_is_not_finished_in_time_ends_its_connection() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head_transfer: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     // HEADERS without END_HEADERS; the same behind a byte of its field; HEADERS that end too soon.
     let begun: [&[u8]; 3] = [
         &[0, 0, 1, 1, 0, 0, 0, 0, 1, 0x82],
@@ -228,7 +229,7 @@ fn a_head_that_is_not_finished_in_time_ends_its_connection() {
         &[0, 0, 9, 1, 5, 0, 0, 0, 1, 0x82],
     ];
     for begun in begun {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
         client.write_all(begun).unwrap();
         let mut sending = client.try_clone().unwrap();
@@ -243,7 +244,7 @@ fn a_head_that_is_not_finished_in_time_ends_its_connection() {
         assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "{begun:?}");
         trickling.join().unwrap();
     }
-    eventually("all are gone", || bed.metrics.connections.get() == 0);
+    eventually("all are gone", || proxy.metrics.connections.get() == 0);
     assert!(origin.is_left_alone());
 }
 
@@ -259,14 +260,14 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
         _ => Duration::ZERO,
     });
     let setup = Setup { distance: Some(distance), ..Setup::default() };
-    let mut bed = Bed::set_up(forward(&[origin.address]), setup);
+    let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
     let mut slow = forward(&[far]);
     slow.timeouts.connect = PATIENCE * 30;
     slow.timeouts.request = PATIENCE * 30;
     slow.alternatives = vec![Alternative { methods: vec!["PUT".into()], ..Alternative::default() }];
-    assert!(bed.put("slow", slow).is_empty());
+    assert!(proxy.put("slow", slow).is_empty());
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         // From here on the client knows the proxy's limits.
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let begin = async |method: &str| {
@@ -287,7 +288,7 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
         // The client first sends megabytes of the other uploads.
         let answer = tokio::time::timeout(PATIENCE * 12, answer).await.expect("it has a window");
         assert_eq!(answer.unwrap().status(), 200);
-        assert_eq!(bed.metrics.in_flight.get(), 127, "the others wait all the time");
+        assert_eq!(proxy.metrics.in_flight.get(), 127, "the others wait all the time");
         drop(stalled);
     });
 }
@@ -295,9 +296,9 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
 #[test]
 fn more_streams_than_at_once_wait_their_turn() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let many = connect(&bed, &Builder::new()).await;
+        let many = connect(&proxy, &Builder::new()).await;
         // One answer first: from here on the client knows the proxy's limit on streams, and one
         // that is over it waits instead of being refused (RFC 9113 5.1.2).
         assert_eq!(ask(&many, get("http://a/")).await.unwrap().status(), 200);
@@ -320,13 +321,13 @@ fn a_drain_says_so_and_lets_streams_end() {
         ok("", stream)
     }
     let origin = Origin::start(slow);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let (sender, connection) = watched(&bed).await;
+        let (sender, connection) = watched(&proxy).await;
         let mut ready = sender.clone().ready().await.unwrap();
         let (answer, _) = ready.send_request(get("http://a/"), true).unwrap();
         tokio::task::spawn_blocking(move || origin.next()).await.unwrap();
-        let draining = tokio::spawn(bed.drain(PATIENCE));
+        let draining = tokio::spawn(proxy.drain(PATIENCE));
         let answer = answer.await.unwrap();
         assert!(answer.headers().get("connection").is_none(), "RFC 9113 8.2.2");
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
@@ -339,26 +340,27 @@ fn a_drain_says_so_and_lets_streams_end() {
 #[test]
 fn a_client_that_hangs_up_counts_as_aborted() {
     let origin = Origin::start(silent);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
-        let sender = connect(&bed, &Builder::new()).await;
+        let sender = connect(&proxy, &Builder::new()).await;
         let mut ready = sender.ready().await.unwrap();
         let (answer, mut body) = ready.send_request(get("http://a/"), true).unwrap();
-        eventually("it is under way", || bed.metrics.in_flight.get() == 1);
+        eventually("it is under way", || proxy.metrics.in_flight.get() == 1);
         body.send_reset(Reason::CANCEL);
         assert!(answer.await.is_err());
     });
-    eventually("it is over", || bed.metrics.in_flight.get() == 0);
-    eventually("and counted", || bed.shown().contains("outcome=\"aborted\"} 1"));
+    eventually("it is over", || proxy.metrics.in_flight.get() == 0);
+    eventually("and counted", || proxy.shown().contains("outcome=\"aborted\"} 1"));
 }
 
 #[test]
 fn the_limit_of_streams_can_be_lowered_and_raised() {
     let origin = Origin::start(ok);
     for streams in [1, crate::exchange::bounds::MAX_STREAMS] {
-        let bed = Bed::within(forward(&[origin.address]), Bounds { streams, ..Bounds::default() });
+        let proxy =
+            TestProxy::within(forward(&[origin.address]), Bounds { streams, ..Bounds::default() });
         run(async {
-            let sender = connect(&bed, &Builder::new()).await;
+            let sender = connect(&proxy, &Builder::new()).await;
             assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
             assert_eq!(sender.current_max_send_streams(), streams as usize);
         });
@@ -373,12 +375,12 @@ fn a_request_that_arrives_with_its_reset_reaches_no_target() {
         let _ = respond.send_response(http::Response::new(()), true);
         async {}
     });
-    let bed = origin.bed();
-    bed.get();
+    let proxy = origin.proxy();
+    proxy.get();
 
-    let mut client = raw::connect(&bed);
+    let mut client = raw::connect(&proxy);
     client.write_all(&raw::cancelled_request(1)).unwrap();
-    bed.get();
-    bed.get();
+    proxy.get();
+    proxy.get();
     assert_eq!(Vec::from_iter(streams.try_iter()), [1, 3, 5]);
 }

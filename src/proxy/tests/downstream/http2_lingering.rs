@@ -8,7 +8,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::draining::long_hand_over_grace;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{Bed, Origin, PATIENCE, block_on, eventually, forward, ok};
+use crate::tests::test_proxy::{Origin, PATIENCE, TestProxy, block_on, eventually, forward, ok};
 use crate::tests::upstream::refused_streams::{PING, frame};
 use crate::transport::http2_frames::{
     ACK, DATA, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, GOAWAY, HEADERS, SETTINGS, WINDOW_UPDATE,
@@ -29,11 +29,11 @@ struct Client {
 }
 
 impl Client {
-    fn get(bed: &Bed) -> Client {
+    fn get(proxy: &TestProxy) -> Client {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.set_recv_buffer_size(8 << 10).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.connect(&bed.proxy.addresses()[0].into()).unwrap();
+        socket.connect(&proxy.handle.addresses()[0].into()).unwrap();
         let mut client = Client { stream: socket.into(), body_bytes: 0 };
         client.stream.set_nodelay(true).unwrap();
         client.stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
@@ -85,10 +85,10 @@ impl Client {
 #[test]
 fn a_download_is_complete_when_a_drain_closes_its_connection() {
     let origin = Origin::start(large);
-    let bed = Bed::start(forward(&[origin.address]));
-    let metrics = bed.metrics.clone();
-    let mut client = Client::get(&bed);
-    let draining = std::thread::spawn(move || block_on(bed.drain(PATIENCE * 3)));
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let metrics = proxy.metrics.clone();
+    let mut client = Client::get(&proxy);
+    let draining = std::thread::spawn(move || block_on(proxy.drain(PATIENCE * 3)));
     // The second one follows the answer to the node's ping (RFC 9113, section 6.8).
     client.read_until(GOAWAY);
     client.read_until(GOAWAY);
@@ -102,9 +102,9 @@ fn a_download_is_complete_when_a_drain_closes_its_connection() {
 #[test]
 fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
     let origin = Origin::start(large);
-    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
-    let mut client = Client::get(&bed);
-    bed.hand_over();
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = Client::get(&proxy);
+    proxy.hand_over();
     client.read_until(GOAWAY);
     client.read_rest();
     assert_eq!(client.body_bytes, LENGTH);
@@ -113,8 +113,8 @@ fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
 #[test]
 fn a_download_is_complete_after_the_client_has_sent_goaway() {
     let origin = Origin::start(large);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = Client::get(&bed);
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = Client::get(&proxy);
     client.send(GOAWAY, 0, 0, &[0; 8]);
     client.read_rest();
     assert_eq!(client.body_bytes, LENGTH);
@@ -124,18 +124,18 @@ fn a_download_is_complete_after_the_client_has_sent_goaway() {
 fn a_client_that_never_closes_is_disconnected() {
     let origin = Origin::start(ok);
     let bounds = Bounds { lingering: Duration::from_millis(100), ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let mut client = Client::get(&bed);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let mut client = Client::get(&proxy);
     client.send(GOAWAY, 0, 0, &[0; 8]);
-    eventually("the node closes", || bed.metrics.connections.get() == 0);
+    eventually("the node closes", || proxy.metrics.connections.get() == 0);
 }
 
 #[test]
 fn the_node_does_not_wait_for_a_client_that_broke_the_protocol() {
     let origin = Origin::start(ok);
     let bounds = Bounds { lingering: PATIENCE * 3, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let mut client = Client::get(&bed);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let mut client = Client::get(&proxy);
     client.send(DATA, 0, 0, b"without a stream");
-    eventually("the node closes", || bed.metrics.connections.get() == 0);
+    eventually("the node closes", || proxy.metrics.connections.get() == 0);
 }

@@ -15,8 +15,8 @@ use quinn::crypto::rustls::QuicClientConfig;
 
 use super::tls::Wardrobe;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Http3Setup, Origin, PATIENCE, Setup, echo, field, forward, ok, read_until,
+use crate::tests::test_proxy::{
+    Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, field, forward, ok, read_until,
     with_runtime as run,
 };
 
@@ -30,8 +30,8 @@ pub(crate) struct Client {
     pub(crate) sender: Sender,
 }
 
-/// A bed that serves HTTP/3 with so many threads.
-pub(crate) fn bed(origin: &Origin, wardrobe: &Wardrobe, threads: usize) -> Bed {
+/// A proxy that serves HTTP/3 with so many threads.
+pub(crate) fn proxy(origin: &Origin, wardrobe: &Wardrobe, threads: usize) -> TestProxy {
     bed_within(origin, wardrobe, threads, Bounds::default())
 }
 
@@ -40,11 +40,11 @@ pub(crate) fn bed_within(
     wardrobe: &Wardrobe,
     threads: usize,
     bounds: Bounds,
-) -> Bed {
+) -> TestProxy {
     let certificates = Some(wardrobe.certificates.clone());
     let http3 = Some(Http3Setup { threads, before: None });
     let setup = Setup { certificates, http3, bounds, ..Setup::default() };
-    Bed::set_up(forward(&[origin.address]), setup)
+    TestProxy::set_up(forward(&[origin.address]), setup)
 }
 
 impl Client {
@@ -117,9 +117,9 @@ pub(crate) fn noise(length: usize) -> Vec<u8> {
 #[test]
 fn requests_over_http3_are_served_like_others() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for _ in 0..3 {
             let mut request = get("https://shop.example/x?y=z");
             for crumb in ["a=1", "b=2"] {
@@ -140,16 +140,16 @@ fn requests_over_http3_are_served_like_others() {
         let (response, ..) = client.ask(get("https://blog.example/"), b"").await.unwrap();
         assert_eq!(response.status(), StatusCode::MISDIRECTED_REQUEST);
     });
-    assert!(bed.shown().contains("protocol=\"http/3\"} 3"), "{}", bed.shown());
+    assert!(proxy.shown().contains("protocol=\"http/3\"} 3"), "{}", proxy.shown());
 }
 
 #[test]
 #[ignore = "slow"]
 fn large_bodies_pass_in_both_directions() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for length in [1, 1_000, 70_000, 20_000_000] {
             let body = noise(length);
             let request = Request::post("https://shop.example/").header("content-length", length);
@@ -170,9 +170,9 @@ fn bodies_without_a_length_and_trailers_pass() {
         stream.write_all(format!("{head}{body}").as_bytes()).is_ok()
     }
     let (origin, wardrobe) = (Origin::start(chunked), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let mut request = Request::post("https://shop.example/").body(()).unwrap();
         request.headers_mut().insert("te", "trailers".parse().unwrap());
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
@@ -203,9 +203,9 @@ fn a_stream_carries_messages_in_turn() {
         false
     }
     let (origin, wardrobe) = (Origin::start(duplex), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let request = Request::post("https://shop.example/").body(()).unwrap();
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         for number in 0..20 {
@@ -225,8 +225,8 @@ fn a_stream_carries_messages_in_turn() {
 #[test]
 fn a_renewed_certificate_is_shown_to_new_connections() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
-    let address = bed.proxy.addresses()[0];
+    let proxy = proxy(&origin, &wardrobe, 1);
+    let address = proxy.handle.addresses()[0];
     run(async {
         let client = Client::connect(&wardrobe, address).await;
         wardrobe.renew();

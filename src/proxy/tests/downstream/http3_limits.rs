@@ -6,10 +6,10 @@ use bytes::Bytes;
 use http::Request;
 use quinn::{ApplicationClose, ConnectionError, VarInt};
 
-use super::http3::{Client, bed, bed_within, get};
+use super::http3::{Client, bed_within, get, proxy};
 use super::tls::Wardrobe;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
+use crate::tests::test_proxy::{
     Origin, PATIENCE, echo, eventually, ok, silent, vast, with_runtime as run,
 };
 use crate::transport::http3::{codes, varint};
@@ -26,9 +26,9 @@ async fn code(client: &Client) -> VarInt {
 #[test]
 fn a_head_that_is_too_large_is_refused() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let mut stream = client.connection.open_bi().await.unwrap();
         let mut frame = vec![1];
         varint::write(64 << 20, &mut frame);
@@ -45,9 +45,9 @@ fn a_head_that_is_too_large_is_refused() {
 #[test]
 fn a_client_may_send_four_mebibytes_of_a_request_in_the_first_round_trip() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let (mut to, _from) = client.connection.open_bi().await.unwrap();
         // A single write takes as much as the stream's window allows.
         assert_eq!(to.write(&vec![0; 8 << 20]).await.unwrap(), 4 << 20);
@@ -57,20 +57,20 @@ fn a_client_may_send_four_mebibytes_of_a_request_in_the_first_round_trip() {
 #[test]
 fn who_violates_the_protocol_loses_the_connection() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
         let request = [&b"\x00\x01x"[..], b"\x04\x00", b"\x01\x02\x80\x00"];
         let expected =
             [codes::FRAME_UNEXPECTED, codes::FRAME_UNEXPECTED, codes::DECOMPRESSION_FAILED];
         for (bytes, expected) in request.into_iter().zip(expected) {
-            let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
             let (mut to, _from) = client.connection.open_bi().await.unwrap();
             to.write_all(bytes).await.unwrap();
             assert_eq!(code(&client).await, expected, "{bytes:?}");
         }
         // The control stream is open already; one of a push is for servers.
         for first in [0, 1] {
-            let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
             let mut to = client.connection.open_uni().await.unwrap();
             to.write_all(&[first]).await.unwrap();
             assert_eq!(code(&client).await, codes::STREAM_CREATION_ERROR, "{first}");
@@ -81,10 +81,10 @@ fn who_violates_the_protocol_loses_the_connection() {
 #[test]
 fn a_client_that_gives_up_ends_its_request() {
     let (origin, wardrobe) = (Origin::start(silent), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
-    let in_flight = || bed.metrics.in_flight.get();
+    let proxy = proxy(&origin, &wardrobe, 1);
+    let in_flight = || proxy.metrics.in_flight.get();
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for _ in 0..250 {
             let mut sender = client.sender.clone();
             let mut stream = sender.send_request(get("https://shop.example/")).await.unwrap();
@@ -101,9 +101,9 @@ fn a_client_that_gives_up_ends_its_request() {
 #[test]
 fn a_body_that_breaks_off_reaches_no_target_as_complete() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let request = Request::post("https://shop.example/").header("content-length", 9);
         let mut stream =
             client.sender.clone().send_request(request.body(()).unwrap()).await.unwrap();
@@ -124,9 +124,9 @@ fn a_response_that_breaks_off_is_no_complete_one() {
         false
     }
     let (origin, wardrobe) = (Origin::start(short), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 1);
+    let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         assert!(client.ask(get("https://shop.example/"), b"").await.is_err());
         assert!(client.connection.close_reason().is_none(), "only the stream");
     });
@@ -136,17 +136,17 @@ fn a_response_that_breaks_off_is_no_complete_one() {
 fn who_reads_nothing_takes_little_memory_and_is_given_up() {
     let (origin, wardrobe) = (Origin::start(vast), Wardrobe::new());
     let bounds = Bounds { stalled: Duration::from_millis(300), ..Bounds::default() };
-    let mut bed = bed_within(&origin, &wardrobe, 1, bounds);
-    let mut rule = crate::tests::bed::forward(&[origin.address]);
+    let mut proxy = bed_within(&origin, &wardrobe, 1, bounds);
+    let mut rule = crate::tests::test_proxy::forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_secs(2);
-    bed.put("one", rule);
+    proxy.put("one", rule);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let mut stream =
             client.sender.clone().send_request(get("https://shop.example/")).await.unwrap();
         stream.finish().await.unwrap();
         assert_eq!(stream.recv_response().await.unwrap().status(), 200);
-        eventually("it ends", || bed.metrics.in_flight.get() == 0);
+        eventually("it ends", || proxy.metrics.in_flight.get() == 0);
         assert!(client.connection.close_reason().is_none(), "the connection stays");
     });
 }
@@ -159,13 +159,13 @@ fn idle_connections_are_closed_and_busy_ones_stay() {
     }
     let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
     let bounds = Bounds { head: Duration::from_millis(300), ..Bounds::default() };
-    let bed = bed_within(&origin, &wardrobe, 1, bounds);
+    let proxy = bed_within(&origin, &wardrobe, 1, bounds);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         assert_eq!(client.get().await, 200, "though it takes longer than an idle connection may");
         let begun = Instant::now();
         assert_eq!(code(&client).await, codes::NO_ERROR);
         assert!(begun.elapsed() >= Duration::from_millis(300));
     });
-    eventually("nothing is left", || bed.metrics.connections.get() == 0);
+    eventually("nothing is left", || proxy.metrics.connections.get() == 0);
 }

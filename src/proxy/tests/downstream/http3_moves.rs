@@ -11,10 +11,11 @@ use http::Request;
 use tokio_util::sync::CancellationToken;
 use tradewind_platform::net::sockets::InheritedSockets;
 
-use super::http3::{Client, bed, get, noise};
+use super::http3::{Client, get, noise, proxy};
 use super::tls::Wardrobe;
-use crate::tests::bed::{
-    Bed, Http3Setup, Origin, PATIENCE, Setup, echo, eventually, forward, ok, with_runtime as run,
+use crate::tests::test_proxy::{
+    Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, eventually, forward, ok,
+    with_runtime as run,
 };
 
 fn any() -> SocketAddr {
@@ -25,16 +26,16 @@ fn any() -> SocketAddr {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_client_that_changes_its_address_keeps_its_connection() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 4);
+    let proxy = proxy(&origin, &wardrobe, 4);
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for _ in 0..25 {
             client.endpoint.rebind(UdpSocket::bind(any()).unwrap()).unwrap();
             assert_eq!(client.get().await, 200);
         }
         assert!(client.connection.close_reason().is_none());
     });
-    let passed_on = bed.proxy.http3().unwrap().steering.passed_on.load(Relaxed);
+    let passed_on = proxy.handle.http3().unwrap().steering.passed_on.load(Relaxed);
     assert!(passed_on > 0, "25 ports reach more than one of 4 threads");
 }
 
@@ -69,9 +70,9 @@ async fn lossy(to: SocketAddr, loses: u32) -> io::Result<SocketAddr> {
 #[test]
 fn bodies_arrive_over_a_network_that_loses_datagrams() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 2);
+    let proxy = proxy(&origin, &wardrobe, 2);
     run(async {
-        let network = lossy(bed.proxy.addresses()[0], 30).await.unwrap();
+        let network = lossy(proxy.handle.addresses()[0], 30).await.unwrap();
         let client = Client::connect(&wardrobe, network).await;
         for length in [10, 100_000, 1_000_000] {
             let body = noise(length);
@@ -90,31 +91,31 @@ fn a_drain_ends_requests_in_order() {
         ok("", stream)
     }
     let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
-    let bed = bed(&origin, &wardrobe, 2);
+    let proxy = proxy(&origin, &wardrobe, 2);
     run(async {
         let (busy, idle) = (
-            Client::connect(&wardrobe, bed.proxy.addresses()[0]).await,
-            Client::connect(&wardrobe, bed.proxy.addresses()[0]).await,
+            Client::connect(&wardrobe, proxy.handle.addresses()[0]).await,
+            Client::connect(&wardrobe, proxy.handle.addresses()[0]).await,
         );
         let asked = tokio::spawn(async move { busy.get().await });
         origin.next();
         let begun = std::time::Instant::now();
-        bed.drain(PATIENCE).await;
+        proxy.drain(PATIENCE).await;
         assert_eq!(asked.await.unwrap(), 200);
         assert!(begun.elapsed() < PATIENCE / 2, "it does not wait for an idle connection");
         assert!(idle.connection.close_reason().is_some());
     });
 }
 
-/// A bed that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
-fn successor(old: &Bed, origin: &Origin, wardrobe: &Wardrobe) -> Bed {
-    let sockets = old.proxy.sockets().iter().map(|socket| socket.try_clone().unwrap());
+/// A proxy that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
+fn successor(old: &TestProxy, origin: &Origin, wardrobe: &Wardrobe) -> TestProxy {
+    let sockets = old.handle.sockets().iter().map(|socket| socket.try_clone().unwrap());
     let mut inherited = InheritedSockets::new(sockets.collect());
-    inherited.datagrams = old.proxy.http3().unwrap().pass_on().unwrap();
-    let before = Some((old.proxy.addresses()[0], inherited));
+    inherited.datagrams = old.handle.http3().unwrap().pass_on().unwrap();
+    let before = Some((old.handle.addresses()[0], inherited));
     let certificates = Some(wardrobe.certificates.clone());
     let http3 = Some(Http3Setup { threads: 3, before });
-    Bed::set_up(forward(&[origin.address]), Setup { certificates, http3, ..Setup::default() })
+    TestProxy::set_up(forward(&[origin.address]), Setup { certificates, http3, ..Setup::default() })
 }
 
 #[test]
@@ -125,8 +126,8 @@ fn a_hand_over_under_load_ends_no_request() {
         ok("", stream)
     }
     let (origin, wardrobe) = (Origin::start(slow), Arc::new(Wardrobe::new()));
-    let mut running = bed(&origin, &wardrobe, 2);
-    let address = running.proxy.addresses()[0];
+    let mut running = proxy(&origin, &wardrobe, 2);
+    let address = running.handle.addresses()[0];
     run(async {
         let done = CancellationToken::new();
         let clients = (0..8).map(|_| {

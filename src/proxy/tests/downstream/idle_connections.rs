@@ -5,51 +5,51 @@ use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
-    status,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
+    silent, status,
 };
 
 const SHORT: Duration = Duration::from_millis(50);
 const ASK: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
-fn resting(origin: &Origin) -> Bed {
-    Bed::within(forward(&[origin.address]), Bounds { rest: SHORT, ..Bounds::default() })
+fn resting(origin: &Origin) -> TestProxy {
+    TestProxy::within(forward(&[origin.address]), Bounds { rest: SHORT, ..Bounds::default() })
 }
 
-fn rests(bed: &Bed, so_many: i64) {
-    let resting = || bed.metrics.resting.get() == so_many;
+fn rests(proxy: &TestProxy, so_many: i64) {
+    let resting = || proxy.metrics.resting.get() == so_many;
     eventually(&format!("{so_many} connections rest"), resting);
 }
 
 #[test]
 fn a_connection_that_rested_is_used_again_as_if_nothing_had_been() {
     let origin = Origin::start(ok);
-    let bed = resting(&origin);
-    let mut client = bed.client();
-    rests(&bed, 1);
+    let proxy = resting(&origin);
+    let mut client = proxy.client();
+    rests(&proxy, 1);
     for _ in 0..3 {
         client.write_all(ASK).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-        rests(&bed, 1);
+        rests(&proxy, 1);
     }
     // Half a head wakes it up, and is not lost when it comes to rest over it.
     client.write_all(&ASK[..20]).unwrap();
     std::thread::sleep(SHORT * 4);
     client.write_all(&ASK[20..]).unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-    assert_eq!(bed.metrics.connections.get(), 1, "one connection all the time");
+    assert_eq!(proxy.metrics.connections.get(), 1, "one connection all the time");
     drop(client);
-    rests(&bed, 0);
-    eventually("it is gone", || bed.metrics.connections.get() == 0);
+    rests(&proxy, 0);
+    eventually("it is gone", || proxy.metrics.connections.get() == 0);
 }
 
 #[test]
 fn more_than_was_read_on_waking_up_arrives_whole() {
     let origin = Origin::start(ok);
-    let bed = resting(&origin);
-    let mut client = bed.client();
-    rests(&bed, 1);
+    let proxy = resting(&origin);
+    let mut client = proxy.client();
+    rests(&proxy, 1);
     let long = "x".repeat(5_000);
     write!(client, "GET / HTTP/1.1\r\nhost: a\r\nx-long: {long}\r\n\r\n").unwrap();
     client.write_all(ASK).unwrap();
@@ -62,13 +62,13 @@ fn more_than_was_read_on_waking_up_arrives_whole() {
 #[test]
 fn what_is_under_way_never_rests() {
     let origin = Origin::start(silent);
-    let bed = resting(&origin);
-    let mut client = bed.client();
+    let proxy = resting(&origin);
+    let mut client = proxy.client();
     client.write_all(ASK).unwrap();
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(bed.metrics.resting.get(), 0);
-    assert_eq!(bed.metrics.in_flight.get(), 1);
+    assert_eq!(proxy.metrics.resting.get(), 0);
+    assert_eq!(proxy.metrics.in_flight.get(), 1);
 }
 
 #[test]
@@ -77,13 +77,13 @@ fn the_rest_of_an_upload_is_never_taken_for_a_request() {
         ok(head, stream)
     }
     let origin = Origin::start(early);
-    let bed = resting(&origin);
-    let mut client = bed.client();
+    let proxy = resting(&origin);
+    let mut client = proxy.client();
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf").unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some(), "answered before it is whole");
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(bed.metrics.resting.get(), 0, "its body is not over");
+    assert_eq!(proxy.metrics.resting.get(), 0, "its body is not over");
     // The proxy may have closed the connection by now.
     let _ = client.write_all(b"GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n");
     let _ = client.shutdown(Shutdown::Write);
@@ -101,30 +101,30 @@ fn a_connection_rests_behind_a_body_that_was_read() {
         read_until(stream, end).is_some() && ok(head, stream)
     }
     let origin = Origin::start(reading);
-    let bed = resting(&origin);
-    let mut client = bed.client();
+    let proxy = resting(&origin);
+    let mut client = proxy.client();
     let chunked = "transfer-encoding: chunked\r\n\r\n4\r\nbody\r\n0\r\n\r\n";
     // Some clients say an empty line more (RFC 9112, section 2.2).
     for rest in ["content-length: 4\r\n\r\nbody", chunked, "content-length: 4\r\n\r\nbody\r\n"] {
         client.write_all(format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-        rests(&bed, 1);
+        rests(&proxy, 1);
     }
-    assert_eq!(bed.metrics.connections.get(), 1, "one connection all the time");
+    assert_eq!(proxy.metrics.connections.get(), 1, "one connection all the time");
 }
 
 #[test]
 fn a_head_that_trickles_in_has_its_time_and_no_more() {
     let origin = Origin::start(ok);
     let bounds = Bounds { rest: SHORT, head_transfer: SHORT * 4, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let post = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n{}";
     for before in ["", "GET / HTTP/1.1\r\nhost: a\r\n\r\n", post] {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(before.as_bytes()).unwrap();
         if !before.is_empty() {
             assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-            rests(&bed, 1);
+            rests(&proxy, 1);
             assert!(origin.next().1.starts_with(&before[..4]));
         }
         let mut sending = client.try_clone().unwrap();
@@ -143,19 +143,19 @@ fn a_head_that_trickles_in_has_its_time_and_no_more() {
         assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");
         client.shutdown(Shutdown::Both).unwrap();
         trickling.join().unwrap();
-        eventually("it is gone", || bed.metrics.connections.get() == 0);
+        eventually("it is gone", || proxy.metrics.connections.get() == 0);
     }
     assert!(origin.is_left_alone());
     let counted = |line: &str| line.contains("code_class=\"4xx\"") && line.ends_with(" 3");
-    assert!(bed.shown().lines().any(counted), "{}", bed.shown());
+    assert!(proxy.shown().lines().any(counted), "{}", proxy.shown());
 }
 
 #[test]
 fn only_silence_between_requests_counts_as_such() {
     let origin = Origin::start(ok);
     let bounds = Bounds { rest: SHORT, head: SHORT * 3, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let mut client = bed.client();
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let mut client = proxy.client();
     for _ in 0..2 {
         client.write_all(&ASK[..20]).unwrap();
         // The subject itself: longer than a connection may be silent.
@@ -173,8 +173,8 @@ fn a_resting_connection_is_closed_when_its_time_is_over() {
     let origin = Origin::start(ok);
     let short = SHORT * 6;
     let bounds = Bounds { rest: SHORT, head: short, head_transfer: short, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let (mut silent, mut asked, mut slow) = (bed.client(), bed.client(), bed.client());
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let (mut silent, mut asked, mut slow) = (proxy.client(), proxy.client(), proxy.client());
     asked.write_all(ASK).unwrap();
     slow.write_all(&ASK[..20]).unwrap();
     let begun = Instant::now();
@@ -184,18 +184,18 @@ fn a_resting_connection_is_closed_when_its_time_is_over() {
         assert!(said.is_empty() || status(&said) == 408, "{said}");
     }
     assert!(begun.elapsed() < PATIENCE);
-    eventually("all are gone", || bed.metrics.connections.get() == 0);
-    assert_eq!(bed.metrics.resting.get(), 0);
+    eventually("all are gone", || proxy.metrics.connections.get() == 0);
+    assert_eq!(proxy.metrics.resting.get(), 0);
 }
 
 #[test]
 fn a_drain_does_not_wait_for_those_at_rest() {
     let origin = Origin::start(ok);
-    let bed = resting(&origin);
-    let mut idle = bed.client();
-    rests(&bed, 1);
+    let proxy = resting(&origin);
+    let mut idle = proxy.client();
+    rests(&proxy, 1);
     let begun = Instant::now();
-    block_on(bed.drain(PATIENCE));
+    block_on(proxy.drain(PATIENCE));
     assert!(begun.elapsed() < PATIENCE / 2);
     assert_eq!(read_all(&mut idle), "");
 }

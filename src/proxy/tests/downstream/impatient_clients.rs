@@ -15,8 +15,8 @@ use tradewind_model::rule::Scheme;
 use super::http2::{self, ask, get, whole};
 use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{
-    Bed, Origin, Setup, eventually, forward, forward_by, ok, status, vast, with_runtime,
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, eventually, forward, forward_by, ok, status, vast, with_runtime,
 };
 use crate::tests::upstream::targets::Origin2;
 use crate::transport::cuts::Cut;
@@ -28,8 +28,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A client of HTTP/2 that writes its frames itself.
-pub(crate) fn connect(bed: &Bed) -> TcpStream {
-    let mut client = bed.client();
+pub(crate) fn connect(proxy: &TestProxy) -> TcpStream {
+    let mut client = proxy.client();
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
     client.write_all(&frame(SETTINGS, 0, 0, &[])).unwrap();
     client
@@ -59,8 +59,8 @@ fn kinds_until(client: &mut TcpStream, stream: u32) -> Vec<u8> {
 #[test]
 fn requests_that_arrive_together_with_their_resets_leave_the_connection_open() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = connect(&bed);
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = connect(&proxy);
     let cancelled: Vec<u8> = (1..500).step_by(2).flat_map(cancelled_request).collect();
     client.write_all(&[cancelled, request(501)].concat()).unwrap();
     let kinds = kinds_until(&mut client, 501);
@@ -71,11 +71,11 @@ fn requests_that_arrive_together_with_their_resets_leave_the_connection_open() {
 fn a_client_that_ignores_the_goaway_of_a_hand_over_is_refused_after_the_grace_period() {
     let origin = Origin::start(ok);
     let bounds = Bounds { hand_over_grace: Duration::ZERO, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
-    let (mut client, mut stream) = (connect(&bed), 1);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+    let (mut client, mut stream) = (connect(&proxy), 1);
     client.write_all(&request(stream)).unwrap();
     assert!(kinds_until(&mut client, stream).ends_with(&[HEADERS]));
-    let ended = bed.hand_over();
+    let ended = proxy.hand_over();
     eventually("a request is refused", || {
         stream += 2;
         client.write_all(&request(stream)).unwrap();
@@ -90,22 +90,23 @@ fn a_pause_outlasts_pings_and_the_least_timeout_and_ends_when_its_memory_is_need
     let (origin, short, shedding) =
         (Origin::start(vast), Duration::from_millis(200), Arc::<Shedding>::default());
     let bounds = Bounds { stalled: short, asked: (3 * short, short), ..Bounds::default() };
-    let bed = Bed::set_up(
+    let proxy = TestProxy::set_up(
         forward(&[origin.address]),
         Setup { bounds, shedding: shedding.clone(), ..Setup::default() },
     );
-    let (mut old, mut new) = (bed.client(), connect(&bed));
+    let (mut old, mut new) = (proxy.client(), connect(&proxy));
     old.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     new.write_all(&request(1)).unwrap();
     for left in [1, 0] {
         eventually("one has stalled for long", || shedding.stalls.end_longest(10 * short));
-        eventually("it has ended", || bed.metrics.in_flight.get() == left);
+        eventually("it has ended", || proxy.metrics.in_flight.get() == left);
     }
     assert_eq!(
-        [Cut::Memory, Cut::ClientStalled, Cut::Unresponsive].map(|cut| bed.metrics.cuts.count(cut)),
+        [Cut::Memory, Cut::ClientStalled, Cut::Unresponsive]
+            .map(|cut| proxy.metrics.cuts.count(cut)),
         [2, 0, 0]
     );
-    assert!(bed.shown().contains("tradewind_terminations_total{reason=\"memory\"} 2"));
+    assert!(proxy.shown().contains("tradewind_terminations_total{reason=\"memory\"} 2"));
 }
 
 #[test]
@@ -123,10 +124,10 @@ fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_
     shedding.stalls = Arc::new(Stalls::within(24 << 20, || Some(USED.fetch_add(1, Relaxed))));
     let shedding = Arc::new(shedding);
     let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
-    let bed = Bed::set_up(forward_by(Scheme::H2c, &[origin.address]), setup);
-    let ended = || bed.metrics.cuts.count(Cut::Memory);
+    let proxy = TestProxy::set_up(forward_by(Scheme::H2c, &[origin.address]), setup);
+    let ended = || proxy.metrics.cuts.count(Cut::Memory);
     with_runtime(async {
-        let (sender, mut streams) = (http2::connect(&bed, &Builder::new()).await, Vec::new());
+        let (sender, mut streams) = (http2::connect(&proxy, &Builder::new()).await, Vec::new());
         for path in ["events"; 20].into_iter().chain(["video"]) {
             streams.push(ask(&sender, get(&format!("http://a/{path}"))).await.unwrap());
         }
@@ -136,12 +137,12 @@ fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_
             received += video.data().await.unwrap().unwrap().len();
         }
         eventually("the first download has stalled", || shedding.stalls.count() > 0);
-        let mut clients: Vec<TcpStream> = (0..8).map(|_| connect(&bed)).collect();
+        let mut clients: Vec<TcpStream> = (0..8).map(|_| connect(&proxy)).collect();
         clients.iter_mut().for_each(|client| client.write_all(&request(1)).unwrap());
         eventually("six downloads have ended", || {
-            ended() == 6 && bed.metrics.in_flight.get() == 20 + 3
+            ended() == 6 && proxy.metrics.in_flight.get() == 20 + 3
         });
-        eventually("five had a connection to themselves", || bed.metrics.connections.get() == 4);
+        eventually("five had a connection to themselves", || proxy.metrics.connections.get() == 4);
     });
 }
 
@@ -162,11 +163,11 @@ fn small_and_empty_frames_wait_for_a_paused_client_in_few_pieces_and_keep_their_
         let path = request.uri().path().parse().unwrap();
         body.send_trailers(HeaderMap::from_iter([("x-path".parse().unwrap(), path)])).unwrap();
     });
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     with_runtime(async {
         let mut builder = Builder::new();
         builder.initial_window_size(1_000).data_frame_budget(usize::MAX);
-        let sender = http2::connect(&bed, &builder).await;
+        let sender = http2::connect(&proxy, &builder).await;
         let mut paused = ask(&sender, get("http://a/paused")).await.unwrap().into_body();
         let other = ask(&sender, get("http://a/other")).await.unwrap().into_body();
         let expected: String = messages().collect();
@@ -189,7 +190,7 @@ fn a_value_that_ends_with_a_blank_is_trimmed() {
         let response = Response::builder().header("grpc-message", "no such user: ").body(());
         respond.send_response(response.unwrap(), true).unwrap();
     });
-    let answer = origin.bed().get();
+    let answer = origin.proxy().get();
     assert!(status(&answer) == 200 && answer.contains("no such user:\r\n"), "{answer}");
 }
 
@@ -201,10 +202,10 @@ fn a_response_that_breaks_off_is_unavailable_for_a_grpc_call_and_a_reset_for_oth
         upload.data().await;
         body.send_reset(h2::Reason::INTERNAL_ERROR);
     });
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     with_runtime(async {
         for (kind, expected) in [("application/grpc", Some("14")), ("text/plain", None)] {
-            let mut sender = http2::connect(&bed, &Builder::new()).await.ready().await.unwrap();
+            let mut sender = http2::connect(&proxy, &Builder::new()).await.ready().await.unwrap();
             let request = Request::post("http://a/").header("content-type", kind).body(()).unwrap();
             let (response, mut upload) = sender.send_request(request, false).unwrap();
             let body = response.await.unwrap().into_body();

@@ -26,10 +26,10 @@ use tradewind_platform::tls::store::Certificates;
 
 use super::tls::write;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Http3Setup, PATIENCE, Setup, closed_port, eventually, forward, with_runtime,
-};
 use crate::tests::relays::requests::node;
+use crate::tests::test_proxy::{
+    Http3Setup, PATIENCE, Setup, TestProxy, closed_port, eventually, forward, with_runtime,
+};
 use crate::transport::node_identity::{RELAY_ALPN, client_config, server_config};
 
 const NAME: &str = "shop.example";
@@ -77,12 +77,12 @@ fn server(
     Arc::new(builder.with_no_client_auth().with_single_cert(chain, key).unwrap())
 }
 
-fn bed(file: &Path, threads: usize) -> Bed {
+fn proxy(file: &Path, threads: usize) -> TestProxy {
     let certificates = Some(Arc::new(Certificates::read(vec![file.to_path_buf()]).unwrap()));
     let http3 = Some(Http3Setup { threads, before: None });
     let bounds = Bounds { handshake: PATIENCE * 6, ..Bounds::default() };
     let setup = Setup { certificates, http3, bounds, ..Setup::default() };
-    Bed::set_up(forward(&[closed_port()]), setup)
+    TestProxy::set_up(forward(&[closed_port()]), setup)
 }
 
 fn outcome(connection: &CommonState) -> (NamedGroup, HandshakeKind) {
@@ -114,7 +114,7 @@ fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (NamedGrou
 #[test]
 fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip() {
     let (_directory, file) = certificate();
-    let bed = bed(&file, 1);
+    let proxy = proxy(&file, 1);
     for (version, groups, expected) in [
         (&TLS13, CURRENT, X25519MLKEM768),
         (&TLS13, CLASSIC, X25519),
@@ -124,7 +124,7 @@ fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip(
     ] {
         let config = Arc::new(client(&file, version, groups));
         let mut connection = ClientConnection::new(config, NAME.try_into().unwrap()).unwrap();
-        connection.complete_io(&mut bed.client()).unwrap();
+        connection.complete_io(&mut proxy.client()).unwrap();
         assert_eq!(outcome(&connection), (expected, Full), "{version:?} with {groups:?}");
     }
 }
@@ -186,12 +186,12 @@ enum Fault {
     OneWay,
 }
 
-/// An address that leads to the bed with this fault, and whether the bed has sent a Retry packet.
-async fn network(bed: &Bed, fault: Fault) -> (SocketAddr, Arc<AtomicBool>) {
+/// An address that leads to the proxy with this fault, and whether the proxy has sent a Retry packet.
+async fn network(proxy: &TestProxy, fault: Fault) -> (SocketAddr, Arc<AtomicBool>) {
     /// The first bits of a Retry packet (RFC 9000, section 17.2.5), without the one that may be greased.
     const RETRY: u8 = 0b1011_0000;
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (address, server) = (socket.local_addr().unwrap(), bed.proxy.addresses()[0]);
+    let (address, server) = (socket.local_addr().unwrap(), proxy.handle.addresses()[0]);
     let has_retried = Arc::new(AtomicBool::new(false));
     let retried = has_retried.clone();
     tokio::spawn(async move {
@@ -238,28 +238,28 @@ async fn connect(client: &quinn::Endpoint, to: SocketAddr) -> quinn::Connection 
 #[test]
 fn a_client_hello_in_two_datagrams_may_be_reordered_or_lose_either() {
     let (_directory, file) = certificate();
-    let bed = bed(&file, 4);
+    let proxy = proxy(&file, 4);
     with_runtime(async {
         for fault in [Fault::None, Fault::Reordered, Fault::Lost(1), Fault::Lost(2)] {
-            let (address, has_retried) = network(&bed, fault).await;
+            let (address, has_retried) = network(&proxy, fault).await;
             let connection = connect(&quic_client(&file, &[X25519MLKEM768]), address).await;
             assert!(connection.stats().frame_tx.crypto >= 3, "two for the hello: {fault:?}");
             assert!(!has_retried.load(Relaxed), "{fault:?}");
         }
-        connect(&quic_client(&file, CLASSIC), bed.proxy.addresses()[0]).await;
+        connect(&quic_client(&file, CLASSIC), proxy.handle.addresses()[0]).await;
     });
 }
 
 #[test]
 fn a_client_hello_in_two_datagrams_is_accepted_after_a_retry() {
     let (_directory, file) = certificate();
-    let bed = bed(&file, 1);
+    let proxy = proxy(&file, 1);
     with_runtime(async {
-        let (address, is_busy) = network(&bed, Fault::OneWay).await;
+        let (address, is_busy) = network(&proxy, Fault::OneWay).await;
         let deaf = quic_client(&file, CLASSIC);
         let _handshakes: Vec<_> = (0..300).map(|_| deaf.connect(address, NAME).unwrap()).collect();
         eventually("the node has too many handshakes", || is_busy.load(Relaxed));
-        let (address, has_retried) = network(&bed, Fault::None).await;
+        let (address, has_retried) = network(&proxy, Fault::None).await;
         connect(&quic_client(&file, &[X25519MLKEM768]), address).await;
         assert!(has_retried.load(Relaxed));
     });

@@ -16,12 +16,12 @@ use tradewind_test_support::repository_path;
 use super::tls::Wardrobe;
 use super::{http2, http3};
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Http3Setup, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, ok,
-    read_all, read_until, status, with_runtime,
-};
 use crate::tests::relays::health::start_prober;
 use crate::tests::relays::requests::{address, knowing, relay};
+use crate::tests::test_proxy::{
+    Http3Setup, Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, ok,
+    read_all, read_until, status, with_runtime,
+};
 use crate::transport::proxy_header;
 use crate::upstream::relays::Relaying;
 
@@ -30,7 +30,7 @@ const WWW: &str = "www.shop.example";
 
 /// A proxy that serves all hosts, but passes `DB` through.
 struct Shop {
-    bed: Bed,
+    proxy: TestProxy,
     origin: Origin,
     target: TcpListener,
     wardrobe: Wardrobe,
@@ -56,9 +56,9 @@ impl Shop {
         let certificates = Some(wardrobe.certificates.clone());
         let mut setup = Setup { certificates, ..Setup::default() };
         change(&mut data, &mut setup);
-        let mut bed = Bed::set_up(forward(&[origin.address]), setup);
-        bed.put("db", rule(&data));
-        Shop { bed, origin, target, wardrobe }
+        let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
+        proxy.put("db", rule(&data));
+        Shop { proxy, origin, target, wardrobe }
     }
 
     fn connection(&self, name: &str) -> ClientConnection {
@@ -74,7 +74,7 @@ impl Shop {
 
     /// The two ends of a connection whose hello has arrived as it was sent.
     fn open(&self, hello: &[u8]) -> (TcpStream, TcpStream) {
-        let mut client = self.bed.client();
+        let mut client = self.proxy.client();
         client.write_all(hello).unwrap();
         (client, self.accept(hello))
     }
@@ -103,19 +103,19 @@ impl Shop {
 
     /// The record of a connection that is closed without a byte.
     fn refused(&self) -> RequestRecord {
-        let mut client = self.bed.client();
+        let mut client = self.proxy.client();
         client.write_all(&self.hello(DB)).unwrap();
         assert_eq!(read_all(&mut client), "");
         self.record()
     }
 
     fn record(&self) -> RequestRecord {
-        self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+        self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
     }
 
     /// The head of the response to a request over a connection for `name`.
     fn get(&self, name: &str, host: &str) -> String {
-        let mut stream = StreamOwned::new(self.connection(name), self.bed.client());
+        let mut stream = StreamOwned::new(self.connection(name), self.proxy.client());
         write!(stream, "GET / HTTP/1.1\r\nhost: {host}\r\n\r\n").unwrap();
         read_until(&mut stream, "\r\n\r\n").unwrap()
     }
@@ -157,14 +157,14 @@ fn carries_ends(shop: &Shop) {
         reset(resetting);
         assert_eq!(other.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    eventually("nothing is open", || shop.bed.metrics.in_flight.get() == 0);
+    eventually("nothing is open", || shop.proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
 fn a_fin_and_a_reset_are_passed_on_and_the_connection_is_recorded() {
     let shop = Shop::start(|_, _| ());
     carries_ends(&shop);
-    assert!(shop.bed.shown().contains("protocol=\"tls\"} 3"), "{}", shop.bed.shown());
+    assert!(shop.proxy.shown().contains("protocol=\"tls\"} 3"), "{}", shop.proxy.shown());
 }
 
 #[test]
@@ -173,9 +173,9 @@ fn the_same_holds_over_a_relay_which_opens_no_other_rule_in_this_way() {
     let shop = Shop::start(|data, setup| {
         data["targets"][0]["region"] = json!("sin");
         data["targets"][0]["via"] = json!("region");
-        let bed = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
-        bed.put("db", rule(data));
-        setup.relaying = knowing(&[address(bed)], &Arc::default());
+        let proxy = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
+        proxy.put("db", rule(data));
+        setup.relaying = knowing(&[address(proxy)], &Arc::default());
     });
     carries_ends(&shop);
     let url = format!("https://{}", shop.target.local_addr().unwrap());
@@ -196,7 +196,7 @@ fn the_target_gets_exactly_the_bytes_that_came_however_they_are_split() {
         let hello = split(&shop.hello(name), size);
         let sent = [&hello[..], b"early data"].concat();
         for piece in [3, sent.len()] {
-            let mut client = shop.bed.client();
+            let mut client = shop.proxy.client();
             client.set_nodelay(true).unwrap();
             sent.chunks(piece).for_each(|part| client.write_all(part).unwrap());
             let mut server = shop.accept(&hello);
@@ -214,7 +214,7 @@ fn a_hello_that_is_slow_oversized_or_no_hello_reaches_no_target() {
     let hello = shop.hello(DB);
     let oversized = [&hello[..5], &[1, 0, 0xff, 0], &[0; 60_000]].concat();
     for sent in [&hello[..hello.len() - 1], &split(&oversized, 1), b"\0\0\0\x08\x04\xd2\x16\x2f"] {
-        let mut client = shop.bed.client();
+        let mut client = shop.proxy.client();
         // The node may close the connection before all is written.
         let _ = client.write_all(sent);
         let ended = client.read_to_end(&mut Vec::new());
@@ -230,7 +230,7 @@ fn a_request_for_a_passed_host_gets_a_421_unless_it_is_in_clear_text() {
     let head = shop.get(WWW, DB);
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     with_runtime(async {
-        let at = shop.bed.proxy.addresses()[0];
+        let at = shop.proxy.handle.addresses()[0];
         let quic = http3::Client::try_connect(&shop.wardrobe, at, DB).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{DB}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
@@ -243,7 +243,7 @@ fn a_request_for_a_passed_host_gets_a_421_unless_it_is_in_clear_text() {
     });
     let upgrade = "connection: upgrade, close\r\nupgrade: tradewind-tcp";
     assert_eq!(
-        status(&plain.bed.raw(&format!("GET / HTTP/1.1\r\nhost: {DB}\r\n{upgrade}\r\n\r\n"))),
+        status(&plain.proxy.raw(&format!("GET / HTTP/1.1\r\nhost: {DB}\r\n{upgrade}\r\n\r\n"))),
         200
     );
     assert!(!plain.origin.next().1.contains("tradewind-tcp"));
@@ -260,14 +260,14 @@ fn the_most_specific_host_decides_and_open_connections_survive_edits() {
         json!({ "path": { "exact": "/.well-known/acme-challenge/a" } }),
     ] {
         let plain = json!({ "match": { "hosts": [WWW], "any": [alternative] }, "respond": {} });
-        shop.bed.put("www", rule(&plain));
+        shop.proxy.put("www", rule(&plain));
         shop.open(&shop.hello(WWW));
     }
-    shop.bed.put("www", serving(WWW));
+    shop.proxy.put("www", serving(WWW));
     assert_eq!(status(&shop.get(WWW, WWW)), 204);
-    shop.bed.put("www", serving("*.shop.example"));
+    shop.proxy.put("www", serving("*.shop.example"));
     shop.open(&shop.hello(WWW));
-    shop.bed.put("db", serving(DB));
+    shop.proxy.put("db", serving(DB));
     assert_eq!(status(&shop.get(DB, DB)), 204);
     server.write_all(b"still here\n").unwrap();
     assert!(read_until(&mut client, "here\n").is_some());
@@ -279,7 +279,7 @@ fn only_the_acme_challenge_of_a_passed_host_is_not_redirected_to_https() {
     for (host, token, expected) in [(DB, "a-1", 200), (WWW, "a-1", 308), (DB, "..;/admin", 308)] {
         let line = format!("GET /.well-known/acme-challenge/{token} HTTP/1.1");
         let response =
-            shop.bed.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+            shop.proxy.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
         assert_eq!(status(&response), expected, "{host} {token}");
     }
 }
@@ -297,13 +297,13 @@ fn there_is_no_way_around_a_site_or_maintenance() {
         (site(json!([{ "basicAuth": { "usersFile": "staff" }, "when": admin }])), 403),
         (json!({ "match": { "hosts": [DB] }, "maintenance": {} }), 503),
     ] {
-        shop.bed.put("other", rule(&data));
+        shop.proxy.put("other", rule(&data));
         assert_eq!(shop.refused().status, expected, "{data}");
     }
     let redirect = json!({ "redirect": { "host": WWW } });
     let filters =
         json!([{ "access": { "allow": local } }, { "rateLimit": { "rate": "1/h" } }, redirect]);
-    shop.bed.put("other", rule(&site(filters)));
+    shop.proxy.put("other", rule(&site(filters)));
     let _open = shop.open(&shop.hello(DB));
     assert_eq!(shop.refused().status, 429);
 }
@@ -354,7 +354,7 @@ fn a_target_that_does_not_speak_tls_gives_way_but_not_one_that_sends_alerts() {
 #[test]
 fn open_connections_do_not_use_up_the_requests_that_a_site_allows() {
     let mut shop = Shop::start(|_, _| ());
-    shop.bed.put("site", rule(&json!({ "site": {}, "limits": { "maxInFlight": 1 } })));
+    shop.proxy.put("site", rule(&json!({ "site": {}, "limits": { "maxInFlight": 1 } })));
     let _open = [shop.open(&shop.hello(DB)), shop.open(&shop.hello(DB))];
     assert_eq!(status(&shop.get(WWW, WWW)), 200);
 }
@@ -366,7 +366,7 @@ fn the_proxy_header_names_the_real_client_and_a_health_check_has_one_too() {
         setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
     });
     let hello = shop.hello(DB);
-    let mut client = shop.bed.client();
+    let mut client = shop.proxy.client();
     client
         .write_all(&[b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 443\r\n", &hello[..]].concat())
         .unwrap();
@@ -377,18 +377,18 @@ fn the_proxy_header_names_the_real_client_and_a_health_check_has_one_too() {
     let mut data = passing(shop.target.local_addr().unwrap());
     data["filters"][0]["passthrough"]["proxyProtocol"] = json!(true);
     data["health"] = json!({ "active": { "tcp": true } });
-    shop.bed.put("db", rule(&data));
-    let _prober = start_prober(&mut shop.bed, Relaying::default());
+    shop.proxy.put("db", rule(&data));
+    let _prober = start_prober(&mut shop.proxy, Relaying::default());
     shop.accept(&proxy_header::of_node());
 }
 
 #[test]
 fn a_connection_is_not_passed_to_the_node_itself() {
     let mut shop = Shop::start(|_, _| ());
-    let own = shop.bed.proxy.addresses()[0];
-    shop.bed.put("db", rule(&passing(own)));
+    let own = shop.proxy.handle.addresses()[0];
+    shop.proxy.put("db", rule(&passing(own)));
     assert_eq!(shop.refused().status, 502);
-    assert!(shop.bed.records.lock().unwrap().try_recv().is_err(), "it came only once");
+    assert!(shop.proxy.records.lock().unwrap().try_recv().is_err(), "it came only once");
 }
 
 #[test]
@@ -402,12 +402,12 @@ fn a_hello_without_an_answer_goes_to_the_standby_which_alone_gets_the_early_data
             if is_relayed {
                 data["targets"][0]["region"] = json!("sin");
                 data["targets"][0]["via"] = json!("region");
-                let bed = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
-                bed.put("db", rule(data));
-                setup.relaying = knowing(&[address(bed)], &Arc::default());
+                let proxy = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
+                proxy.put("db", rule(data));
+                setup.relaying = knowing(&[address(proxy)], &Arc::default());
             }
         });
-        let (hello, mut client) = (shop.hello(DB), shop.bed.client());
+        let (hello, mut client) = (shop.hello(DB), shop.proxy.client());
         client.write_all(&[&hello[..], b"early data"].concat()).unwrap();
         let mut primary = shop.accept(&hello);
         if !is_frozen {
@@ -449,7 +449,7 @@ fn a_hello_of_tls_1_0_is_passed_through_and_gets_an_alert_at_any_other_host() {
     shop.establish(&hello);
     shop.establish(&split(&hello, 7));
     let other = Shop::start(|data, _| data["match"]["hosts"] = json!([WWW]));
-    let mut client = other.bed.client();
+    let mut client = other.proxy.client();
     client.write_all(&hello).unwrap();
     assert!(read_all(&mut client).starts_with('\x15'));
 }
@@ -470,7 +470,7 @@ fn a_site_closes_a_connection_only_if_its_filter_may_apply_to_it() {
         (json!({ "access": { "allow": [{ "methods": ["GET"] }] } }), true),
     ] {
         let mut shop = Shop::start(|_, _| ());
-        shop.bed.put("site", rule(&json!({ "site": {}, "filters": [filter] })));
+        shop.proxy.put("site", rule(&json!({ "site": {}, "filters": [filter] })));
         if closes {
             assert_eq!(shop.refused().status, 403, "{filter}");
         } else {
@@ -484,13 +484,14 @@ fn a_connection_and_its_bytes_are_counted_while_it_is_open_and_not_again_at_its_
     let shop = Shop::start(|_, _| ());
     let labels =
         format!("{{rule=\"db\",target=\"https://{}\"}}", shop.target.local_addr().unwrap());
-    let shows = |name: &str, value| shop.bed.shown().contains(&format!("{name}{labels} {value}\n"));
-    let reported = || Vec::from_iter(shop.bed.metrics.tunnels.take().iter().map(|it| it.open));
+    let shows =
+        |name: &str, value| shop.proxy.shown().contains(&format!("{name}{labels} {value}\n"));
+    let reported = || Vec::from_iter(shop.proxy.metrics.tunnels.take().iter().map(|it| it.open));
     let hello = shop.hello(DB);
     let open = shop.establish(&hello);
     eventually("the answer is counted", || shows("response_body_bytes_total", 1));
     assert!(shows("passed_connections", 1) && shows("request_body_bytes_total", hello.len()));
-    assert_eq!(shop.bed.metrics.tunnels.take()[0].received, hello.len() as u64);
+    assert_eq!(shop.proxy.metrics.tunnels.take()[0].received, hello.len() as u64);
     assert_eq!(reported(), [1]);
     drop(open);
     shop.record();
@@ -502,14 +503,14 @@ fn a_connection_and_its_bytes_are_counted_while_it_is_open_and_not_again_at_its_
 fn a_port_that_only_passes_connections_closes_those_for_other_names_without_an_alert() {
     let mut shop = Shop::start(|_, _| {});
     let answers = |shop: &Shop| {
-        let mut client = shop.bed.client();
+        let mut client = shop.proxy.client();
         client.write_all(&shop.hello("unknown.test")).unwrap();
         client.read(&mut [0]).is_ok_and(|read| read == 1)
     };
     assert!(answers(&shop), "a rule for requests may take it");
     let setup =
         Setup { certificates: Some(shop.wardrobe.certificates.clone()), ..Setup::default() };
-    shop.bed = Bed::set_up(rule(&passing(closed_port())), setup);
+    shop.proxy = TestProxy::set_up(rule(&passing(closed_port())), setup);
     assert!(!answers(&shop));
 }
 
@@ -521,17 +522,17 @@ fn postgres_passes_only_if_both_sides_agree_on_tls_and_send_no_clear_text() {
         Shop::start(|data, _| data["filters"][0]["passthrough"]["startTls"] = json!("postgres"));
     let mut other = passing(shop.target.local_addr().unwrap());
     other["match"]["hosts"] = json!(["other.example"]);
-    shop.bed.put("other", rule(&other));
+    shop.proxy.put("other", rule(&other));
     let hello = shop.hello(DB);
     let connect = |hello: &[u8]| {
-        let mut client = shop.bed.client();
+        let mut client = shop.proxy.client();
         client.write_all(SSL_REQUEST).unwrap();
         assert_eq!(read_until(&mut client, "S").unwrap(), "S");
         client.write_all(hello).unwrap();
         client
     };
 
-    let mut hasty = shop.bed.client();
+    let mut hasty = shop.proxy.client();
     hasty.write_all(&[SSL_REQUEST, b"Q"].concat()).unwrap();
     assert_eq!(read_all(&mut hasty), "");
     assert_eq!(read_all(&mut connect(b"clear text")), "");

@@ -20,10 +20,11 @@ use super::http3;
 use super::passthrough::rule;
 use super::tls::Wardrobe;
 use crate::routes::protection::RejectedVersion;
-use crate::tests::bed::{
-    Bed, Http3Setup, Origin, PATIENCE, Setup, field, read_all, read_until, status, with_runtime,
-};
 use crate::tests::relays::requests::{address, knowing, relay};
+use crate::tests::test_proxy::{
+    Http3Setup, Origin, PATIENCE, Setup, TestProxy, field, read_all, read_until, status,
+    with_runtime,
+};
 
 const PORTS: [&str; 3] = ["default", "internal", "partner"];
 const HOSTS: [&str; 2] = ["a.shop.example", "b.shop.example"];
@@ -78,13 +79,13 @@ fn secured(wardrobe: &Wardrobe, name: &str, stream: TcpStream) -> impl Read + Wr
 
 /// Asks in a random way, and returns the head of the response.
 fn ask_somehow(
-    bed: &Bed,
+    proxy: &TestProxy,
     wardrobe: &Wardrobe,
     port: &str,
     host: &str,
     rng: &mut ChaCha8Rng,
 ) -> String {
-    let other_port = bed.proxy.named_ports().choose(rng).unwrap().address.port();
+    let other_port = proxy.handle.named_ports().choose(rng).unwrap().address.port();
     let spellings =
         [host.to_owned(), host.to_uppercase(), format!("{host}."), format!("{host}:{other_port}")];
     let spelling = spellings.choose(rng).unwrap();
@@ -93,7 +94,7 @@ fn ask_somehow(
     if port == "default" && !is_usual {
         return with_runtime(async {
             let quic =
-                http3::Client::try_connect(wardrobe, address(bed), server_name).await.unwrap();
+                http3::Client::try_connect(wardrobe, address(proxy), server_name).await.unwrap();
             let (response, ..) =
                 quic.ask(http3::get(&format!("https://{spelling}/")), b"").await.unwrap();
             let rule = response.headers().get("x-rule").map_or("", |it| it.to_str().unwrap());
@@ -106,9 +107,9 @@ fn ask_somehow(
         (format!("https://{spelling}/"), *server_name)
     };
     if is_usual {
-        ask(secured(wardrobe, server_name, bed.client_at(port)), &target, host)
+        ask(secured(wardrobe, server_name, proxy.client_at(port)), &target, host)
     } else {
-        ask(bed.client_at(port), &target, host)
+        ask(proxy.client_at(port), &target, host)
     }
 }
 
@@ -126,7 +127,7 @@ fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs(
         ..Setup::default()
     };
     // All seeds share the node, so rules move between ports while their responses are cached.
-    let mut bed = Bed::set_up(nothing(), setup);
+    let mut proxy = TestProxy::set_up(nothing(), setup);
     let (mut statuses, mut hits) = (BTreeSet::new(), 0);
     for seed in seeds(40, 1_000) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -146,13 +147,16 @@ fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs(
             let data =
                 json!({ "match": drawn.matching(), "filters": filters, "targets": [target] });
             sin.put(&index.to_string(), rule(&data));
-            bed.put(&index.to_string(), rule(&data));
+            proxy.put(&index.to_string(), rule(&data));
         }
         let site = Drawn::new(rng);
         let filters = json!([{ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }]);
-        bed.put("lock", rule(&json!({ "site": {}, "match": site.matching(), "filters": filters })));
+        proxy.put(
+            "lock",
+            rule(&json!({ "site": {}, "match": site.matching(), "filters": filters })),
+        );
         for (port, host) in PORTS.into_iter().flat_map(|port| HOSTS.map(|host| (port, host))) {
-            let head = ask_somehow(&bed, &wardrobe, port, host, rng);
+            let head = ask_somehow(&proxy, &wardrobe, port, host, rng);
             let case = format!("seed {seed}: {host} at {port}, {rules:?}, {site:?}: {head}");
             if site.applies(port, host, true) {
                 assert_eq!(status(&head), 403, "{case}");
@@ -170,28 +174,28 @@ fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs(
     assert!(statuses.len() == 3 && hits > 0, "{statuses:?}, {hits} hits");
 }
 
-fn with_internal_port(data: &Value) -> Bed {
-    Bed::set_up(rule(data), Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() })
+fn with_internal_port(data: &Value) -> TestProxy {
+    TestProxy::set_up(rule(data), Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() })
 }
 
-fn statuses(bed: &Bed) -> [u16; 2] {
-    ["default", "internal"].map(|port| status(&ask(bed.client_at(port), "/admin", HOSTS[0])))
+fn statuses(proxy: &TestProxy) -> [u16; 2] {
+    ["default", "internal"].map(|port| status(&ask(proxy.client_at(port), "/admin", HOSTS[0])))
 }
 
 #[test]
 fn a_rule_at_two_ports_has_a_cache_for_each_and_the_site_of_a_port_takes_precedence() {
     let origin = Origin::start(name_rule);
-    let mut bed = with_internal_port(&json!({
+    let mut proxy = with_internal_port(&json!({
         "match": { "ports": ["default", "internal"] },
         "filters": [{ "cache": {} }],
         "targets": [format!("http://{}", origin.address)],
     }));
     for (id, matching) in [("all", json!({})), ("inner", json!({ "ports": ["internal"] }))] {
         let filters = json!([{ "requestHeaders": { "set": [{ "name": "x-rule", "value": id }] } }]);
-        bed.put(id, rule(&json!({ "site": {}, "match": matching, "filters": filters })));
+        proxy.put(id, rule(&json!({ "site": {}, "match": matching, "filters": filters })));
     }
     for (port, site) in [("internal", "inner"), ("default", "all")] {
-        assert_eq!(field(&ask(bed.client_at(port), "/", HOSTS[0]), "x-rule"), Some(site));
+        assert_eq!(field(&ask(proxy.client_at(port), "/", HOSTS[0]), "x-rule"), Some(site));
     }
 }
 
@@ -199,28 +203,28 @@ fn a_rule_at_two_ports_has_a_cache_for_each_and_the_site_of_a_port_takes_precede
 fn the_protection_of_a_rule_stays_at_its_port_and_maintenance_applies_at_all() {
     let origin = Origin::start(name_rule);
     let targets = json!([format!("http://{}", origin.address)]);
-    let mut bed =
+    let mut proxy =
         with_internal_port(&json!({ "match": { "ports": ["internal"] }, "targets": targets }));
     let admin = json!([{ "path": { "prefix": "/admin" } }]);
-    bed.put("public", rule(&json!({ "match": { "any": admin }, "filters": [{ "access": { "deny": admin } }], "targets": targets })));
-    assert_eq!(statuses(&bed), [403, 200]);
-    bed.put("pause", rule(&json!({ "maintenance": {} })));
-    assert_eq!(statuses(&bed), [503, 503]);
-    bed.put("pause", rule(&json!({ "match": { "ports": ["default"] }, "maintenance": {} })));
-    assert_eq!(statuses(&bed), [503, 200]);
+    proxy.put("public", rule(&json!({ "match": { "any": admin }, "filters": [{ "access": { "deny": admin } }], "targets": targets })));
+    assert_eq!(statuses(&proxy), [403, 200]);
+    proxy.put("pause", rule(&json!({ "maintenance": {} })));
+    assert_eq!(statuses(&proxy), [503, 503]);
+    proxy.put("pause", rule(&json!({ "match": { "ports": ["default"] }, "maintenance": {} })));
+    assert_eq!(statuses(&proxy), [503, 200]);
 }
 
 #[test]
 fn a_rejected_version_closes_only_its_own_ports_and_those_that_it_has_left() {
-    let mut bed = with_internal_port(&json!({ "respond": {} }));
+    let mut proxy = with_internal_port(&json!({ "respond": {} }));
     let filters = json!([{ "basicAuth": { "usersFile": "staff" } }]);
     let moved = json!({ "match": { "ports": ["internal"] }, "filters": filters, "respond": {} });
     for (id, expected) in [("new", [200, 503]), ("one", [503, 503])] {
         let readable = ReadablePart::read(&rule_data_from_json(id, &moved).unwrap().data);
         let newest = RejectedVersion { readable, created: WallTime(2), is_exposed: false };
-        bed.state.set_rejected(&RuleId::parse(id).unwrap(), newest);
-        bed.state.publish();
-        assert_eq!(statuses(&bed), expected);
+        proxy.state.set_rejected(&RuleId::parse(id).unwrap(), newest);
+        proxy.state.publish();
+        assert_eq!(statuses(&proxy), expected);
     }
 }
 
@@ -234,16 +238,16 @@ fn a_port_can_be_limited_to_one_protocol_and_is_not_redirected_to_https() {
         ..Setup::default()
     };
     let data = json!({ "match": { "ports": ["default", "plain", "secure"] }, "respond": {} });
-    let bed = Bed::set_up(rule(&data), setup);
-    let in_clear =
-        ["plain", "secure", "default"].map(|port| status(&ask(bed.client_at(port), "/", HOSTS[0])));
+    let proxy = TestProxy::set_up(rule(&data), setup);
+    let in_clear = ["plain", "secure", "default"]
+        .map(|port| status(&ask(proxy.client_at(port), "/", HOSTS[0])));
     assert_eq!(in_clear, [200, 400, 308]);
-    assert_eq!(bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
+    assert_eq!(proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
     assert_eq!(
-        status(&ask(secured(&wardrobe, HOSTS[0], bed.client_at("secure")), "/", HOSTS[0])),
+        status(&ask(secured(&wardrobe, HOSTS[0], proxy.client_at("secure")), "/", HOSTS[0])),
         200
     );
-    let mut plain = bed.client_at("plain");
+    let mut plain = proxy.client_at("plain");
     plain.write_all(b"\x16\x03\x01\0\0").unwrap();
     assert_eq!(status(&read_all(&mut plain)), 400);
 }
@@ -255,14 +259,16 @@ fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
         "filters": [{ "redirect": { "scheme": "https" } }],
         "respond": {},
     });
-    let bed =
-        Bed::set_up(rule(&data), Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() });
+    let proxy = TestProxy::set_up(
+        rule(&data),
+        Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() },
+    );
     for (port, host, expected) in [
         ("internal", "a.example:8443", "https://a.example:8443/"),
         ("internal", "a.example", "https://a.example/"),
         ("default", "a.example:8080", "https://a.example/"),
     ] {
-        assert_eq!(field(&ask(bed.client_at(port), "/", host), "location").unwrap(), expected);
+        assert_eq!(field(&ask(proxy.client_at(port), "/", host), "location").unwrap(), expected);
     }
 }
 
@@ -270,9 +276,9 @@ fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
 fn a_port_without_rules_keeps_no_connection_for_its_next_use() {
     let matching = json!({ "ports": ["used"], "hosts": [HOSTS[0]] });
     let setup = Setup { ports: &["used=127.0.0.1:0", "vacant=127.0.0.1:0"], ..Setup::default() };
-    let bed = Bed::set_up(rule(&json!({ "match": matching, "respond": {} })), setup);
+    let proxy = TestProxy::set_up(rule(&json!({ "match": matching, "respond": {} })), setup);
     for (port, connection) in [("vacant", Some("close")), ("used", None), ("default", None)] {
-        let head = ask(bed.client_at(port), "/", HOSTS[1]);
+        let head = ask(proxy.client_at(port), "/", HOSTS[1]);
         assert_eq!((status(&head), field(&head, "connection")), (404, connection), "{port}");
     }
 }

@@ -9,7 +9,9 @@ use tradewind_model::network::Network;
 
 use super::tls::Wardrobe;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{Bed, Origin, Setup, field, forward, ok, read_all, read_until, status};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, field, forward, ok, read_all, read_until, status,
+};
 
 const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 const LINE: &[u8] = b"PROXY TCP4 203.0.113.9 127.0.0.1 5555 80\r\n";
@@ -32,7 +34,7 @@ fn binary() -> Vec<u8> {
 #[test]
 fn the_client_is_who_the_balancer_says() {
     let origin = Origin::start(ok);
-    let bed = Bed::set_up(forward(&[origin.address]), behind_a_balancer());
+    let proxy = TestProxy::set_up(forward(&[origin.address]), behind_a_balancer());
     let local = [&b"\r\n\r\n\0\r\nQUIT\n"[..], &[0x20, 0, 0, 0]].concat();
     for (header, client) in [
         (LINE.to_vec(), "203.0.113.9"),
@@ -40,12 +42,12 @@ fn the_client_is_who_the_balancer_says() {
         (b"PROXY UNKNOWN\r\n".to_vec(), "127.0.0.1"),
         (local, "127.0.0.1"),
     ] {
-        let mut stream = bed.client();
+        let mut stream = proxy.client();
         stream.write_all(&[&header[..], GET].concat()).unwrap();
         assert_eq!(status(&read_all(&mut stream)), 200);
         assert_eq!(field(&origin.next().1, "x-forwarded-for"), Some(client));
         // The same, a byte at a time.
-        let mut stream = bed.client();
+        let mut stream = proxy.client();
         stream.set_nodelay(true).unwrap();
         for byte in [&header[..], GET].concat() {
             stream.write_all(&[byte]).unwrap();
@@ -60,10 +62,10 @@ fn forwarding_headers_of_a_balancer_with_a_proxy_header_are_used() {
     let origin = Origin::start(ok);
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let setup = Setup { trusted_proxies, ..behind_a_balancer() };
-    let bed = Bed::set_up(forward(&[origin.address]), setup);
+    let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
     let ask = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\
                 x-forwarded-for: 203.0.113.9\r\nx-forwarded-proto: https\r\n\r\n";
-    let mut stream = bed.client();
+    let mut stream = proxy.client();
     stream.write_all(&[LINE, ask].concat()).unwrap();
     assert_eq!(status(&read_all(&mut stream)), 200);
     let (_, head) = origin.next();
@@ -74,12 +76,12 @@ fn forwarding_headers_of_a_balancer_with_a_proxy_header_are_used() {
 #[test]
 fn a_balancer_says_that_its_client_used_tls() {
     let origin = Origin::start(ok);
-    let bed = Bed::set_up(forward(&[origin.address]), behind_a_balancer());
+    let proxy = TestProxy::set_up(forward(&[origin.address]), behind_a_balancer());
     for (flags, scheme) in [(1, "https"), (0, "http")] {
         let mut header = b"\r\n\r\n\0\r\nQUIT\n".to_vec();
         header.extend([0x21, 0x11, 0, 20, 203, 0, 113, 9, 127, 0, 0, 1, 0, 5, 1, 187]);
         header.extend([0x20, 0, 5, flags, 0, 0, 0, 0]);
-        let mut stream = bed.client();
+        let mut stream = proxy.client();
         stream.write_all(&[&header[..], GET].concat()).unwrap();
         assert_eq!(status(&read_all(&mut stream)), 200);
         assert_eq!(field(&origin.next().1, "x-forwarded-proto"), Some(scheme));
@@ -90,22 +92,23 @@ fn a_balancer_says_that_its_client_used_tls() {
 fn a_balancer_that_says_nothing_or_nonsense_is_not_served() {
     let origin = Origin::start(ok);
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
-    let bed = Bed::set_up(forward(&[origin.address]), Setup { bounds, ..behind_a_balancer() });
+    let proxy =
+        TestProxy::set_up(forward(&[origin.address]), Setup { bounds, ..behind_a_balancer() });
     let long = [&b"PROXY TCP4 "[..], &[b'1'; 200], b"\r\n"].concat();
     let oversized = [&b"\r\n\r\n\0\r\nQUIT\n"[..], &[0x21, 0x11, 0xff, 0xff]].concat();
     let twice = [LINE, LINE].concat();
     let cases: [&[u8]; 6] = [b"", b"PROXY TCP4 203.0.113.9 127", &long, &oversized, b"", &twice];
     for header in cases {
-        let mut stream = bed.client();
+        let mut stream = proxy.client();
         let _ = stream.write_all(&[header, GET].concat());
         let answer = read_all(&mut stream);
         assert!(!answer.contains(" 200 "), "{header:?}: {answer}");
     }
-    let mut silent = bed.client();
+    let mut silent = proxy.client();
     assert_eq!(read_all(&mut silent), "");
     assert!(origin.is_left_alone());
     // The two that come with something else behind a whole header are refused as requests.
-    let shown = bed.shown();
+    let shown = proxy.shown();
     let counted = shown.lines().find(|line| line.starts_with("tradewind_proxy_headers_missing"));
     assert_eq!(counted, Some("tradewind_proxy_headers_missing_total 6"));
 }
@@ -114,13 +117,15 @@ fn a_balancer_that_says_nothing_or_nonsense_is_not_served() {
 fn nobody_else_is_believed() {
     let origin = Origin::start(ok);
     let proxy_protocol_peers = vec![Network::parse("192.0.2.0/24").unwrap()];
-    let bed =
-        Bed::set_up(forward(&[origin.address]), Setup { proxy_protocol_peers, ..Setup::default() });
-    let mut stream = bed.client();
+    let proxy = TestProxy::set_up(
+        forward(&[origin.address]),
+        Setup { proxy_protocol_peers, ..Setup::default() },
+    );
+    let mut stream = proxy.client();
     stream.write_all(&[LINE, GET].concat()).unwrap();
     assert_eq!(status(&read_all(&mut stream)), 400);
     assert!(origin.is_left_alone());
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(field(&origin.next().1, "x-forwarded-for"), Some("127.0.0.1"));
 }
 
@@ -130,8 +135,8 @@ fn the_header_comes_before_tls() {
     let wardrobe = Wardrobe::new();
     let certificates = Some(wardrobe.certificates.clone());
     let setup = Setup { certificates, ..behind_a_balancer() };
-    let bed = Bed::set_up(forward(&[origin.address]), setup);
-    let mut plain = bed.client();
+    let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
+    let mut plain = proxy.client();
     plain.write_all(LINE).unwrap();
     let name = ServerName::try_from("shop.example").unwrap();
     let connection = ClientConnection::new(wardrobe.client(&[]), name).unwrap();

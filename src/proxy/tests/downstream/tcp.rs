@@ -16,20 +16,20 @@ use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use super::passthrough::{SSL_REQUEST, reset, rule};
 use super::tls::Wardrobe;
-use crate::tests::bed::{
-    Bed, PATIENCE, Setup, closed_port, eventually, forward, read_all, read_until, status,
-};
 use crate::tests::relays::health::checks;
 use crate::tests::relays::requests::{address, knowing, relay};
+use crate::tests::test_proxy::{
+    PATIENCE, Setup, TestProxy, closed_port, eventually, forward, read_all, read_until, status,
+};
 
 const BROKER: &str = "mqtt.shop.example";
 
 /// A node with the port `ssh` and one TCP rule.
 struct Node {
-    bed: Bed,
+    proxy: TestProxy,
     target: TcpListener,
     wardrobe: Wardrobe,
-    relay: Option<Bed>,
+    relay: Option<TestProxy>,
 }
 
 impl Node {
@@ -52,10 +52,10 @@ impl Node {
                 target["region"] = json!("sin");
                 target["via"] = json!("region");
             }
-            let bed = sin.insert(relay(rule(&data), &Arc::default()));
-            setup.relaying = knowing(&[address(bed)], &Arc::default());
+            let proxy = sin.insert(relay(rule(&data), &Arc::default()));
+            setup.relaying = knowing(&[address(proxy)], &Arc::default());
         }
-        Node { bed: Bed::set_up(rule(&data), setup), target, wardrobe, relay: sin }
+        Node { proxy: TestProxy::set_up(rule(&data), setup), target, wardrobe, relay: sin }
     }
 
     fn accept(&self) -> TcpStream {
@@ -66,7 +66,7 @@ impl Node {
 
     /// The two ends of a connection on which only the server has spoken.
     fn establish(&self) -> (TcpStream, TcpStream) {
-        let (mut client, mut server) = (self.bed.client_at("ssh"), self.accept());
+        let (mut client, mut server) = (self.proxy.client_at("ssh"), self.accept());
         server.write_all(b"SSH-2.0\n").unwrap();
         assert_eq!(read_until(&mut client, "\n").unwrap(), "SSH-2.0\n");
         (client, server)
@@ -80,17 +80,17 @@ impl Node {
     ) -> StreamOwned<ClientConnection, TcpStream> {
         let connection =
             ClientConnection::new(self.wardrobe.client(alpn), name.to_owned().try_into().unwrap());
-        StreamOwned::new(connection.unwrap(), self.bed.client_at(port))
+        StreamOwned::new(connection.unwrap(), self.proxy.client_at(port))
     }
 
     /// The status in the record of a connection that is closed without a byte.
     fn refused(&self) -> u16 {
-        assert_eq!(read_all(&mut self.bed.client_at("ssh")), "");
+        assert_eq!(read_all(&mut self.proxy.client_at("ssh")), "");
         self.record().status
     }
 
     fn record(&self) -> RequestRecord {
-        self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+        self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
     }
 }
 
@@ -114,8 +114,8 @@ fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
             reset(resetting);
             assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
         }
-        eventually("nothing is open", || node.bed.metrics.in_flight.get() == 0);
-        let shown = node.bed.shown();
+        eventually("nothing is open", || node.proxy.metrics.in_flight.get() == 0);
+        let shown = node.proxy.shown();
         assert!(
             shown.contains("protocol=\"tcp\"} 3") && shown.contains("target=\"tcp://127."),
             "{shown}"
@@ -131,7 +131,7 @@ fn large_amounts_are_spliced_if_there_is_a_pipe_and_a_reset_after_them_is_no_ord
         let (one, other) = (node.establish(), node.establish());
         for (mut sender, mut receiver) in [(one.0, one.1), (other.1, other.0)] {
             let (before, mut received) =
-                (node.bed.metrics.spliced_bytes.load(Relaxed), vec![0; data.len()]);
+                (node.proxy.metrics.spliced_bytes.load(Relaxed), vec![0; data.len()]);
             std::thread::scope(|scope| {
                 scope.spawn(|| sender.write_all(&data).unwrap());
                 receiver.read_exact(&mut received).unwrap();
@@ -141,7 +141,7 @@ fn large_amounts_are_spliced_if_there_is_a_pipe_and_a_reset_after_them_is_no_ord
             assert_eq!(receiver.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
             let record = node.record();
             assert_eq!(record.received + record.sent, 4_000_008);
-            let is_spliced = node.bed.metrics.spliced_bytes.load(Relaxed) > before;
+            let is_spliced = node.proxy.metrics.spliced_bytes.load(Relaxed) > before;
             assert_eq!(is_spliced, pipes > 0 && cfg!(target_os = "linux"));
         }
     }
@@ -157,9 +157,9 @@ fn a_connection_is_empty_only_if_its_target_closes_it_without_a_byte() {
             drop(other);
             node.record().response_class() == Some(Responses::place(200, 0, true))
         };
-        let client = node.bed.client_at("ssh");
+        let client = node.proxy.client_at("ssh");
         assert!(is_empty(node.accept(), client));
-        assert!(!is_empty(node.bed.client_at("ssh"), node.accept()));
+        assert!(!is_empty(node.proxy.client_at("ssh"), node.accept()));
         let (client, server) = node.establish();
         assert!(!is_empty(server, client));
     }
@@ -172,7 +172,7 @@ fn a_client_that_has_said_all_before_a_target_accepts_gets_its_answer() {
             let dead = json!({ "url": format!("tcp://{}", closed_port()) });
             data["targets"].as_array_mut().unwrap().insert(0, dead);
         });
-        let mut client = node.bed.client_at("ssh");
+        let mut client = node.proxy.client_at("ssh");
         client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         let mut server = node.accept();
@@ -193,7 +193,7 @@ fn a_target_that_closes_without_a_word_is_neither_replaced_nor_ejected() {
         data["health"] = json!({ "outlier": { "consecutive": 1 } });
     });
     for _ in 0..3 {
-        let mut client = node.bed.client_at("ssh");
+        let mut client = node.proxy.client_at("ssh");
         client.write_all(b"event\n").unwrap();
         assert_eq!(read_until(&mut node.accept(), "\n").unwrap(), "event\n");
         assert_eq!(read_all(&mut client), "");
@@ -208,7 +208,7 @@ fn only_a_proxy_header_is_read_first_and_the_target_gets_one_at_once() {
         data["filters"][0]["tcp"]["proxyProtocol"] = json!(true);
         setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
     });
-    let mut client = node.bed.client_at("ssh");
+    let mut client = node.proxy.client_at("ssh");
     client.write_all(b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 22\r\n").unwrap();
     let mut header = [0; 28];
     node.accept().read_exact(&mut header).unwrap();
@@ -225,21 +225,22 @@ fn sites_without_hosts_apply_and_the_node_is_not_its_own_target() {
     for filters in
         [json!([{ "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]), password.clone()]
     {
-        node.bed.put("site", rule(&json!({ "site": {}, "filters": filters })));
+        node.proxy.put("site", rule(&json!({ "site": {}, "filters": filters })));
         assert_eq!(node.refused(), 403);
     }
     for matching in [json!({ "hosts": [BROKER] }), json!({ "ports": ["default"] })] {
-        node.bed.put("site", rule(&json!({ "site": {}, "match": matching, "filters": password })));
+        node.proxy
+            .put("site", rule(&json!({ "site": {}, "match": matching, "filters": password })));
         node.establish();
         assert_eq!(node.record().status, 101);
     }
-    for own in [node.bed.proxy.named_ports()[0].address, address(&node.bed)] {
+    for own in [node.proxy.handle.named_ports()[0].address, address(&node.proxy)] {
         let mut node_itself = json!({ "match": { "ports": ["ssh"] }, "filters": [{ "tcp": {} }] });
         node_itself["targets"] = json!([format!("tcp://{own}")]);
-        node.bed.put("one", rule(&node_itself));
+        node.proxy.put("one", rule(&node_itself));
         assert_eq!(node.refused(), 502);
     }
-    assert!(node.bed.records.lock().unwrap().try_recv().is_err(), "none came back");
+    assert!(node.proxy.records.lock().unwrap().try_recv().is_err(), "none came back");
 }
 
 #[test]
@@ -276,7 +277,7 @@ fn the_client_certificate_of_a_site_applies_where_tls_is_terminated() {
     let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
     for is_optional in [false, true] {
         let filters = json!([{ "clientCertificate": { "ca": ca, "optional": is_optional } }]);
-        node.bed.put(
+        node.proxy.put(
             "site",
             rule(&json!({ "site": {}, "match": { "hosts": [BROKER] }, "filters": filters })),
         );
@@ -303,7 +304,7 @@ fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
         Arc::make_mut(&mut config).enable_sni = enable_sni;
         let mut connection =
             ClientConnection::new(config, "first.example".try_into().unwrap()).unwrap();
-        let mut stream = node.bed.client_at("ssh");
+        let mut stream = node.proxy.client_at("ssh");
         connection.complete_io(&mut stream).unwrap();
         assert_eq!(node.record().auth_failure, Some(AuthFailure::NoCertificate));
     }
@@ -373,10 +374,10 @@ fn a_full_node_ends_a_half_closed_connection_and_no_other() {
     std::thread::scope(|scope| {
         scope.spawn(|| node.accept().write_all(b"welcome").unwrap());
         eventually("a new client gets in", || {
-            read_all(&mut node.bed.client_at("ssh")) == "welcome"
+            read_all(&mut node.proxy.client_at("ssh")) == "welcome"
         });
     });
-    assert!(node.bed.shown().contains("\"half_closed\"} 1"));
+    assert!(node.proxy.shown().contains("\"half_closed\"} 1"));
     client.write_all(b"still here\n").unwrap();
     assert_eq!(read_until(&mut server, "\n").unwrap(), "still here\n");
 }
@@ -389,19 +390,19 @@ fn a_connection_ends_with_its_target_and_not_with_another_edit() {
             data["health"] = json!({ "active": { "tcp": true } });
         });
         let (mut client, mut server) = node.establish();
-        let routes = node.bed.state.published().load_full();
+        let routes = node.proxy.state.published().load_full();
         let mut edited = Rule::clone(&routes.routes().next().unwrap().rule);
         edited.retry.attempts += 1;
-        node.bed.put("one", edited.clone());
+        node.proxy.put("one", edited.clone());
         // The subject is that nothing happens during several looks at the target.
         client.set_read_timeout(Some(Duration::from_millis(400))).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 
         if fails_check {
-            checks(node.relay.as_ref().unwrap_or(&node.bed))[0].record(false);
+            checks(node.relay.as_ref().unwrap_or(&node.proxy))[0].record(false);
         } else {
             edited.action = forward(&[closed_port()]).action;
-            node.bed.put("one", edited);
+            node.proxy.put("one", edited);
         }
         client.set_read_timeout(Some(PATIENCE)).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);

@@ -20,9 +20,9 @@ use tradewind_platform::tls::store::Certificates;
 
 use super::http2::{ask, get, whole};
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, Setup, block_on, eventually, field, forward, ok, read_all, read_until,
-    redirect, status, with_runtime,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, Setup, TestProxy, block_on, eventually, field, forward, ok, read_all,
+    read_until, redirect, status, with_runtime,
 };
 
 /// Writes a new certificate with its key; the key stands in the same file or beside it.
@@ -65,14 +65,14 @@ impl Wardrobe {
         Wardrobe { directory, shown, certificates: Arc::new(certificates) }
     }
 
-    fn bed(&self, origin: &Origin) -> Bed {
+    fn proxy(&self, origin: &Origin) -> TestProxy {
         self.bed_within(origin, Bounds::default())
     }
 
-    fn bed_within(&self, origin: &Origin, bounds: Bounds) -> Bed {
+    fn bed_within(&self, origin: &Origin, bounds: Bounds) -> TestProxy {
         let certificates = Some(self.certificates.clone());
         let setup = Setup { bounds, certificates, ..Setup::default() };
-        Bed::set_up(forward(&[origin.address]), setup)
+        TestProxy::set_up(forward(&[origin.address]), setup)
     }
 
     /// Replaces the certificate of shop.example.
@@ -112,9 +112,9 @@ fn client_of(
 
 pub(crate) type Stream = StreamOwned<ClientConnection, TcpStream>;
 
-fn connect(bed: &Bed, config: Arc<ClientConfig>, name: &str) -> Stream {
+fn connect(proxy: &TestProxy, config: Arc<ClientConfig>, name: &str) -> Stream {
     let name = ServerName::try_from(name.to_string()).unwrap();
-    let mut stream = StreamOwned::new(ClientConnection::new(config, name).unwrap(), bed.client());
+    let mut stream = StreamOwned::new(ClientConnection::new(config, name).unwrap(), proxy.client());
     stream.conn.complete_io(&mut stream.sock).unwrap();
     stream
 }
@@ -137,10 +137,10 @@ fn shown(stream: &Stream) -> CertificateDer<'static> {
 fn requests_over_tls_are_served_like_others() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
+    let proxy = wardrobe.proxy(&origin);
     for alpn in [&[][..], &["http/1.1"], &["http/1.1", "h2"]] {
         // The order is the server's to choose; who offers h2 gets it.
-        let mut stream = connect(&bed, wardrobe.client(alpn), "shop.example");
+        let mut stream = connect(&proxy, wardrobe.client(alpn), "shop.example");
         if alpn.contains(&"h2") {
             assert_eq!(stream.conn.alpn_protocol(), Some(&b"h2"[..]));
             continue;
@@ -161,9 +161,9 @@ fn clients_learn_of_http3_where_it_is_served_whatever_the_target_announces() {
     }
     let origin = Origin::start(announcing);
     let wardrobe = Wardrobe::new();
-    let with = super::http3::bed(&origin, &wardrobe, 1);
-    for (bed, offered) in [(&with, true), (&wardrobe.bed(&origin), false)] {
-        let mut stream = connect(bed, wardrobe.client(&[]), "shop.example");
+    let with = super::http3::proxy(&origin, &wardrobe, 1);
+    for (proxy, offered) in [(&with, true), (&wardrobe.proxy(&origin), false)] {
+        let mut stream = connect(proxy, wardrobe.client(&[]), "shop.example");
         for (host, port) in [("shop.example", 443), ("shop.example:8443", 8443)] {
             let head = exchange(&mut stream, host);
             let said = format!("h3=\":{port}\"; ma=3600");
@@ -177,9 +177,9 @@ fn clients_learn_of_http3_where_it_is_served_whatever_the_target_announces() {
 fn http2_is_agreed_on_and_spoken() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
+    let proxy = wardrobe.proxy(&origin);
     with_runtime(async {
-        let stream = tokio::net::TcpStream::connect(bed.proxy.addresses()[0]).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(proxy.handle.addresses()[0]).await.unwrap();
         let name = ServerName::try_from("shop.example").unwrap();
         let connector = tokio_rustls::TlsConnector::from(wardrobe.client(&["h2", "http/1.1"]));
         let stream = connector.connect(name, stream).await.unwrap();
@@ -199,9 +199,9 @@ fn http2_is_agreed_on_and_spoken() {
 fn http2_is_not_spoken_over_tls_that_agreed_on_something_else() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
+    let proxy = wardrobe.proxy(&origin);
     for alpn in [&[][..], &["http/1.1"]] {
-        let mut stream = connect(&bed, wardrobe.client(alpn), "shop.example");
+        let mut stream = connect(&proxy, wardrobe.client(alpn), "shop.example");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
         assert_eq!(read_all(&mut stream), "", "RFC 9113 3.3");
     }
@@ -212,18 +212,18 @@ fn http2_is_not_spoken_over_tls_that_agreed_on_something_else() {
 fn the_name_that_is_asked_for_chooses_the_certificate() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
+    let proxy = wardrobe.proxy(&origin);
     for (name, index) in
         [("first.example", 0), ("shop.example", 1), ("a.SHOP.example", 1), ("blog.example", 2)]
     {
-        let stream = connect(&bed, wardrobe.client(&[]), name);
+        let stream = connect(&proxy, wardrobe.client(&[]), name);
         assert_eq!(shown(&stream), wardrobe.shown[index], "{name}");
     }
     // Nobody is shown the wrong certificate and takes it.
     for name in ["other.example", "a.b.shop.example", "127.0.0.1"] {
         let name = ServerName::try_from(name.to_string()).unwrap();
         let connection = ClientConnection::new(wardrobe.client(&[]), name.clone()).unwrap();
-        let mut stream = StreamOwned::new(connection, bed.client());
+        let mut stream = StreamOwned::new(connection, proxy.client());
         let refused = stream.conn.complete_io(&mut stream.sock).unwrap_err();
         assert!(refused.to_string().contains("not valid for name"), "{name:?}: {refused}");
     }
@@ -233,8 +233,8 @@ fn the_name_that_is_asked_for_chooses_the_certificate() {
 fn a_request_for_another_certificates_host_is_misdirected() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
-    let mut shop = connect(&bed, wardrobe.client(&[]), "shop.example");
+    let proxy = wardrobe.proxy(&origin);
+    let mut shop = connect(&proxy, wardrobe.client(&[]), "shop.example");
     for (host, code) in [
         ("shop.example", 200),
         ("A.Shop.Example:443", 200),
@@ -252,7 +252,7 @@ fn a_request_for_another_certificates_host_is_misdirected() {
     // Whoever names nobody gets the first certificate, and what no other is for.
     let mut config = Arc::unwrap_or_clone(wardrobe.client(&[]));
     config.enable_sni = false;
-    let mut nameless = connect(&bed, Arc::new(config), "first.example");
+    let mut nameless = connect(&proxy, Arc::new(config), "first.example");
     for (host, code) in [("first.example", 200), ("elsewhere.example", 200), ("blog.example", 421)]
     {
         assert_eq!(status(&exchange(&mut nameless, host)), code, "{host}");
@@ -267,8 +267,8 @@ fn a_proxy_that_is_trusted_may_ask_for_every_host_on_one_connection() {
         let trusted_proxies = vec![Network::parse(network).unwrap()];
         let certificates = Some(wardrobe.certificates.clone());
         let setup = Setup { trusted_proxies, certificates, ..Setup::default() };
-        let bed = Bed::set_up(forward(&[origin.address]), setup);
-        let mut shop = connect(&bed, wardrobe.client(&[]), "shop.example");
+        let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
+        let mut shop = connect(&proxy, wardrobe.client(&[]), "shop.example");
         assert_eq!(status(&exchange(&mut shop, "shop.example")), 200);
         assert_eq!(status(&exchange(&mut shop, "blog.example")), code, "{network}");
     }
@@ -278,8 +278,8 @@ fn a_proxy_that_is_trusted_may_ask_for_every_host_on_one_connection() {
 fn certificates_are_renewed_without_dropping_a_connection() {
     let origin = Origin::start(ok);
     let mut wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
-    let mut before = connect(&bed, wardrobe.client(&[]), "shop.example");
+    let proxy = wardrobe.proxy(&origin);
+    let mut before = connect(&proxy, wardrobe.client(&[]), "shop.example");
     let directory = wardrobe.directory.path();
     assert!(!wardrobe.certificates.reload().unwrap(), "nothing has changed");
     // Half of a renewal: the chain is new, the key is not.
@@ -289,17 +289,17 @@ fn certificates_are_renewed_without_dropping_a_connection() {
     std::fs::write(directory.join("1-shop.key"), old).unwrap();
     let refused = wardrobe.certificates.reload().unwrap_err().to_string();
     assert!(refused.contains("1-shop.crt"), "{refused}");
-    let still = connect(&bed, wardrobe.client(&[]), "shop.example");
+    let still = connect(&proxy, wardrobe.client(&[]), "shop.example");
     assert_eq!(shown(&still), wardrobe.shown[1], "the last good ones stay");
     wardrobe.shown[2] = write(directory, "2-blog.pem", &["blog.example"], false);
     assert!(wardrobe.certificates.reload().is_err());
-    let blog = connect(&bed, wardrobe.client(&[]), "blog.example");
+    let blog = connect(&proxy, wardrobe.client(&[]), "blog.example");
     assert_eq!(shown(&blog), wardrobe.shown[2], "others are renewed meanwhile");
     // The other half.
     std::fs::write(directory.join("1-shop.key"), key).unwrap();
     assert!(wardrobe.certificates.reload().unwrap());
     wardrobe.shown[1] = new;
-    let mut after = connect(&bed, wardrobe.client(&[]), "shop.example");
+    let mut after = connect(&proxy, wardrobe.client(&[]), "shop.example");
     assert_eq!(shown(&after), wardrobe.shown[1]);
     assert_eq!(status(&exchange(&mut after, "shop.example")), 200);
     assert_eq!(status(&exchange(&mut before, "a.shop.example")), 200, "as it was shown");
@@ -307,7 +307,7 @@ fn certificates_are_renewed_without_dropping_a_connection() {
     for _ in 0..2 {
         assert!(wardrobe.certificates.reload().is_err());
     }
-    assert_eq!(shown(&connect(&bed, wardrobe.client(&[]), "blog.example")), wardrobe.shown[2]);
+    assert_eq!(shown(&connect(&proxy, wardrobe.client(&[]), "blog.example")), wardrobe.shown[2]);
     assert_eq!(status(&exchange(&mut after, "shop.example")), 200);
 }
 
@@ -316,23 +316,23 @@ fn who_does_not_come_to_terms_is_let_go() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
-    let bed = wardrobe.bed_within(&origin, bounds);
-    let mut silent = bed.client();
-    let mut slow = bed.client();
+    let proxy = wardrobe.bed_within(&origin, bounds);
+    let mut silent = proxy.client();
+    let mut slow = proxy.client();
     slow.write_all(&[22, 3, 1, 1, 0]).unwrap();
-    let stranger = connect(&bed, wardrobe.client(&["h2"]), "shop.example");
+    let stranger = connect(&proxy, wardrobe.client(&["h2"]), "shop.example");
     assert!(read_all(&mut silent).is_empty());
     assert!(!read_all(&mut slow).contains("HTTP"));
-    let answer = bed.raw("GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n");
+    let answer = proxy.raw("GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n");
     assert_eq!(status(&answer), 400, "clear text is not served here");
     assert!(answer.contains("https://"), "{answer}");
     stranger.sock.shutdown(std::net::Shutdown::Both).unwrap();
     let name = ServerName::try_from("shop.example").unwrap();
     let connection = ClientConnection::new(wardrobe.client(&["spdy/3"]), name).unwrap();
-    let mut odd = StreamOwned::new(connection, bed.client());
+    let mut odd = StreamOwned::new(connection, proxy.client());
     assert!(odd.conn.complete_io(&mut odd.sock).is_err(), "RFC 7301 3.2: nothing in common");
-    eventually("nothing is left of them", || bed.metrics.connections.get() == 0);
-    assert_eq!(bed.metrics.failed_handshakes.load(Relaxed), 4, "all but the stranger");
+    eventually("nothing is left of them", || proxy.metrics.connections.get() == 0);
+    assert_eq!(proxy.metrics.failed_handshakes.load(Relaxed), 4, "all but the stranger");
     assert!(origin.is_left_alone());
 }
 
@@ -349,8 +349,8 @@ fn a_websocket_goes_through_tls() {
     }
     let origin = Origin::start(agree);
     let wardrobe = Wardrobe::new();
-    let bed = wardrobe.bed(&origin);
-    let mut stream = connect(&bed, wardrobe.client(&["http/1.1"]), "shop.example");
+    let proxy = wardrobe.proxy(&origin);
+    let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
     let ask = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: upgrade\r\n\
                upgrade: websocket\r\n\r\nyou ";
     stream.write_all(ask.as_bytes()).unwrap();
@@ -364,12 +364,12 @@ fn a_websocket_goes_through_tls() {
 fn a_redirect_keeps_the_scheme_that_was_asked() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
-    let mut bed = wardrobe.bed(&origin);
+    let mut proxy = wardrobe.proxy(&origin);
     let mut rule = forward(&[origin.address]);
     let path = Some(PathRewrite::Whole("/there".to_string()));
     rule.action = Action::Redirect(Redirect { path, ..redirect() });
-    assert!(bed.put("one", rule).is_empty());
-    let mut stream = connect(&bed, wardrobe.client(&[]), "shop.example");
+    assert!(proxy.put("one", rule).is_empty());
+    let mut stream = connect(&proxy, wardrobe.client(&[]), "shop.example");
     let answer = exchange(&mut stream, "shop.example:8443");
     assert_eq!(field(&answer, "location"), Some("https://shop.example:8443/there"));
 }
@@ -469,8 +469,8 @@ fn it_is_known_when_each_certificate_expires() {
 fn a_connection_that_is_idle_for_too_long_ends_with_a_word_also_where_it_cannot_rest() {
     let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
-    let bed = wardrobe.bed_within(&origin, bounds);
-    let mut client = connect(&bed, wardrobe.client(&[]), "blog.example");
+    let proxy = wardrobe.bed_within(&origin, bounds);
+    let mut client = connect(&proxy, wardrobe.client(&[]), "blog.example");
     client
         .write_all(b"POST / HTTP/1.1\r\nhost: blog.example\r\ncontent-length: 4\r\n\r\nbody")
         .unwrap();
@@ -483,14 +483,14 @@ fn a_connection_that_is_idle_for_too_long_ends_with_a_word_also_where_it_cannot_
 fn a_connection_behind_tls_rests_and_wakes_up() {
     let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
     let bounds = Bounds { rest: Duration::from_millis(50), ..Bounds::default() };
-    let bed = wardrobe.bed_within(&origin, bounds);
-    let mut stream = connect(&bed, wardrobe.client(&["http/1.1"]), "shop.example");
+    let proxy = wardrobe.bed_within(&origin, bounds);
+    let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
     for _ in 0..2 {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
         assert!(read_until(&mut stream, "\r\n\r\nok").is_some());
-        eventually("it rests", || bed.metrics.resting.get() == 1);
+        eventually("it rests", || proxy.metrics.resting.get() == 1);
     }
-    block_on(bed.drain(PATIENCE));
+    block_on(proxy.drain(PATIENCE));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "an end that was said, not a cut");
 }
 
@@ -498,16 +498,16 @@ fn a_connection_behind_tls_rests_and_wakes_up() {
 fn a_self_signed_certificate_is_served_only_while_the_fleet_is_known_to_have_none() {
     let (origin, certificates) = (Origin::start(ok), Arc::new(Certificates::of_fleet()));
     let setup = Setup { certificates: Some(certificates.clone()), ..Setup::default() };
-    let bed = Bed::set_up(forward(&[origin.address]), setup);
+    let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
     let careless = Arc::new(tls_client::config(tls_client::ServerTrust::Any, None).unwrap());
     let is_refused = || {
         let connection =
             ClientConnection::new(careless.clone(), "shop.example".try_into().unwrap());
-        connection.unwrap().complete_io(&mut bed.client()).is_err()
+        connection.unwrap().complete_io(&mut proxy.client()).is_err()
     };
     assert!(is_refused());
     certificates.set_fleet_has_none(true);
-    let mut stream = connect(&bed, careless.clone(), "shop.example");
+    let mut stream = connect(&proxy, careless.clone(), "shop.example");
     assert_eq!(status(&exchange(&mut stream, "shop.example")), 200);
     assert!(
         certificates.expiries().is_empty() && !certificates.covers("fallback.tradewind.invalid")

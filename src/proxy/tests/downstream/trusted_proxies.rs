@@ -4,7 +4,7 @@ use serde_json::json;
 use tradewind_model::network::Network;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, Setup, field, forward, ok, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, forward, ok, status};
 
 /// A request through a balancer that has taken TLS off.
 const ASK: &str = "GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\
@@ -19,8 +19,8 @@ fn trusting(network: &str) -> Setup {
 #[test]
 fn what_a_trusted_proxy_says_goes_on_with_the_hop_to_it() {
     let origin = Origin::start(ok);
-    let bed = Bed::set_up(forward(&[origin.address]), trusting("127.0.0.0/8"));
-    assert_eq!(status(&bed.raw(ASK)), 200);
+    let proxy = TestProxy::set_up(forward(&[origin.address]), trusting("127.0.0.0/8"));
+    assert_eq!(status(&proxy.raw(ASK)), 200);
     let (_, head) = origin.next();
     for (name, value) in [
         ("x-forwarded-for", Some("203.0.113.9, 127.0.0.1")),
@@ -34,15 +34,15 @@ fn what_a_trusted_proxy_says_goes_on_with_the_hop_to_it() {
         assert_eq!(field(&head, name), value, "{name}: {head}");
     }
     assert_eq!(head.matches("x-forwarded-").count(), 4, "each once: {head}");
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(field(&origin.next().1, "x-forwarded-for"), Some("127.0.0.1"), "nobody before it");
 }
 
 #[test]
 fn nobody_else_is_believed() {
     let origin = Origin::start(ok);
-    let bed = Bed::set_up(forward(&[origin.address]), trusting("192.0.2.0/24"));
-    assert_eq!(status(&bed.raw(ASK)), 200);
+    let proxy = TestProxy::set_up(forward(&[origin.address]), trusting("192.0.2.0/24"));
+    assert_eq!(status(&proxy.raw(ASK)), 200);
     let (_, head) = origin.next();
     assert_eq!(field(&head, "x-forwarded-for"), Some("127.0.0.1"), "{head}");
     assert_eq!(field(&head, "x-forwarded-proto"), Some("http"), "{head}");
@@ -53,7 +53,7 @@ fn nobody_else_is_believed() {
 fn a_redirect_keeps_the_scheme_that_the_client_used() {
     let data = json!({ "redirect": { "path": "/there" } });
     let rule = rule_data_from_json("one", &data).unwrap().rule;
-    let answer = Bed::set_up(rule, trusting("127.0.0.1")).raw(ASK);
+    let answer = TestProxy::set_up(rule, trusting("127.0.0.1")).raw(ASK);
     assert_eq!(field(&answer, "location"), Some("https://a/there"), "{answer}");
 }
 
@@ -70,8 +70,9 @@ fn client_headers_have_the_address_and_the_port_that_the_client_used() {
         ("192.0.2.0/24", direct("a:8080"), "127.0.0.1", "8080"),
         ("192.0.2.0/24", direct("[::1]"), "127.0.0.1", "80"),
     ] {
-        let bed = Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, trusting(trusted));
-        assert_eq!(status(&bed.raw(&request)), 200);
+        let proxy =
+            TestProxy::set_up(rule_data_from_json("one", &data).unwrap().rule, trusting(trusted));
+        assert_eq!(status(&proxy.raw(&request)), 200);
         let (_, head) = origin.next();
         let sent = (field(&head, "x-real-ip"), field(&head, "x-forwarded-port"));
         assert_eq!(sent, (Some(address), Some(port)), "{head}");
@@ -83,7 +84,9 @@ fn client_headers_have_the_address_and_the_port_that_the_client_used() {
 fn peer_address_is_that_of_the_connection_whatever_the_headers_say() {
     let status_with = |filter: &serde_json::Value, setup: Setup, request: &str| {
         let data = json!({ "filters": [filter], "respond": {} });
-        status(&Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, setup).raw(request))
+        status(
+            &TestProxy::set_up(rule_data_from_json("one", &data).unwrap().rule, setup).raw(request),
+        )
     };
     let (visitor, cdn) = (["203.0.113.9"], ["127.0.0.0/8"]);
     for (condition, expected) in [

@@ -16,7 +16,9 @@ use super::http2::{ask, connect, get, whole};
 use super::http3::{self, Client};
 use super::tls::Wardrobe;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{Bed, Origin, PATIENCE, closed_port, forward, ok, with_runtime as run};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, closed_port, forward, ok, with_runtime as run,
+};
 
 /// More than the window of a stream in either version.
 const LARGE: usize = 3_000_000;
@@ -71,10 +73,10 @@ async fn send(stream: &mut SendStream<Bytes>, mut left: usize) -> bool {
 fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
     let (origin, wardrobe) = (Origin::start(refuse), Wardrobe::new());
     for (rule, status) in early_responses(&origin) {
-        let mut bed = http3::bed(&origin, &wardrobe, 1);
-        bed.put("one", rule);
+        let mut proxy = http3::proxy(&origin, &wardrobe, 1);
+        proxy.put("one", rule);
         run(async {
-            let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
             let asked = client.ask(post("https", Some(LARGE)), &vec![0; LARGE]).await;
             assert_eq!(asked.expect("the stream is not stopped").0.status(), status);
         });
@@ -85,10 +87,10 @@ fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
 fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let bounds = Bounds { lingering: Duration::from_millis(10), ..Bounds::default() };
-    let mut bed = http3::bed_within(&origin, &wardrobe, 1, bounds);
-    bed.put("one", responding(401));
+    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, bounds);
+    proxy.put("one", responding(401));
     run(async {
-        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let request = post("https", Some(1 << 30));
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();
@@ -114,9 +116,9 @@ fn an_http2_client_can_finish_an_upload_after_its_response() {
     // More than a window, and little enough to be sent in time on a loaded machine.
     let length = 300_000;
     for (rule, status) in early_responses(&origin) {
-        let bed = Bed::start(rule);
+        let proxy = TestProxy::start(rule);
         run(async {
-            let sender = connect(&bed, &h2::client::Builder::new()).await;
+            let sender = connect(&proxy, &h2::client::Builder::new()).await;
             let mut sender = sender.ready().await.unwrap();
             let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
             upload.send_data(Bytes::from_static(b"first"), false).unwrap();
@@ -130,9 +132,9 @@ fn an_http2_client_can_finish_an_upload_after_its_response() {
 
 #[test]
 fn a_large_upload_over_http2_is_received_before_a_success_of_the_node() {
-    let bed = Bed::start(responding(200));
+    let proxy = TestProxy::start(responding(200));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         let (mut response, mut upload) =
             sender.send_request(post("http", Some(LARGE)), false).unwrap();
@@ -148,9 +150,9 @@ fn a_large_upload_over_http2_is_received_before_a_success_of_the_node() {
 #[test]
 fn an_endless_upload_over_http2_is_stopped_without_an_error_and_the_connection_stays() {
     let bounds = Bounds { lingering: Duration::from_millis(200), ..Bounds::default() };
-    let bed = Bed::within(responding(401), bounds);
+    let proxy = TestProxy::within(responding(401), bounds);
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
         assert!(!timeout(PATIENCE, send(&mut upload, usize::MAX)).await.expect("it is stopped"));

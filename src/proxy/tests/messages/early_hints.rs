@@ -6,9 +6,9 @@ use std::net::TcpStream;
 
 use tokio::time::timeout;
 
-use crate::tests::bed::{Bed, Origin, PATIENCE, forward, status, with_runtime as run};
 use crate::tests::downstream::tls::Wardrobe;
 use crate::tests::downstream::{http2, http3};
+use crate::tests::test_proxy::{Origin, PATIENCE, TestProxy, forward, status, with_runtime as run};
 
 /// Sends two hints that name the path. Except for `/slow`, the response is in the same packet.
 fn hinting(head: &str, stream: &mut TcpStream) -> bool {
@@ -19,8 +19,8 @@ fn hinting(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 /// The links of the first two hints that an HTTP/2 client receives.
-async fn links(bed: &Bed, path: &str) -> Vec<String> {
-    let sender = http2::connect(bed, &h2::client::Builder::new()).await;
+async fn links(proxy: &TestProxy, path: &str) -> Vec<String> {
+    let sender = http2::connect(proxy, &h2::client::Builder::new()).await;
     let request = http2::get(&format!("http://a{path}"));
     let (mut response, _) = sender.ready().await.unwrap().send_request(request, true).unwrap();
     let mut links = Vec::new();
@@ -35,12 +35,12 @@ async fn links(bed: &Bed, path: &str) -> Vec<String> {
 #[test]
 fn hints_do_not_stay_on_a_kept_connection() {
     let origin = Origin::start(hinting);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     // An HTTP/1.1 client cannot receive its hints.
-    assert_eq!(status(&bed.get()), 204);
+    assert_eq!(status(&proxy.get()), 204);
     run(async {
-        assert_eq!(links(&bed, "/anna").await, ["</anna.css>", "</anna.js>"]);
-        assert_eq!(links(&bed, "/slow").await, ["</slow.css>", "</slow.js>"]);
+        assert_eq!(links(&proxy, "/anna").await, ["</anna.css>", "</anna.js>"]);
+        assert_eq!(links(&proxy, "/slow").await, ["</slow.css>", "</slow.js>"]);
     });
     assert_eq!([origin.next().0, origin.next().0, origin.next().0], [0; 3], "one connection");
 }
@@ -49,9 +49,9 @@ fn hints_do_not_stay_on_a_kept_connection() {
 fn an_http3_client_receives_all_hints_with_or_ahead_of_the_response() {
     let origin = Origin::start(hinting);
     let wardrobe = Wardrobe::new();
-    let bed = http3::bed(&origin, &wardrobe, 1);
+    let proxy = http3::proxy(&origin, &wardrobe, 1);
     run(async {
-        let mut client = http3::Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let mut client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for path in ["/anna", "/slow"] {
             let request = http3::get(&format!("https://shop.example{path}"));
             let mut stream = client.sender.send_request(request).await.unwrap();

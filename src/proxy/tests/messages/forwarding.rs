@@ -5,7 +5,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, Setup, field, ok, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, ok, status};
 
 /// A rule with one target.
 fn rule(origin: &Origin, mut data: Value) -> Rule {
@@ -18,13 +18,13 @@ fn trusting() -> Setup {
 }
 
 /// The answer to a GET with these fields besides Host.
-fn get(bed: &Bed, path: &str, fields: &str) -> String {
-    bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: shop:81\r\nconnection: close\r\n{fields}\r\n"))
+fn get(proxy: &TestProxy, path: &str, fields: &str) -> String {
+    proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: shop:81\r\nconnection: close\r\n{fields}\r\n"))
 }
 
 /// The head that the target had of it.
-fn sent(bed: &Bed, origin: &Origin, path: &str, fields: &str) -> String {
-    let answer = get(bed, path, fields);
+fn sent(proxy: &TestProxy, origin: &Origin, path: &str, fields: &str) -> String {
+    let answer = get(proxy, path, fields);
     assert_eq!(status(&answer), 200, "{path}: {answer}");
     origin.next().1
 }
@@ -44,7 +44,7 @@ fn replacing(new: &str) -> Value {
 #[test]
 fn a_prefix_is_replaced_and_the_rest_stays_as_it_was_sent() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(rule(&origin, replacing("/new")));
+    let proxy = TestProxy::start(rule(&origin, replacing("/new")));
     for (asked, expected) in [
         ("/api/v1/a%3ab%2fc//%41?x=%3a", "/new/a%3ab%2fc//%41?x=%3a"),
         ("/%61pi/v%31/%61", "/new/%61"),
@@ -52,7 +52,7 @@ fn a_prefix_is_replaced_and_the_rest_stays_as_it_was_sent() {
         ("/api/v1/", "/new/"),
         ("/api/v1?x", "/new?x"),
     ] {
-        let head = sent(&bed, &origin, asked, "");
+        let head = sent(&proxy, &origin, asked, "");
         assert_eq!(path(&head), expected, "{asked}");
         assert_eq!(field(&head, "x-forwarded-prefix"), Some("/api/v1"), "{asked}");
     }
@@ -61,25 +61,25 @@ fn a_prefix_is_replaced_and_the_rest_stays_as_it_was_sent() {
 #[test]
 fn no_rule_is_passed_by_with_dot_segments() {
     let origin = Origin::start(ok);
-    let mut bed = Bed::start(rule(&origin, json!({})));
+    let mut proxy = TestProxy::start(rule(&origin, json!({})));
     let denied = json!({
         "match": { "any": [{ "path": { "prefix": "/admin" } }] },
         "respond": { "status": 403 },
     });
-    assert!(bed.put("denied", rule_data_from_json("denied", &denied).unwrap().rule).is_empty());
+    assert!(proxy.put("denied", rule_data_from_json("denied", &denied).unwrap().rule).is_empty());
     for asked in
         ["/./admin", "/admin/.", "/%2e/admin", "/././%61dmin/./x", "/admin/%2E/", "/.//./admin/."]
     {
         let expected = if asked.contains("//") { 200 } else { 403 };
-        assert_eq!(status(&get(&bed, asked, "")), expected, "{asked}");
+        assert_eq!(status(&get(&proxy, asked, "")), expected, "{asked}");
     }
     assert_eq!(path(&origin.next().1), "/.//./admin/.", "an empty segment is one");
     for asked in ["/x/../admin", "/%2e%2E/admin", "/x%2F../admin", "/x/.%2e%2fadmin", "/.%2Fadmin"]
     {
-        assert_eq!(status(&get(&bed, asked, "")), 400, "{asked}");
+        assert_eq!(status(&get(&proxy, asked, "")), 400, "{asked}");
     }
     for asked in ["/./Packages", "/bucket/a/./b", "/a/%2e"] {
-        assert_eq!(path(&sent(&bed, &origin, asked, "")), asked);
+        assert_eq!(path(&sent(&proxy, &origin, asked, "")), asked);
     }
 }
 
@@ -87,11 +87,11 @@ fn no_rule_is_passed_by_with_dot_segments() {
 fn applications_hear_what_their_links_begin_with() {
     let origin = Origin::start(ok);
     let before = "x-forwarded-prefix: /shop/\r\n";
-    let bed = Bed::start(rule(&origin, replacing("/")));
-    let head = sent(&bed, &origin, "/api/v1/x", before);
+    let proxy = TestProxy::start(rule(&origin, replacing("/")));
+    let head = sent(&proxy, &origin, "/api/v1/x", before);
     assert_eq!(field(&head, "x-forwarded-prefix"), Some("/api/v1"), "nobody is believed");
-    let bed = Bed::set_up(rule(&origin, replacing("/")), trusting());
-    let head = sent(&bed, &origin, "/api/v1/x", before);
+    let proxy = TestProxy::set_up(rule(&origin, replacing("/")), trusting());
+    let head = sent(&proxy, &origin, "/api/v1/x", before);
     assert_eq!(field(&head, "x-forwarded-prefix"), Some("/shop/api/v1"), "{head}");
     assert_eq!(head.matches("x-forwarded-prefix").count(), 1, "{head}");
 
@@ -99,8 +99,8 @@ fn applications_hear_what_their_links_begin_with() {
         "match": { "any": [{ "path": { "prefix": "/" } }] },
         "filters": [{ "rewrite": { "prefix": "/new" } }],
     });
-    let bed = Bed::start(rule(&origin, everything));
-    let head = sent(&bed, &origin, "/x", "");
+    let proxy = TestProxy::start(rule(&origin, everything));
+    let head = sent(&proxy, &origin, "/x", "");
     assert_eq!((path(&head), field(&head, "x-forwarded-prefix")), ("/new/x", None));
 }
 
@@ -124,10 +124,10 @@ fn filters_write_values_of_the_request() {
             { "rewrite": { "host": "inside", "path": "/inside" } },
         ],
     });
-    let bed = Bed::set_up(rule(&origin, data.clone()), trusting());
+    let proxy = TestProxy::set_up(rule(&origin, data.clone()), trusting());
     let fields = "x-forwarded-for: 203.0.113.9\r\nx-forwarded-proto: https\r\n\
                   x-real-ip: 6.6.6.6\r\nx-forwarded-port: 1\r\n";
-    let answer = get(&bed, "/caf\u{e9}/%41?x={1}", fields);
+    let answer = get(&proxy, "/caf\u{e9}/%41?x={1}", fields);
     let url = "GET https://shop:81/caf%C3%A9/%41?x={1}";
     assert_eq!(field(&answer, "x-url"), Some(url), "{answer}");
     let (_, head) = origin.next();
@@ -141,21 +141,21 @@ fn filters_write_values_of_the_request() {
         assert_eq!(field(&head, name), Some(value), "{name}: {head}");
         assert_eq!(head.matches(&format!("\r\n{name}: ")).count(), 1, "{name}: {head}");
     }
-    let head = sent(&bed, &origin, "/", "");
+    let head = sent(&proxy, &origin, "/", "");
     assert!(head.contains("\r\nx-query: all:\r\n"), "no blank at its end: {head}");
 
     let mut own = data;
     own["filters"].as_array_mut().unwrap().retain(|filter| !filter["responseHeaders"].is_null());
     own["respond"] = json!({ "status": 204 });
-    let bed = Bed::start(rule_data_from_json("one", &own).unwrap().rule);
-    let answer = get(&bed, "/x", "");
+    let proxy = TestProxy::start(rule_data_from_json("one", &own).unwrap().rule);
+    let answer = get(&proxy, "/x", "");
     assert_eq!(field(&answer, "x-url"), Some("GET http://shop:81/x?"), "{answer}");
 }
 
 #[test]
 fn fields_that_a_target_takes_for_those_of_this_proxy_stay_here() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(rule(&origin, json!({})));
+    let proxy = TestProxy::start(rule(&origin, json!({})));
     let dropped = [
         "Transfer_Encoding",
         "Content_Length",
@@ -167,7 +167,7 @@ fn fields_that_a_target_takes_for_those_of_this_proxy_stay_here() {
     ];
     let kept = ["X_User", "Api_Key", "Content_Type", "Transfer_Encoding_2", "Request_Id"];
     let fields: String = dropped.iter().chain(&kept).map(|it| format!("{it}: 7\r\n")).collect();
-    let head = sent(&bed, &origin, "/", &fields);
+    let head = sent(&proxy, &origin, "/", &fields);
     for name in dropped {
         assert_eq!(field(&head, name), None, "RFC 3875 4.1.18: {head}");
     }

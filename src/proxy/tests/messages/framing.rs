@@ -5,7 +5,9 @@ use std::net::TcpStream;
 
 use tradewind_model::rule::{Action, Redirect};
 
-use crate::tests::bed::{Bed, Origin, field, forward, ok, read_all, read_until, redirect, status};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, field, forward, ok, read_all, read_until, redirect, status,
+};
 
 /// Reads a chunked body to its end, and says what it was.
 fn echo_chunked(head: &str, stream: &mut TcpStream) -> bool {
@@ -20,9 +22,9 @@ fn echo_chunked(head: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn a_body_of_unknown_length_reaches_the_target_whatever_the_method() {
     let origin = Origin::start(echo_chunked);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for method in ["GET", "POST", "DELETE", "OPTIONS"] {
-        let answer = bed.raw(&format!(
+        let answer = proxy.raw(&format!(
             "{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\
              transfer-encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\n\r\n"
         ));
@@ -35,8 +37,8 @@ fn a_body_of_unknown_length_reaches_the_target_whatever_the_method() {
 #[test]
 fn nothing_is_read_behind_a_request_that_is_not_understood() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.raw(
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.raw(
         "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked, chunked\r\n\r\n\
          0\r\n\r\nGET /hidden HTTP/1.1\r\nhost: a\r\n\r\n",
     );
@@ -48,10 +50,10 @@ fn nothing_is_read_behind_a_request_that_is_not_understood() {
 #[test]
 fn a_host_is_asked_for_even_where_the_target_names_one() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.raw("GET http://a/ HTTP/1.1\r\nconnection: close\r\n\r\n");
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.raw("GET http://a/ HTTP/1.1\r\nconnection: close\r\n\r\n");
     assert_eq!(status(&answer), 400, "RFC 9112 3.2: {answer}");
-    assert_eq!(status(&bed.raw("GET http://a/ HTTP/1.0\r\n\r\n")), 200);
+    assert_eq!(status(&proxy.raw("GET http://a/ HTTP/1.0\r\n\r\n")), 200);
 }
 
 #[test]
@@ -65,8 +67,8 @@ fn trailers_that_are_announced_pass_both_ways() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(echo);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.raw(
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.raw(
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close, te\r\nte: trailers\r\n\
          trailer: x-up, host\r\ntransfer-encoding: chunked\r\n\r\n\
          5\r\nquery\r\n0\r\nx-up: 1\r\nhost: b\r\n\r\n",
@@ -88,10 +90,10 @@ fn a_length_that_is_said_twice_is_passed_on_once() {
         stream.write_all(format!("HTTP/1.1 200 OK\r\n{length}\r\n\r\n{body}").as_bytes()).is_ok()
     }
     let origin = Origin::start(twice);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for (method, length) in [("GET", "2"), ("HEAD", "7")] {
         let ask = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        let answer = bed.raw(&ask);
+        let answer = proxy.raw(&ask);
         assert_eq!(answer.matches("content-length").count(), 1, "RFC 9110 8.6: {answer}");
         assert_eq!(field(&answer, "content-length"), Some(length), "{answer}");
     }
@@ -100,12 +102,12 @@ fn a_length_that_is_said_twice_is_passed_on_once() {
 #[test]
 fn an_empty_body_that_was_announced_stays_announced() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-    assert_eq!(status(&bed.raw(post)), 200);
+    assert_eq!(status(&proxy.raw(post)), 200);
     let (_, head) = origin.next();
     assert_eq!(field(&head, "content-length"), Some("0"), "RFC 9110 8.6: {head}");
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(field(&origin.next().1, "content-length"), None);
 }
 
@@ -124,7 +126,7 @@ fn answers_without_a_body_keep_what_they_say_about_it() {
         stream.write_all(answer).is_ok()
     }
     let origin = Origin::start(bodiless);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let cases = [
         ("HEAD /", 200, Some("1234")),
         ("HEAD /chunked", 200, None),
@@ -134,7 +136,7 @@ fn answers_without_a_body_keep_what_they_say_about_it() {
     ];
     for (what, code, length) in cases {
         let request = format!("{what} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-        let answer = bed.raw(&request);
+        let answer = proxy.raw(&request);
         assert_eq!(status(&answer), code, "{what}: {answer}");
         assert_eq!(field(&answer, "content-length"), length, "RFC 9110 8.6, {what}: {answer}");
         assert!(answer.ends_with("\r\n\r\n"), "{what} has no body: {answer}");
@@ -155,11 +157,11 @@ fn a_truncated_body_reaches_the_client_truncated() {
         false
     }
     let origin = Origin::start(cut);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.raw("GET /chunked HTTP/1.1\r\nhost: a\r\n\r\n");
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.raw("GET /chunked HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.contains("first"), "{answer}");
     assert!(!answer.contains("\r\n0\r\n"), "RFC 9112 8: no false end: {answer}");
-    let answer = bed.raw("GET /length HTTP/1.1\r\nhost: a\r\n\r\n");
+    let answer = proxy.raw("GET /length HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(field(&answer, "content-length"), Some("100"));
     assert!(answer.ends_with("first"), "{answer}");
 }
@@ -171,11 +173,11 @@ fn a_body_that_ends_with_its_connection_ends_whole_for_the_client() {
         false
     }
     let origin = Origin::start(old);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.get();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.get();
     assert!(answer.contains("old but whole"), "{answer}");
     assert!(answer.ends_with("0\r\n\r\n"), "chunked anew, with an end: {answer}");
-    let mut client = bed.client();
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
     let answer = read_all(&mut client);
     assert!(field(&answer, "transfer-encoding").is_none(), "RFC 9112 6.1: {answer}");
@@ -185,17 +187,17 @@ fn a_body_that_ends_with_its_connection_ends_whole_for_the_client() {
 #[test]
 fn the_received_protocol_stands_in_via() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    bed.raw("GET / HTTP/1.0\r\nhost: a\r\n\r\n");
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    proxy.raw("GET / HTTP/1.0\r\nhost: a\r\n\r\n");
     assert_eq!(field(&origin.next().1, "via"), Some("1.0 tradewind-edge"), "RFC 9110 7.6.3");
-    bed.get();
+    proxy.get();
     assert_eq!(field(&origin.next().1, "via"), Some("1.1 tradewind-edge"));
 }
 
 #[test]
 fn a_refused_method_is_told_what_is_allowed() {
-    let bed = Bed::start(forward(&["127.0.0.1:1".parse().unwrap()]));
-    let answer = bed.raw("TRACE / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let proxy = TestProxy::start(forward(&["127.0.0.1:1".parse().unwrap()]));
+    let answer = proxy.raw("TRACE / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert_eq!(status(&answer), 405);
     let allowed = field(&answer, "allow").expect("RFC 9110 15.5.6: 405 has Allow");
     assert!(allowed.contains("GET") && !allowed.contains("TRACE"), "{allowed}");
@@ -204,9 +206,9 @@ fn a_refused_method_is_told_what_is_allowed() {
 #[test]
 fn options_ends_where_it_may_not_go_on() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let ask = |left: u32| {
-        bed.raw(&format!(
+        proxy.raw(&format!(
             "OPTIONS / HTTP/1.1\r\nhost: a\r\nconnection: close\r\nmax-forwards: {left}\r\n\r\n"
         ))
     };
@@ -219,8 +221,8 @@ fn options_ends_where_it_may_not_go_on() {
 #[test]
 fn trailers_never_turn_into_headers_of_the_next_hop() {
     let origin = Origin::start(echo_chunked);
-    let bed = Bed::start(forward(&[origin.address]));
-    let answer = bed.raw(
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let answer = proxy.raw(
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\
          trailer: content-length, authorization\r\n\r\n\
          5\r\nquery\r\n0\r\ncontent-length: 99\r\nauthorization: me\r\n\r\n",
@@ -239,10 +241,10 @@ fn requests_sent_in_one_go_are_answered_in_their_order() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(named);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let one = |path: &str| format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n");
     let last = "GET /3 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-    let answer = bed.raw(&format!("{}{}{last}", one("/1"), one("/2")));
+    let answer = proxy.raw(&format!("{}{}{last}", one("/1"), one("/2")));
     let at = |path| answer.find(path).unwrap_or_else(|| panic!("{path} in {answer}"));
     assert!(at("\n/1") < at("\n/2") && at("\n/2") < at("\n/3"), "RFC 9112 9.3.2: {answer}");
 }
@@ -255,8 +257,8 @@ fn who_waits_for_a_word_before_sending_is_told_to_go_on() {
         read && stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").is_ok()
     }
     let origin = Origin::start(length);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 4\r\n\
                 expect: 100-continue\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
@@ -271,7 +273,7 @@ fn a_redirect_of_all_that_a_server_has_leads_to_its_root() {
     let mut rule = forward(&["127.0.0.1:1".parse().unwrap()]);
     rule.action = Action::Redirect(Redirect { scheme: Some("https".to_string()), ..redirect() });
     let answer =
-        Bed::start(rule).raw("OPTIONS * HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
+        TestProxy::start(rule).raw("OPTIONS * HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
     assert_eq!(field(&answer, "location"), Some("https://shop/"), "RFC 9112 3.2.4: not a name");
 }
 
@@ -279,11 +281,11 @@ fn a_redirect_of_all_that_a_server_has_leads_to_its_root() {
 fn a_redirect_leads_to_what_a_uri_may_contain() {
     let mut rule = forward(&["127.0.0.1:1".parse().unwrap()]);
     rule.action = Action::Redirect(Redirect { host: Some("new".to_string()), ..redirect() });
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     // Targets that the parser lets through, though they are not quite URIs.
     let ask = "GET /caf\u{e9}/%2f{\"\"}?q=\u{fffd}|[1] HTTP/1.1\r\nhost: shop\r\n\
                connection: close\r\n\r\n";
-    let answer = bed.raw(ask);
+    let answer = proxy.raw(ask);
     let led = "http://new/caf%C3%A9/%2f%7B%22%22%7D?q=%EF%BF%BD%7C[1]";
     assert_eq!(field(&answer, "location"), Some(led), "RFC 9110 10.2.2: {answer}");
 }
@@ -306,9 +308,9 @@ fn a_body_that_ends_in_trailers_has_ended_and_its_connection_serves_on() {
                 transfer-encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\nx-sum: 1\r\n\r\n";
     for (sides, request) in [("the answer", get), ("the request", post)] {
         let origin = Origin::start(trailed);
-        let bed = Bed::start(forward(&[origin.address]));
+        let proxy = TestProxy::start(forward(&[origin.address]));
         for _ in 0..3 {
-            assert_eq!(status(&bed.raw(request)), 200);
+            assert_eq!(status(&proxy.raw(request)), 200);
             let (connection, _) = origin.next();
             assert_eq!(connection, 0, "{sides} was whole, so its connection is kept");
         }
@@ -323,8 +325,8 @@ fn an_old_client_is_told_that_its_connection_stays_only_if_it_does() {
     }
     for (answer, keeps) in [(ok as fn(&str, &mut TcpStream) -> bool, true), (endless, false)] {
         let origin = Origin::start(answer);
-        let bed = Bed::start(forward(&[origin.address]));
-        let mut client = bed.client();
+        let proxy = TestProxy::start(forward(&[origin.address]));
+        let mut client = proxy.client();
         client.write_all(b"GET / HTTP/1.0\r\nhost: a\r\nconnection: keep-alive\r\n\r\n").unwrap();
         let head = read_until(&mut client, "\r\n\r\n").unwrap();
         assert_eq!(field(&head, "connection") == Some("keep-alive"), keeps, "{head}");

@@ -7,8 +7,8 @@ use tradewind_model::rule::{
 
 use super::tunnels::extended;
 use crate::exchange::client::{Client, Gateway};
-use crate::tests::bed::{Bed, forward, status, with_runtime as run};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
+use crate::tests::test_proxy::{TestProxy, forward, status, with_runtime as run};
 
 fn maintenance() -> Rule {
     let respond = Respond { status: 200, headers: Vec::new(), body: "maintenance".to_string() };
@@ -41,12 +41,12 @@ fn targets_hear_of_the_scheme_that_a_gateway_was_asked_by() {
 
 #[test]
 fn a_head_is_answered_without_content() {
-    let mut bed = Bed::start(maintenance());
+    let mut proxy = TestProxy::start(maintenance());
     let mut elsewhere = maintenance();
     elsewhere.hosts = vec![tradewind_model::rule::HostPattern::Exact("only".to_string())];
-    assert!(bed.put("one", elsewhere).is_empty());
+    assert!(proxy.put("one", elsewhere).is_empty());
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for host in ["only", "nobody"] {
             let uri = format!("http://{host}/");
             let whole_answer = ask(&sender, get(&uri)).await.unwrap();
@@ -60,10 +60,11 @@ fn a_head_is_answered_without_content() {
     });
     for host in ["only", "nobody"] {
         let ask = |method| {
-            bed.raw(&format!("{method} / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
+            proxy.raw(&format!("{method} / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
         };
-        let length =
-            |answer: &str| crate::tests::bed::field(answer, "content-length").map(str::to_string);
+        let length = |answer: &str| {
+            crate::tests::test_proxy::field(answer, "content-length").map(str::to_string)
+        };
         let (head, whole) = (ask("HEAD"), ask("GET"));
         assert_eq!(length(&head), length(&whole), "{head}");
         assert!(head.ends_with("\r\n\r\n"), "{head}");
@@ -72,9 +73,9 @@ fn a_head_is_answered_without_content() {
 
 #[test]
 fn an_answer_of_our_own_opens_no_tunnel() {
-    let bed = Bed::start(maintenance());
+    let proxy = TestProxy::start(maintenance());
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let mut call = extended("/", "websocket");
         let mut ready = sender.clone().ready().await.unwrap();
@@ -95,8 +96,8 @@ fn a_path_that_a_rule_makes_too_long_is_refused_as_such() {
     rule.filters = vec![Filter::Rewrite(rewrite)];
     rule.alternatives =
         vec![Alternative { path: Some(PathMatch::Prefix("/a".into())), ..Alternative::default() }];
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let path = format!("/a/{}", "c".repeat(63_000));
-    let answer = bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+    let answer = proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
     assert_eq!(status(&answer), 414, "RFC 9112 3: {answer}");
 }

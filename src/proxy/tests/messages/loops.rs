@@ -3,7 +3,9 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use crate::tests::bed::{Bed, Origin, closed_port, field, forward, ok, read_all, status};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, field, forward, ok, read_all, status,
+};
 
 /// A front end that calls the node at `x-node` with the headers that it has received: `/api` at the
 /// host `api`, `/page` at its own host with the path `/data`, and `/circle` unchanged.
@@ -24,10 +26,10 @@ fn front_end(head: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn a_front_end_may_call_the_same_node_and_a_circle_ends() {
     let origin = Origin::start(front_end);
-    let bed = Bed::start(forward(&[origin.address]));
-    let node = bed.proxy.addresses()[0];
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let node = proxy.handle.addresses()[0];
     for (path, expected, passes) in [("/api", 200, 2), ("/page", 200, 2), ("/circle", 508, 5)] {
-        let response = bed.raw(&format!(
+        let response = proxy.raw(&format!(
             "GET {path} HTTP/1.1\r\nhost: shop\r\nx-node: {node}\r\nconnection: close\r\n\r\n"
         ));
         assert_eq!(status(&response), expected, "{path}: {response}");
@@ -37,9 +39,9 @@ fn a_front_end_may_call_the_same_node_and_a_circle_ends() {
 
 #[test]
 fn a_rule_whose_target_is_the_node_itself_is_a_loop() {
-    let mut bed = Bed::start(forward(&[closed_port()]));
-    bed.put("one", forward(&[bed.proxy.addresses()[0]]));
-    let response = bed.get();
+    let mut proxy = TestProxy::start(forward(&[closed_port()]));
+    proxy.put("one", forward(&[proxy.handle.addresses()[0]]));
+    let response = proxy.get();
     assert_eq!(status(&response), 508, "{response}");
     assert!(response.contains("proxy_loop_detected"), "{response}");
 }

@@ -11,12 +11,12 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, block_on, closed_port, echo, eventually, field, forward, ok, read_all,
-    read_until, status, with_runtime,
-};
 use crate::tests::downstream::http2::{connect, get};
 use crate::tests::telemetry::access_log::Logged;
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, block_on, closed_port, echo, eventually, field, forward, ok,
+    read_all, read_until, status, with_runtime,
+};
 
 const LARGE: usize = 4 << 20;
 const NEXT: &[u8] = b"GET /next HTTP/1.1\r\nhost: a\r\n\r\n";
@@ -65,12 +65,12 @@ fn expect_response(client: &mut TcpStream, expected: &[u8]) {
     expect_bytes(client, expected);
 }
 
-fn spliced(bed: &Bed) -> u64 {
-    bed.metrics.spliced_bytes.load(Relaxed)
+fn spliced(proxy: &TestProxy) -> u64 {
+    proxy.metrics.spliced_bytes.load(Relaxed)
 }
 
-fn expect_splicing(bed: &Bed) {
-    eventually("bytes were spliced", || spliced(bed) > 0);
+fn expect_splicing(proxy: &TestProxy) {
+    eventually("bytes were spliced", || spliced(proxy) > 0);
 }
 
 fn rule_with(origin: &Origin, mut fields: Value) -> Rule {
@@ -105,9 +105,10 @@ fn pipelined_bodies_of_all_sizes_arrive_with_and_without_pipes() {
     let lengths = [LARGE, 1, 65_537, (256 << 10) - 1, 0, (1 << 20) + 7, 100 << 10, 48 << 10, LARGE];
     for pipes in [0, 1, 16] {
         let origin = Origin::start(echo);
-        let bed = Bed::within(forward(&[origin.address]), Bounds { pipes, ..Bounds::default() });
+        let proxy =
+            TestProxy::within(forward(&[origin.address]), Bounds { pipes, ..Bounds::default() });
         let requests = lengths.map(|length| [post(length, ""), body(length)].concat()).concat();
-        let mut clients = [bed.client(), bed.client(), bed.client()];
+        let mut clients = [proxy.client(), proxy.client(), proxy.client()];
         for client in &clients {
             send(client, &[&requests, NEXT]);
         }
@@ -120,7 +121,7 @@ fn pipelined_bodies_of_all_sizes_arrive_with_and_without_pipes() {
         }
         let heads: Vec<_> = std::iter::from_fn(|| origin.soon().ok()).collect();
         assert_eq!(heads.len(), clients.len() * (lengths.len() + 1), "{heads:?}");
-        assert_eq!(spliced(&bed) > 0, pipes > 0);
+        assert_eq!(spliced(&proxy) > 0, pipes > 0);
     }
 }
 
@@ -128,25 +129,25 @@ fn pipelined_bodies_of_all_sizes_arrive_with_and_without_pipes() {
 fn spliced_bytes_are_counted_and_logged() {
     let origin = Origin::start(echo);
     let logged = Logged::start(forward(&[origin.address]));
-    let mut client = logged.bed.client();
+    let mut client = logged.proxy.client();
     send(&client, &[&post(LARGE, ""), &body(LARGE)]);
     expect_response(&mut client, &body(LARGE));
     assert_eq!(logged.take_lines(1)[0]["bytes"], LARGE);
-    expect_splicing(&logged.bed);
+    expect_splicing(&logged.proxy);
     for name in ["tradewind_request_body_bytes_total{", "tradewind_response_body_bytes_total{"] {
         let is_counted =
             |line: &str| line.starts_with(name) && line.ends_with(&format!(" {LARGE}"));
-        eventually(name, || logged.bed.shown().lines().any(is_counted));
+        eventually(name, || logged.proxy.shown().lines().any(is_counted));
     }
 }
 
 #[test]
 fn an_upload_follows_100_continue_and_a_failed_target() {
     let target = Target::start();
-    let bed = Bed::start(forward(&[closed_port(), target.0.local_addr().unwrap()]));
+    let proxy = TestProxy::start(forward(&[closed_port(), target.0.local_addr().unwrap()]));
     // Twice, so that one request is given to the closed port first.
     for _ in 0..2 {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(&post(LARGE, "expect: 100-continue\r\n")).unwrap();
         assert_eq!(status(&head(&mut client)), 100);
         send(&client, &[&body(LARGE)]);
@@ -155,14 +156,14 @@ fn an_upload_follows_100_continue_and_a_failed_target() {
         stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").unwrap();
         assert_eq!(status(&head(&mut client)), 204);
     }
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
 fn an_upload_goes_on_after_an_early_response_and_the_next_request_follows_it() {
     let target = Target::start();
-    let bed = Bed::start(target.rule());
-    let (mut client, body) = (bed.client(), body(LARGE));
+    let proxy = TestProxy::start(target.rule());
+    let (mut client, body) = (proxy.client(), body(LARGE));
     client.write_all(&post(LARGE, "")).unwrap();
     let (mut stream, _) = target.accept();
     ok("", &mut stream);
@@ -173,14 +174,14 @@ fn an_upload_goes_on_after_an_early_response_and_the_next_request_follows_it() {
     assert!(head.starts_with("GET /next "), "{head}");
     ok("", &mut second);
     expect_response(&mut client, b"ok");
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
 fn the_rest_of_an_upload_whose_target_has_closed_is_no_request() {
     let (target, body) = (Target::start(), body(16 * LARGE));
-    let bed = Bed::start(target.rule());
-    let mut client = bed.client();
+    let proxy = TestProxy::start(target.rule());
+    let mut client = proxy.client();
     send(&client, &[&post(body.len(), ""), &body]);
     let (mut stream, _) = target.accept();
     expect_bytes(&mut stream, &body[..LARGE]);
@@ -189,7 +190,7 @@ fn the_rest_of_an_upload_whose_target_has_closed_is_no_request() {
     assert_eq!((status(&responses), responses.matches("HTTP/1.1 ").count()), (502, 1));
     target.0.set_nonblocking(true).unwrap();
     assert!(target.0.accept().is_err(), "no other request was forwarded");
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
@@ -200,8 +201,8 @@ fn a_target_gets_what_the_client_has_sent_before_it_closed_or_stalled() {
         if stalls {
             rule.timeouts.idle = Duration::from_secs(2);
         }
-        let bed = Bed::start(rule);
-        let mut client = bed.client();
+        let proxy = TestProxy::start(rule);
+        let mut client = proxy.client();
         let sending = send(&client, &[&post(2 * LARGE, ""), &body]);
         let (mut stream, _) = target.accept();
         expect_bytes(&mut stream, &body);
@@ -212,15 +213,15 @@ fn a_target_gets_what_the_client_has_sent_before_it_closed_or_stalled() {
             client.shutdown(Shutdown::Write).unwrap();
         }
         assert_eq!(stream.read(&mut [0]).unwrap(), 0, "the connection ends without another byte");
-        expect_splicing(&bed);
+        expect_splicing(&proxy);
     }
 }
 
 #[test]
 fn urgent_data_does_not_stall_an_upload() {
     let (target, body) = (Target::start(), body(LARGE));
-    let bed = Bed::start(target.rule());
-    let (mut client, sent) = (bed.client(), body.clone());
+    let proxy = TestProxy::start(target.rule());
+    let (mut client, sent) = (proxy.client(), body.clone());
     let sending = spawn(move || {
         client.write_all(&[&post(LARGE, ""), &sent[..LARGE / 2]].concat()).unwrap();
         socket2::SockRef::from(&client).send_out_of_band(b"!").unwrap();
@@ -229,7 +230,7 @@ fn urgent_data_does_not_stall_an_upload() {
     });
     expect_bytes(&mut target.accept().0, &body);
     sending.join().unwrap();
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
@@ -237,8 +238,8 @@ fn an_upload_beyond_the_limit_reaches_no_target() {
     let origin = Origin::start(echo);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(LARGE as u64);
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     send(&client, &[&post(LARGE, ""), &body(LARGE), &post(LARGE + 1, ""), &body(LARGE + 1)]);
     expect_response(&mut client, &body(LARGE));
     assert_eq!(status(&head(&mut client)), 413);
@@ -249,27 +250,27 @@ fn an_upload_beyond_the_limit_reaches_no_target() {
 #[test]
 fn a_client_gets_what_the_target_has_sent_before_it_closed() {
     let (target, body) = (Target::start(), body(LARGE));
-    let bed = Bed::start(target.rule());
-    let mut client = bed.client();
+    let proxy = TestProxy::start(target.rule());
+    let mut client = proxy.client();
     client.write_all(NEXT).unwrap();
     send(&target.accept().0, &[&response_head(2 * LARGE), &body]);
     assert_eq!(status(&head(&mut client)), 200);
     let mut read = Vec::new();
     client.read_to_end(&mut read).unwrap();
     assert!(body.starts_with(&read));
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
 fn bytes_behind_a_response_do_not_reach_the_client() {
     let (target, body) = (Target::start(), body(LARGE));
-    let bed = Bed::start(target.rule());
-    let mut client = bed.client();
+    let proxy = TestProxy::start(target.rule());
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.0\r\nhost: a\r\n\r\n").unwrap();
     send(&target.accept().0, &[&response_head(LARGE), &body, b"HTTP/1.1 200 OK\r\n\r\n"]);
     expect_response(&mut client, &body);
     assert_eq!(read_all(&mut client), "");
-    expect_splicing(&bed);
+    expect_splicing(&proxy);
 }
 
 #[test]
@@ -281,29 +282,29 @@ fn a_client_that_stops_reading_is_disconnected_and_its_bytes_reach_nobody_else()
     }
     let bounds = Bounds { pipes: 1, stalled: Duration::from_secs(2), ..Bounds::default() };
     let (first, second) = (Origin::start(endless), Origin::start(large));
-    let mut bed = Bed::impatient(forward(&[first.address]), bounds);
-    let mut stalled = bed.client();
+    let mut proxy = TestProxy::impatient(forward(&[first.address]), bounds);
+    let mut stalled = proxy.client();
     stalled.write_all(NEXT).unwrap();
-    expect_splicing(&bed);
-    eventually("the client is disconnected", || bed.metrics.connections.get() == 0);
-    bed.put("one", forward(&[second.address]));
-    let (mut client, before, body) = (bed.client(), spliced(&bed), body(LARGE));
+    expect_splicing(&proxy);
+    eventually("the client is disconnected", || proxy.metrics.connections.get() == 0);
+    proxy.put("one", forward(&[second.address]));
+    let (mut client, before, body) = (proxy.client(), spliced(&proxy), body(LARGE));
     client.write_all(NEXT).unwrap();
     expect_response(&mut client, &body);
-    assert!(spliced(&bed) > before, "the pipe was replaced");
+    assert!(spliced(&proxy) > before, "the pipe was replaced");
 }
 
 #[test]
 fn a_drain_lets_spliced_bodies_end() {
     let (target, body) = (Target::start(), body(LARGE));
-    let bed = Bed::start(target.rule());
-    let (mut client, mut idle) = (bed.client(), bed.client());
-    eventually("both are served", || bed.metrics.connections.get() == 2);
+    let proxy = TestProxy::start(target.rule());
+    let (mut client, mut idle) = (proxy.client(), proxy.client());
+    eventually("both are served", || proxy.metrics.connections.get() == 2);
     send(&client, &[&post(2 * LARGE, ""), &body]);
     let (mut stream, _) = target.accept();
     expect_bytes(&mut stream, &body);
-    expect_splicing(&bed);
-    let draining = spawn(move || block_on(bed.drain(6 * PATIENCE)));
+    expect_splicing(&proxy);
+    let draining = spawn(move || block_on(proxy.drain(6 * PATIENCE)));
     assert_eq!(read_all(&mut idle), "", "the drain has begun");
     send(&client, &[&body]);
     expect_bytes(&mut stream, &body);
@@ -316,8 +317,8 @@ fn a_drain_lets_spliced_bodies_end() {
 #[test]
 fn bodies_that_the_node_has_to_read_are_not_spliced() {
     let (origin, body) = (Origin::start(large), body(LARGE));
-    let mut bed = Bed::start(rule_with(&origin, json!({ "filters": [{ "cache": {} }] })));
-    let mut client = bed.client();
+    let mut proxy = TestProxy::start(rule_with(&origin, json!({ "filters": [{ "cache": {} }] })));
+    let mut client = proxy.client();
     client.write_all(&[NEXT, NEXT].concat()).unwrap();
     expect_response(&mut client, &body);
     expect_response(&mut client, &body);
@@ -325,23 +326,23 @@ fn bodies_that_the_node_has_to_read_are_not_spliced() {
     let echoing = Origin::start(echo);
     let mut rule = forward(&[echoing.address]);
     (rule.buffering.request, rule.buffering.response) = (Some(8 << 20), Some(8 << 20));
-    bed.put("one", rule);
+    proxy.put("one", rule);
     send(&client, &[&post(LARGE, ""), &body]);
     expect_response(&mut client, &body);
 
-    bed.put("one", rule_with(&origin, json!({ "filters": [{ "compression": {} }] })));
+    proxy.put("one", rule_with(&origin, json!({ "filters": [{ "compression": {} }] })));
     client.write_all(b"GET / HTTP/1.0\r\nhost: a\r\naccept-encoding: zstd\r\n\r\n").unwrap();
     assert_eq!(field(&head(&mut client), "content-encoding"), Some("zstd"));
     assert!(zstd::decode_all(&mut client).unwrap() == body);
-    assert_eq!(spliced(&bed), 0);
+    assert_eq!(spliced(&proxy), 0);
 }
 
 #[test]
 fn http2_in_clear_text_is_not_spliced() {
     let origin = Origin::start(large);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let read = with_runtime(async {
-        let mut sender = connect(&bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let mut sender = connect(&proxy, &h2::client::Builder::new()).await.ready().await.unwrap();
         let (response, _) = sender.send_request(get("http://a/"), true).unwrap();
         let (mut stream, mut read) = (response.await.unwrap().into_body(), Vec::new());
         while let Some(data) = stream.data().await {
@@ -352,5 +353,5 @@ fn http2_in_clear_text_is_not_spliced() {
         read
     });
     assert!(read == body(LARGE));
-    assert_eq!(spliced(&bed), 0);
+    assert_eq!(spliced(&proxy), 0);
 }

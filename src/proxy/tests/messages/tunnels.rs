@@ -11,11 +11,11 @@ use http::{Request, Version};
 use socket2::SockRef;
 
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, status,
-    with_runtime,
-};
 use crate::tests::downstream::http2::{ask, connect, get};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
+    status, with_runtime,
+};
 
 pub(crate) const ASK: &str = "GET /chat HTTP/1.1\r\nhost: a\r\nconnection: keep-alive, Upgrade\r\n\
                    upgrade: WebSocket\r\nsec-websocket-key: k\r\nsec-websocket-version: 13\r\n\r\n";
@@ -39,8 +39,8 @@ pub(crate) fn shouting(_: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn a_websocket_carries_bytes_both_ways_until_each_side_is_done() {
     let origin = Origin::start(shouting);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     client.write_all(format!("{ASK}early").as_bytes()).unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&head), 101, "{head}");
@@ -54,17 +54,17 @@ fn a_websocket_carries_bytes_both_ways_until_each_side_is_done() {
     assert!(read_until(&mut client, "EARLY").is_some(), "what came behind the request");
     client.write_all(b"and more").unwrap();
     assert!(read_until(&mut client, "AND MORE").is_some());
-    assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
+    assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(&mut client), "bye", "one side's end is not the other's");
-    eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
-    assert!(bed.shown().contains("code_class=\"1xx\""), "{}", bed.shown());
+    eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
+    assert!(proxy.shown().contains("code_class=\"1xx\""), "{}", proxy.shown());
 }
 
 #[test]
 fn what_is_not_asked_for_properly_is_ignored() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let cases = [
         ("GET / HTTP/1.0", "connection: keep-alive, upgrade\r\nupgrade: websocket\r\n"),
         ("GET / HTTP/1.1", "connection: upgrade, http2-settings\r\nupgrade: h2c\r\n"),
@@ -75,7 +75,7 @@ fn what_is_not_asked_for_properly_is_ignored() {
         ("POST / HTTP/1.1", "connection: upgrade\r\nupgrade: websocket\r\n"),
     ];
     for (line, fields) in cases {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(format!("{line}\r\nhost: a\r\n{fields}\r\n").as_bytes()).unwrap();
         let answer = read_until(&mut client, "\r\n\r\nok").unwrap();
         assert_eq!(status(&answer), 200, "{line} {fields}");
@@ -111,7 +111,7 @@ fn agreeing(head: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
     let origin = Origin::start(agreeing);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     let cases = [
         // `kubectl exec`, `docker attach`, `docker exec`.
         ("POST", "upgrade: SPDY/3.1", "content-length: 0\r\n\r\n", "SPDY/3.1", "SPDY/3.1"),
@@ -123,7 +123,7 @@ fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
         ("POST", "upgrade: websocket, tcp", "\r\n", "tcp", "tcp"),
     ];
     for (method, upgrade, rest, offered, chosen) in cases {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         let head = format!("{method} /x HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\n{upgrade}");
         client.write_all(format!("{head}\r\n{rest}early").as_bytes()).unwrap();
         let answer = read_until(&mut client, "\r\n\r\n").unwrap();
@@ -137,9 +137,9 @@ fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
         assert_eq!(read_until(&mut client, "EARLY").as_deref(), Some(body), "{upgrade}");
         client.write_all(b"more").unwrap();
         assert!(read_until(&mut client, "MORE").is_some());
-        assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
+        assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
         client.shutdown(Shutdown::Both).unwrap();
-        eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
+        eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
     }
 }
 
@@ -150,8 +150,8 @@ fn an_upgrade_that_a_target_refuses_has_its_answer() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(refusing);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let ask = "POST / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: SPDY/3.1\r\n\r\n";
     for _ in 0..2 {
         client.write_all(ask.as_bytes()).unwrap();
@@ -168,8 +168,8 @@ fn a_target_that_agrees_before_it_has_the_request_opens_no_tunnel() {
         stream.write_all(agreed.as_bytes()).is_ok()
     }
     let origin = Origin::start(hasty);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let ask = "POST / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: tcp\r\n\
                content-length: 99999\r\n\r\nhalf";
     client.write_all(ask.as_bytes()).unwrap();
@@ -193,10 +193,10 @@ fn a_protocol_that_nobody_asked_for_is_a_502() {
         true
     }
     let origin = Origin::start(eager);
-    let answer = Bed::start(forward(&[origin.address])).get();
+    let answer = TestProxy::start(forward(&[origin.address])).get();
     assert_eq!(status(&answer), 502, "{answer}");
     let origin = Origin::start(other);
-    let mut client = Bed::start(forward(&[origin.address])).client();
+    let mut client = TestProxy::start(forward(&[origin.address])).client();
     client.write_all(ASK.as_bytes()).unwrap();
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&answer), 502, "{answer}");
@@ -205,8 +205,8 @@ fn a_protocol_that_nobody_asked_for_is_a_502() {
 #[test]
 fn a_target_that_declines_answers_as_ever() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     for _ in 0..2 {
         client.write_all(ASK.as_bytes()).unwrap();
         let answer = read_until(&mut client, "\r\n\r\nok").unwrap();
@@ -220,8 +220,8 @@ fn a_tunnel_in_which_nothing_moves_is_cut() {
     let origin = Origin::start(shouting);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_millis(150);
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     client.write_all(ASK.as_bytes()).unwrap();
     assert!(read_until(&mut client, "\r\n\r\n").is_some());
     for _ in 0..6 {
@@ -232,20 +232,20 @@ fn a_tunnel_in_which_nothing_moves_is_cut() {
     }
     assert_eq!(read_all(&mut client), "");
     eventually("nothing is left of it", || {
-        bed.metrics.in_flight.get() == 0 && bed.metrics.connections.get() == 0
+        proxy.metrics.in_flight.get() == 0 && proxy.metrics.connections.get() == 0
     });
 }
 
 #[test]
 fn a_drain_waits_for_tunnels_as_long_as_it_has_patience() {
     let origin = Origin::start(shouting);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut clients: Vec<TcpStream> = (0..2).map(|_| bed.client()).collect();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut clients: Vec<TcpStream> = (0..2).map(|_| proxy.client()).collect();
     for client in &mut clients {
         client.write_all(ASK.as_bytes()).unwrap();
         assert!(read_until(client, "\r\n\r\n").is_some());
     }
-    let draining = std::thread::spawn(move || block_on(bed.drain(PATIENCE)));
+    let draining = std::thread::spawn(move || block_on(proxy.drain(PATIENCE)));
     for client in &mut clients {
         client.write_all(b"still here").unwrap();
         assert!(read_until(client, "STILL HERE").is_some());
@@ -346,9 +346,9 @@ pub(crate) fn extended(path: &str, protocol: &'static str) -> Request<()> {
 fn a_websocket_may_come_over_one_stream_of_http2() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         // The server's settings come with its first answer at the latest.
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         assert!(sender.is_extended_connect_protocol_enabled(), "RFC 8441 section 3");
@@ -366,14 +366,14 @@ fn a_websocket_may_come_over_one_stream_of_http2() {
         }
         // Longer than a connection without streams may last: the tunnel is one.
         tokio::time::sleep(Duration::from_millis(600)).await;
-        assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
+        assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
         up.send_data(Bytes::from_static(b"two"), true).unwrap();
         while let Some(data) = down.data().await {
             heard.extend_from_slice(&data.unwrap());
         }
         assert_eq!(String::from_utf8_lossy(&heard), "one one twotwobye");
     });
-    eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
+    eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
     origin.next();
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /chat HTTP/1.1\r\n"), "{head}");
@@ -386,9 +386,9 @@ fn a_websocket_may_come_over_one_stream_of_http2() {
 fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { stalled: Duration::from_millis(200), ..Bounds::default() };
-    let bed = Bed::impatient(forward(&[origin.address]), bounds);
+    let proxy = TestProxy::impatient(forward(&[origin.address]), bounds);
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         for path in ["/leaves", "/floods"] {
             let mut sender = sender.clone().ready().await.unwrap();
@@ -406,16 +406,16 @@ fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
             assert_eq!((heard, end), (65_535, Some(h2::Reason::CANCEL)), "{path}");
         }
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
-        eventually("no tunnel is left", || bed.metrics.in_flight.get() == 0);
+        eventually("no tunnel is left", || proxy.metrics.in_flight.get() == 0);
     });
 }
 
 #[test]
 fn what_a_target_says_just_before_it_breaks_a_tunnel_off_goes_on() {
     let origin = Origin::start(echoing);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         // Whether both come at once is up to the kernel: mostly they do in some.
         let tunnels = (0..100).map(|_| {
@@ -441,9 +441,9 @@ fn what_a_target_says_just_before_it_breaks_a_tunnel_off_goes_on() {
 #[test]
 fn a_stream_becomes_a_tunnel_only_where_the_target_proves_that_it_agrees() {
     let origin = Origin::start(echoing);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         for (path, protocol, status) in [
             ("/liar", "websocket", 502),
@@ -456,7 +456,7 @@ fn a_stream_becomes_a_tunnel_only_where_the_target_proves_that_it_agrees() {
             assert_eq!(answer.await.unwrap().status(), status, "{path} {protocol}");
         }
     });
-    eventually("nothing is left", || bed.metrics.in_flight.get() == 0);
+    eventually("nothing is left", || proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -465,9 +465,9 @@ fn a_reset_reaches_a_target_also_behind_the_end_of_either_side() {
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_secs(2);
     let often = Duration::from_millis(200);
-    let bed = Bed::within(rule, Bounds { asked: (often, often), ..Bounds::default() });
+    let proxy = TestProxy::within(rule, Bounds { asked: (often, often), ..Bounds::default() });
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         let tunnel = async |path| {
             let mut sender = sender.clone().ready().await.unwrap();
@@ -495,7 +495,7 @@ fn a_reset_reaches_a_target_also_behind_the_end_of_either_side() {
 
         // A client that is not there any more, which no frame tells.
         for (path, resets) in [("/listens", 4), ("/listens/quiet", 5)] {
-            let stream = tokio::net::TcpStream::connect(bed.proxy.addresses()[0]).await.unwrap();
+            let stream = tokio::net::TcpStream::connect(proxy.handle.addresses()[0]).await.unwrap();
             let (sender, connection) = h2::client::handshake(stream).await.unwrap();
             let begin = async {
                 let mut sender: h2::client::SendRequest<Bytes> = sender.ready().await.unwrap();
@@ -517,5 +517,5 @@ fn a_reset_reaches_a_target_also_behind_the_end_of_either_side() {
         }
         assert_eq!(ENDS.load(Relaxed), 1);
     });
-    eventually("nothing is left", || bed.metrics.in_flight.get() == 0);
+    eventually("nothing is left", || proxy.metrics.in_flight.get() == 0);
 }

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 
 use h2::client::Builder;
 
-use crate::tests::bed::{
-    Bed, Origin, echo, field, forward, ok, read_all, read_until, status, with_runtime as run,
-};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, echo, field, forward, ok, read_all, read_until, status, with_runtime as run,
+};
 
 /// So many small fields.
 fn fields(many: usize) -> String {
@@ -18,8 +18,8 @@ fn fields(many: usize) -> String {
 #[test]
 fn what_clients_leave_unencoded_in_a_target_arrives_encoded_where_it_must_be() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let cases: [(&[u8], &str); 8] = [
         (b"/search?q=\"a\"<b>`c`", "/search?q=%22a%22%3Cb%3E%60c%60"),
         (b"/<a>/`b`?c", "/%3Ca%3E/%60b%60?c"),
@@ -53,8 +53,8 @@ fn what_clients_leave_unencoded_in_a_target_arrives_encoded_where_it_must_be() {
 #[test]
 fn a_body_and_what_is_sent_ahead_are_never_taken_for_a_target() {
     let origin = Origin::start(echo);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let body = "GET /\"<a>\" HTTP/1.1\r\nx: \"\r\n\r\n".repeat(2_400);
     let head = format!("POST /?\"a HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n", body.len());
     for (fields, apart) in [(fields(3), false), (fields(200), false), (fields(3), true)] {
@@ -86,9 +86,9 @@ fn a_body_and_what_is_sent_ahead_are_never_taken_for_a_target() {
 #[test]
 fn what_no_target_may_contain_stays_refused() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for target in ["/a\\b", "/a b", "/\"a\" b", "/\u{1}", "/\"\t\"", "/\u{7f}?<", "<", "\"/a"] {
-        let answer = bed.raw(&format!("GET {target} HTTP/1.1\r\nhost: a\r\n\r\n"));
+        let answer = proxy.raw(&format!("GET {target} HTTP/1.1\r\nhost: a\r\n\r\n"));
         assert_eq!(status(&answer), 400, "{target:?}: {answer}");
     }
     assert!(origin.is_left_alone());
@@ -104,8 +104,8 @@ fn a_thousand_fields_pass_both_ways() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(many);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     for sent in [1_000, 99, 100, 101, 1_500] {
         let ask = format!("GET / HTTP/1.1\r\nhost: a\r\n{}\r\n", fields(sent));
         client.write_all(ask.as_bytes()).unwrap();
@@ -117,7 +117,7 @@ fn a_thousand_fields_pass_both_ways() {
         origin.next();
     }
     run(async {
-        let sender = connect(&bed, Builder::new().max_header_list_size(1 << 20)).await;
+        let sender = connect(&proxy, Builder::new().max_header_list_size(1 << 20)).await;
         let mut request = get("http://a/");
         for number in 0..1_000 {
             let name: http::HeaderName = format!("x-{number}").parse().unwrap();
@@ -136,9 +136,9 @@ fn heads_that_are_too_large_are_refused_by_name_of_their_sender() {
         stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n").as_bytes()).is_ok()
     }
     let origin = Origin::start(endless);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for fields in [fields(5_000), "a:\n".repeat(20_000), fields(20_000)] {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         // The proxy may have refused it before all of it is written.
         let _ = client.write_all(format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n").as_bytes());
         let answer = read_all(&mut client);
@@ -147,7 +147,7 @@ fn heads_that_are_too_large_are_refused_by_name_of_their_sender() {
     assert!(origin.is_left_alone());
     for path in ["/long", "/short"] {
         let answer =
-            bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+            proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
         assert_eq!(status(&answer), 502, "{path}: {answer}");
         let cause = "tradewind-edge; error=http_response_header_section_size";
         assert_eq!(field(&answer, "proxy-status"), Some(cause), "RFC 9209 2.3: {answer}");

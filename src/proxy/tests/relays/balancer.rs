@@ -10,8 +10,8 @@ use rustls::ClientConnection;
 use tradewind_model::network::Network;
 
 use super::requests::{address, first, node, only_from_sin, post, relay};
-use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, status};
 use crate::tests::downstream::tls::Wardrobe;
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, echo, eventually, status};
 
 /// A TCP load balancer that closes its first `dead` connections, as if their nodes were gone, and passes
 /// the others to `backend`, after `header`. Returns its address and the number of its connections.
@@ -68,7 +68,7 @@ fn nodes_need_no_proxy_header_but_may_have_one_and_clients_always_need_it() {
     let proxy_protocol_peers = vec![Network::parse("127.0.0.0/8").unwrap()];
     let certificates = Some(wardrobe.certificates.clone());
     let setup = Setup { relaying, proxy_protocol_peers, certificates, ..Setup::default() };
-    let relay = Bed::set_up(rule.clone(), setup);
+    let relay = TestProxy::set_up(rule.clone(), setup);
     for header in ["", "PROXY TCP4 203.0.113.9 127.0.0.1 5555 7600\r\n"] {
         let (balancer, _) = balancer(0, address(&relay), header);
         assert_eq!(status(&post(&first(rule.clone(), &[balancer]), "whole")), 200, "{header}");

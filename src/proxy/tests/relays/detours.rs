@@ -13,11 +13,11 @@ use tradewind_model::protocol::relay::ProbeSize::Large;
 use tradewind_model::protocol::relay::RelayState;
 
 use super::requests::{address, knowing, node, only_from_sin, post, relay};
-use crate::tests::bed::{
-    Bed, Origin, Setup, closed_port, echo, eventually, forward, read_all, read_until, status,
+use crate::tests::messages::tunnels::{ASK, shouting};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, echo, eventually, forward, read_all, read_until, status,
     with_runtime,
 };
-use crate::tests::messages::tunnels::{ASK, shouting};
 use crate::transport::failure::RequestFailure;
 use crate::upstream::relay_probe::probe_detour;
 use crate::upstream::relays::{RelayTable, Relaying, TransitRelay};
@@ -27,7 +27,7 @@ pub(crate) fn transit(
     relays: &[SocketAddr],
     revoked: &Arc<AtomicBool>,
     change: impl FnOnce(&mut Relaying),
-) -> Bed {
+) -> TestProxy {
     let mut relaying = Relaying {
         relays: knowing(relays, revoked).relays,
         listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
@@ -35,7 +35,7 @@ pub(crate) fn transit(
         ..node("iad", revoked)
     };
     change(&mut relaying);
-    Bed::set_up(forward(&[closed_port()]), Setup { relaying, ..Setup::default() })
+    TestProxy::set_up(forward(&[closed_port()]), Setup { relaying, ..Setup::default() })
 }
 
 /// What a node knows that has this direct relay in `sin`, and a detour through `transit`.
@@ -55,11 +55,15 @@ pub(crate) fn paths(
     Arc::new(ArcSwap::from_pointee(relays))
 }
 
-fn in_fra(origin: &Origin, relays: Arc<ArcSwap<RelayTable>>, revoked: &Arc<AtomicBool>) -> Bed {
+fn in_fra(
+    origin: &Origin,
+    relays: Arc<ArcSwap<RelayTable>>,
+    revoked: &Arc<AtomicBool>,
+) -> TestProxy {
     let relaying = Relaying { relays, ..node("fra", revoked) };
     let mut rule = only_from_sin(&[origin.address]);
     rule.retry.attempts = 1;
-    Bed::set_up(rule, Setup { relaying, ..Setup::default() })
+    TestProxy::set_up(rule, Setup { relaying, ..Setup::default() })
 }
 
 #[test]
@@ -94,7 +98,7 @@ fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
 fn the_transit_relay_connects_only_directly_and_only_to_a_region_of_its_directory() {
     let sin = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (fra, known) = (node("fra", &Arc::default()), [address(&sin)]);
-    let probe = |through: &Bed, region: &str| {
+    let probe = |through: &TestProxy, region: &str| {
         let result =
             with_runtime(probe_detour(&fra, region, ("iad", address(through)), Large, None));
         result.map(|(answer, _)| answer.node.to_string())
@@ -190,7 +194,7 @@ fn a_pending_connection_leaves_a_relay_that_fails_its_probe() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let relays = paths(silent.local_addr().unwrap(), address(&iad), RelayState::Serving, false);
     let relaying = Relaying { relays: relays.clone(), ..node("fra", &Arc::default()) };
-    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    let fra = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
 
     let prober = std::thread::spawn(move || {
         let pending = silent.accept().unwrap();

@@ -16,7 +16,7 @@ use super::requests::{address, first, knowing, node, only_from_sin, post, relay}
 use crate::routes::checks::HostCheck;
 use crate::routes::prober::Prober;
 use crate::routes::table::RoutesState;
-use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, field, ok, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, echo, eventually, field, ok, status};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
@@ -35,31 +35,31 @@ fn checked(origins: &[&Origin], balance: Balance, interval: Duration) -> Rule {
     rule
 }
 
-pub(crate) fn checks(bed: &Bed) -> Vec<Arc<HostCheck>> {
-    let routes = bed.state.published().load_full();
+pub(crate) fn checks(proxy: &TestProxy) -> Vec<Arc<HostCheck>> {
+    let routes = proxy.state.published().load_full();
     let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
     route.payload.upstreams.iter().map(|upstream| upstream.check.clone().unwrap()).collect()
 }
 
 /// Records results in place of the relay's prober.
-pub(crate) fn set_health(relay: &Bed, target: usize, healthy: bool) {
+pub(crate) fn set_health(relay: &TestProxy, target: usize, healthy: bool) {
     let check = &checks(relay)[target];
     check.record(healthy);
     check.record(healthy);
     relay.state.relay_routes().unwrap().failing.note(&check.check);
 }
 
-/// Hands the bed's rules to a prober, which runs until the result is dropped.
-pub(crate) fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<()> {
+/// Hands the proxy's rules to a prober, which runs until the result is dropped.
+pub(crate) fn start_prober(proxy: &mut TestProxy, relaying: Relaying) -> watch::Sender<()> {
     let (served, last_served) = watch::channel(());
-    let state = std::mem::replace(&mut bed.state, RoutesState::new(Arc::default()));
+    let state = std::mem::replace(&mut proxy.state, RoutesState::new(Arc::default()));
     let policy = AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() };
     let prober = Prober {
         routes: Arc::new(Mutex::new(state)),
         policy: Arc::new(policy),
         distance: None,
         target_tls: Arc::new(TargetTls::new(&[], None).unwrap()),
-        clock: bed.clock,
+        clock: proxy.clock,
         relaying,
     };
     prober.start(last_served).unwrap();
@@ -68,7 +68,7 @@ pub(crate) fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<(
 
 /// A node in `fra` that polls health reports.
 struct Polling {
-    bed: Bed,
+    proxy: TestProxy,
     checks: Vec<Arc<HostCheck>>,
     _prober: watch::Sender<()>,
 }
@@ -80,10 +80,10 @@ impl Polling {
 
     fn polling_only(rule: Rule, relays: &[SocketAddr], polled: &[SocketAddr]) -> Polling {
         let relaying = knowing(relays, &Arc::default());
-        let mut bed = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
-        let checks = checks(&bed);
-        let _prober = start_prober(&mut bed, knowing(polled, &Arc::default()));
-        Polling { bed, checks, _prober }
+        let mut proxy = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
+        let checks = checks(&proxy);
+        let _prober = start_prober(&mut proxy, knowing(polled, &Arc::default()));
+        Polling { proxy, checks, _prober }
     }
 
     fn wait_until_down(&self, wanted: &[bool]) {
@@ -92,7 +92,7 @@ impl Polling {
     }
 }
 
-fn relayed(relay: &Bed) -> u64 {
+fn relayed(relay: &TestProxy) -> u64 {
     relay.metrics.relayed.load(Relaxed)
 }
 
@@ -112,11 +112,11 @@ fn failure_and_recovery_are_known_without_a_request_of_a_client() {
     node.wait_until_down(&[true, false]);
     assert_eq!(relayed(&relay), 0, "polls are not counted as requests");
     let body = "x".repeat(1 << 20);
-    assert!(post(&node.bed, &body).ends_with(&body));
+    assert!(post(&node.proxy, &body).ends_with(&body));
     assert_eq!(relayed(&relay), 1);
     IS_HEALTHY.store(true, Relaxed);
     node.wait_until_down(&[false, false]);
-    assert_eq!(status(&node.bed.get()), 203);
+    assert_eq!(status(&node.proxy.get()), 203);
 }
 
 #[test]
@@ -128,14 +128,14 @@ fn with_most_targets_down_no_policy_loses_a_request_or_needs_a_retry() {
         let relay = relay(rule.clone(), &Arc::default());
         (0..3).for_each(|target| set_health(&relay, target, false));
         // Without a prober, the node has only the refusals to go by.
-        let bed = first(rule, &[address(&relay)]);
+        let proxy = first(rule, &[address(&relay)]);
         for _ in 0..20 {
-            assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"), "{balance:?}");
+            assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"), "{balance:?}");
         }
         assert!(origins[..3].iter().all(Origin::is_left_alone));
         assert!(relayed(&relay) <= 23, "{balance:?}: each target is refused once at the most");
-        assert!(!bed.shown().contains("outcome=\"connect_error\""), "{}", bed.shown());
-        assert!(bed.state.ejected(bed.clock.now()).is_empty());
+        assert!(!proxy.shown().contains("outcome=\"connect_error\""), "{}", proxy.shown());
+        assert!(proxy.state.ejected(proxy.clock.now()).is_empty());
     }
 }
 
@@ -145,9 +145,9 @@ fn with_all_targets_down_the_response_is_that_of_a_node_in_the_region() {
     let rule = checked(&origins.each_ref(), Balance::RoundRobin, RARELY);
     let relay = relay(rule.clone(), &Arc::default());
     (0..2).for_each(|target| set_health(&relay, target, false));
-    let bed = first(rule, &[address(&relay)]);
+    let proxy = first(rule, &[address(&relay)]);
     for _ in 0..3 {
-        let response = bed.get();
+        let response = proxy.get();
         assert_eq!(status(&response), 503, "{response}");
         assert!(field(&response, "proxy-status").unwrap().ends_with("destination_unavailable"));
         assert_eq!(relayed(&relay), 2, "only the first request asks the relay");
@@ -161,14 +161,14 @@ fn a_refused_request_goes_to_a_relay_at_which_the_target_passes() {
         let rule = checked(&[&origin], Balance::First, RARELY);
         let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
         set_health(&relays[failing], 0, false);
-        let bed = first(rule, &relays.each_ref().map(address));
+        let proxy = first(rule, &relays.each_ref().map(address));
         std::thread::scope(|scope| {
             for _ in 0..8 {
-                scope.spawn(|| assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole")));
+                scope.spawn(|| assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole")));
             }
         });
         let refused = relayed(&relays[failing]);
-        assert_eq!(status(&bed.get()), 200);
+        assert_eq!(status(&proxy.get()), 200);
         assert_eq!((relayed(&relays[failing]), relayed(&relays[1 - failing])), (refused, 9));
     }
 }
@@ -184,7 +184,7 @@ fn reports_lead_requests_to_the_only_one_of_many_relays_at_which_the_target_pass
         node.wait_until_down(&[true]);
         set_health(passing, 0, true);
         node.wait_until_down(&[false]);
-        assert_eq!(status(&node.bed.get()), 200);
+        assert_eq!(status(&node.proxy.get()), 200);
         set_health(passing, 0, false);
     }
     assert_eq!(relays.each_ref().map(relayed), [1; 6], "no relay has refused a request");
@@ -197,10 +197,10 @@ fn without_reports_a_target_that_was_refused_is_used_again_after_its_recovery() 
     let relay = relay(rule.clone(), &Arc::default());
     set_health(&relay, 0, false);
     let node = Polling::polling_only(rule, &[address(&relay)], &[]);
-    assert!(post(&node.bed, "whole").ends_with("\r\n\r\nwhole"));
+    assert!(post(&node.proxy, "whole").ends_with("\r\n\r\nwhole"));
     set_health(&relay, 0, true);
     node.wait_until_down(&[false, false]);
-    assert!(node.bed.get().ends_with("\r\n\r\nok"));
+    assert!(node.proxy.get().ends_with("\r\n\r\nok"));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_node_whose_rule_has_no_check_treats_a_refusal_as_a_failure_of_the_target() 
     set_health(&relay, 0, false);
     let rule =
         Rule { balance: Balance::First, ..only_from_sin(&[primary.address, backup.address]) };
-    let bed = first(rule, &[address(&relay)]);
-    assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"));
-    assert!(bed.shown().contains("outcome=\"connect_error\"} 1"), "{}", bed.shown());
+    let proxy = first(rule, &[address(&relay)]);
+    assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"));
+    assert!(proxy.shown().contains("outcome=\"connect_error\"} 1"), "{}", proxy.shown());
 }

@@ -14,13 +14,13 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use super::requests::{address, credentials, node, renewable};
 use crate::cache::store::CacheStore;
 use crate::routes::active::RouteTraffic;
-use crate::tests::bed::{Bed, Origin, Setup, closed_port, eventually, field, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, closed_port, eventually, field, status};
 use crate::upstream::parents::{Parent, Parents};
 use crate::upstream::relays::Relaying;
 
 /// A node with what its control side would hold.
 pub(crate) struct Node {
-    pub(crate) bed: Bed,
+    pub(crate) proxy: TestProxy,
     store: Arc<CacheStore>,
     relaying: Relaying,
 }
@@ -29,7 +29,7 @@ impl Node {
     fn start(data: &Value, setup: Setup) -> Node {
         let rule = rule_data_from_json("one", data).unwrap_or_else(|it| panic!("{it}")).rule;
         let (store, relaying) = (setup.cache_store.clone(), setup.relaying.clone());
-        Node { bed: Bed::set_up(rule, setup), store, relaying }
+        Node { proxy: TestProxy::set_up(rule, setup), store, relaying }
     }
 
     pub(crate) fn parent(data: &Value) -> Node {
@@ -54,7 +54,7 @@ impl Node {
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        address(&self.bed)
+        address(&self.proxy)
     }
 
     /// Applies the batch with this number, as the control side does.
@@ -64,13 +64,13 @@ impl Node {
         let (hosts, author, rule_prefixes) = (Vec::new(), String::new(), Vec::new());
         self.relaying.purges.announce(applied.clone());
         self.store
-            .apply(&[Purge { hosts, scope, soft, author, rule_prefixes }], self.bed.clock.now());
+            .apply(&[Purge { hosts, scope, soft, author, rule_prefixes }], self.proxy.clock.now());
         self.relaying.purges.publish(applied);
     }
 
     /// `headers` are whole lines, most of them instructions for `obeying`.
     fn get(&self, path: &str, headers: &str) -> String {
-        self.bed
+        self.proxy
             .raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n"))
     }
 }
@@ -151,14 +151,14 @@ fn a_hit_of_the_parent_is_no_sample_of_the_target() {
     let (_origin, _parent, nodes) = fleet(&json!({}));
     let sampled = nodes.map(|node| {
         assert_eq!(status(&node.get("/", "")), 200);
-        let routes = node.bed.state.published().load_full();
+        let routes = node.proxy.state.published().load_full();
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
         let cell = &route.payload.upstreams[0].known.cell;
         assert_eq!(cell.in_flight(), 0);
         let figures = route.observed().figures;
         let is_counted =
             figures.latencies != Default::default() || figures.responses != Default::default();
-        (cell.is_sampled(node.bed.clock.now()), is_counted)
+        (cell.is_sampled(node.proxy.clock.now()), is_counted)
     });
     assert_eq!(sampled, [(true, true), (false, false)]);
 }
@@ -233,7 +233,7 @@ fn an_unsafe_request_makes_the_parent_revalidate() {
     let (_origin, _parent, [child, _]) = fleet(&json!({}));
     child.get("/", "");
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-    assert_eq!(status(&child.bed.raw(post)), 200);
+    assert_eq!(status(&child.proxy.raw(post)), 200);
     assert_eq!(body(&child.get("/", "x-version: 2\r\n")), "2");
 }
 
@@ -307,7 +307,10 @@ fn a_parent_serves_only_targets_that_its_own_rule_caches_and_allows() {
         let parent = Node::parent(&own);
         let answer = Node::child(&data, &[parent.address()]).get("/", "");
         assert_eq!((status(&answer), statuses(&answer).len()), (200, 1), "{own}: {answer}");
-        assert!(parent.bed.shown().contains("tradewind_relayed_requests_total 1"), "it was asked");
+        assert!(
+            parent.proxy.shown().contains("tradewind_relayed_requests_total 1"),
+            "it was asked"
+        );
         assert_eq!(requests(&origin), 1);
     }
 }
@@ -317,7 +320,9 @@ fn the_cache_of_a_site_is_enough_for_a_parent() {
     let (origin, mut parent, mut children) = fleet(&json!({ "filters": [] }));
     let site = json!({ "match": { "hosts": ["a"] }, "site": {}, "filters": [{ "cache": {} }] });
     for node in children.iter_mut().chain([&mut parent]) {
-        assert!(node.bed.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty());
+        assert!(
+            node.proxy.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty()
+        );
     }
     assert!(children.iter().all(|child| body(&child.get("/", "")) == "1"));
     assert_eq!(requests(&origin), 1);
@@ -382,7 +387,7 @@ fn way_through_parent_is_not_latency_of_target() {
 
     assert_eq!(statuses(&child.get("/", "")).len(), 2, "the miss goes through the parent");
 
-    let rows = child.bed.state.latency_rows(child.bed.clock.now());
+    let rows = child.proxy.state.latency_rows(child.proxy.clock.now());
     assert!(rows[0].latency_ms < 400.0 && rows[0].net_ms == 0.0, "{rows:?}");
 }
 

@@ -14,7 +14,7 @@ use super::requests::{address, first, post, relay};
 use super::verdicts::unconnected_relays;
 use crate::routes::checks::rounds::ProbeRound;
 use crate::tests::balance::replicas::{at, named, resolve, rule, servers};
-use crate::tests::bed::{Bed, Origin, block_on, eventually, status};
+use crate::tests::test_proxy::{Origin, TestProxy, block_on, eventually, status};
 use crate::tests::upstream::dialling::BlackHole;
 use crate::transport::failure::RequestFailure;
 
@@ -25,13 +25,13 @@ fn without_retries(port: u16, via: &str) -> Rule {
     rule(port, json!({ "region": "sin", "via": via }), json!({ "retry": { "attempts": 1 } }))
 }
 
-fn resolved(mut bed: Bed, last: u8) -> Bed {
-    resolve(&mut bed, &[last]);
-    bed
+fn resolved(mut proxy: TestProxy, last: u8) -> TestProxy {
+    resolve(&mut proxy, &[last]);
+    proxy
 }
 
-fn is_ejected(bed: &Bed) -> bool {
-    !bed.state.ejected(bed.clock.now()).is_empty()
+fn is_ejected(proxy: &TestProxy) -> bool {
+    !proxy.state.ejected(proxy.clock.now()).is_empty()
 }
 
 #[test]

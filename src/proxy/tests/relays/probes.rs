@@ -16,10 +16,10 @@ use tradewind_model::protocol::relay::ProbeSize::{Large, Small};
 use tradewind_model::protocol::relay::RelayState;
 
 use super::requests::{node, only_from_sin, post, relay};
-use crate::tests::bed::{
-    Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
-};
 use crate::tests::link::Link;
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, block_on, closed_port, eventually, ok, status, with_runtime,
+};
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{RELAY_ALPN, RELAY_PROBE_ALPN, client_config};
 use crate::upstream::relay_probe::probe;
@@ -31,8 +31,8 @@ fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
     relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     let is_draining = relaying.is_draining.clone();
     let relay =
-        Bed::set_up(only_from_sin(&[closed_port()]), Setup { relaying, ..Setup::default() });
-    let (fra, address) = (node("fra", &Arc::default()), relay.proxy.addresses()[0]);
+        TestProxy::set_up(only_from_sin(&[closed_port()]), Setup { relaying, ..Setup::default() });
+    let (fra, address) = (node("fra", &Arc::default()), relay.handle.addresses()[0]);
     with_runtime(async {
         let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
         assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
@@ -63,7 +63,7 @@ fn only_a_large_probe_fills_a_packet_in_each_direction() {
             };
             let carrying = async {
                 let mut near = link.accept().await.unwrap().0;
-                let mut far = TcpStream::connect(relay.proxy.addresses()[0]).await.unwrap();
+                let mut far = TcpStream::connect(relay.handle.addresses()[0]).await.unwrap();
                 copy_bidirectional(&mut near, &mut far).await.unwrap()
             };
             let ((), (sent, received)) = tokio::join!(probing, carrying);
@@ -79,7 +79,7 @@ fn a_relay_answers_each_byte_of_a_node_without_padded_probes() {
     let identity = node("fra", &Arc::default()).identity.unwrap();
     let connector = TlsConnector::from(Arc::new(client_config(&*identity, &[RELAY_PROBE_ALPN])));
     with_runtime(async {
-        let stream = TcpStream::connect(relay.proxy.addresses()[0]).await.unwrap();
+        let stream = TcpStream::connect(relay.handle.addresses()[0]).await.unwrap();
         let mut stream = connector.connect("tradewind".try_into().unwrap(), stream).await.unwrap();
         for _ in 0..2 {
             stream.write_u8(b'?').await.unwrap();
@@ -113,7 +113,7 @@ fn a_probe_fails_once_either_node_is_revoked() {
     for informed in [0, 1] {
         let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
         let relay = relay(only_from_sin(&[closed_port()]), &revoked[0]);
-        let (fra, address) = (node("fra", &revoked[1]), relay.proxy.addresses()[0]);
+        let (fra, address) = (node("fra", &revoked[1]), relay.handle.addresses()[0]);
         with_runtime(async {
             let (_, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
             revoked[informed].store(true, Relaxed);
@@ -125,7 +125,7 @@ fn a_probe_fails_once_either_node_is_revoked() {
 #[test]
 fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_invalid() {
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
-    let (retired, address) = (Arc::<AtomicBool>::default(), relay.proxy.addresses()[0]);
+    let (retired, address) = (Arc::<AtomicBool>::default(), relay.handle.addresses()[0]);
     with_runtime(async {
         let (_, kept) = probe(&node("fra", &retired), "sin", address, Large, None).await.unwrap();
         retired.store(true, Relaxed);
@@ -140,9 +140,9 @@ fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
     let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
     let fra = node("fra", &Arc::default());
     with_runtime(async {
-        let (_, kept) = probe(&fra, "sin", old.proxy.addresses()[0], Large, None).await.unwrap();
+        let (_, kept) = probe(&fra, "sin", old.handle.addresses()[0], Large, None).await.unwrap();
         drop(old);
-        assert!(probe(&fra, "sin", new.proxy.addresses()[0], Large, Some(kept)).await.is_ok());
+        assert!(probe(&fra, "sin", new.handle.addresses()[0], Large, Some(kept)).await.is_ok());
     });
 }
 
@@ -183,19 +183,19 @@ fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
 fn requests_prefer_a_relay_in_service_then_a_draining_one_then_an_unreachable_one() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
-    let mut beds = Vec::from([(); 3].map(|()| relay(rule.clone(), &Arc::default())));
-    let addresses: Vec<_> = beds.iter().map(|bed| bed.proxy.addresses()[0]).collect();
+    let mut proxies = Vec::from([(); 3].map(|()| relay(rule.clone(), &Arc::default())));
+    let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.handle.addresses()[0]).collect();
     let states = [RelayState::Unreachable, RelayState::Draining, RelayState::Serving];
     let relaying = knowing(&addresses, &states);
     let table = relaying.relays.load_full();
-    let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
-    while let Some(expected) = beds.pop() {
+    let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
+    while let Some(expected) = proxies.pop() {
         // The relay that was dropped before may still serve for a moment.
         eventually("the best relay that runs gets the requests", || {
             assert_eq!(status(&first.get()), 200);
             expected.metrics.relayed.load(Relaxed) > 0
         });
-        assert!(beds.iter().all(|worse| worse.metrics.relayed.load(Relaxed) == 0));
+        assert!(proxies.iter().all(|worse| worse.metrics.relayed.load(Relaxed) == 0));
     }
     assert!(table.of_region("sin").iter().all(|relay| !relay.is_reachable()));
 }
@@ -205,10 +205,10 @@ fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
     let (origin, silent) = (Origin::start(ok), TcpListener::bind("127.0.0.1:0").unwrap());
     let rule = only_from_sin(&[origin.address]);
     let mut behind = relay(only_from_sin(&[closed_port()]), &Arc::default());
-    let addresses = [silent.local_addr().unwrap(), behind.proxy.addresses()[0]];
+    let addresses = [silent.local_addr().unwrap(), behind.handle.addresses()[0]];
     let relaying = knowing(&addresses, &[RelayState::Unreachable, RelayState::Serving]);
     let table = relaying.relays.load_full();
-    let first = Bed::set_up(rule.clone(), Setup { relaying, ..Setup::default() });
+    let first = TestProxy::set_up(rule.clone(), Setup { relaying, ..Setup::default() });
     std::thread::scope(|scope| {
         let asking = scope.spawn(|| first.get());
         eventually("the relay was asked", || behind.metrics.relayed.load(Relaxed) > 0);
@@ -230,11 +230,11 @@ fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relay
         let mut rule = only_from_sin(&[origin.address]);
         rule.timeouts.request = Duration::from_secs(if expected == 200 { 9 } else { 6 });
         let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
-        let links = relays.each_ref().map(|bed| Link::to(bed.proxy.addresses()[0]));
+        let links = relays.each_ref().map(|proxy| Link::to(proxy.handle.addresses()[0]));
         let addresses = links.each_ref().map(|link| link.address);
         let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
         let table = relaying.relays.load_full();
-        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
         let request = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| first.raw(&request));
@@ -255,11 +255,11 @@ fn a_post_into_a_vanished_relay_fails_before_its_timeout_only_if_another_relay_w
         let mut rule = only_from_sin(&[origin.address]);
         rule.timeouts.request = Duration::from_secs(if expected == 502 { 9 } else { 6 });
         let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
-        let links = relays.each_ref().map(|bed| Link::to(bed.proxy.addresses()[0]));
+        let links = relays.each_ref().map(|proxy| Link::to(proxy.handle.addresses()[0]));
         let addresses = links.each_ref().map(|link| link.address);
         let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
         let table = relaying.relays.load_full();
-        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
         assert_eq!(status(&first.get()), 200);
         let chosen = &table.of_region("sin")[0];
         chosen.take_requested();
@@ -284,8 +284,8 @@ fn a_relay_repeats_a_get_after_a_kept_connection_broke_if_the_rule_allows_it() {
         let mut rule = only_from_sin(&[origin.address]);
         let behind = relay(rule.clone(), &Arc::default());
         rule.retry.attempts = attempts;
-        let relaying = knowing(&[behind.proxy.addresses()[0]], &[RelayState::Serving]);
-        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let relaying = knowing(&[behind.handle.addresses()[0]], &[RelayState::Serving]);
+        let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
         assert_eq!(status(&first.get()), 200);
         let second =
             first.raw(&format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));

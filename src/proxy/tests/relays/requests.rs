@@ -1,6 +1,6 @@
 //! Requests that go over a node of another region to a target that only that region reaches.
 //!
-//! Two beds: `fra` has the clients, `sin` is the relay and connects to the target.
+//! Two proxies: `fra` has the clients, `sin` is the relay and connects to the target.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -19,11 +19,11 @@ use tradewind_platform::identity::authority::{ClusterCa, Voucher};
 use tradewind_platform::identity::name::{Identity, Role};
 use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 
-use crate::tests::bed::{
-    Bed, Origin, Setup, closed_port, echo, eventually, field, forward, ok, read_until, silent,
-    status, vast, with_runtime,
-};
 use crate::tests::messages::tunnels::{ASK, shouting};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, echo, eventually, field, forward, ok, read_until,
+    silent, status, vast, with_runtime,
+};
 use crate::tests::upstream::targets::{Origin2, converse, talk};
 use crate::transport::node_identity::{NodeIdentity, NodePeer};
 use crate::upstream::relays::{RelayTable, Relaying};
@@ -114,20 +114,20 @@ pub(crate) fn only_from_sin(origins: &[SocketAddr]) -> Rule {
 }
 
 /// A node in `sin` whose port is for other nodes.
-pub(crate) fn relay(rule: Rule, revoked: &Arc<AtomicBool>) -> Bed {
+pub(crate) fn relay(rule: Rule, revoked: &Arc<AtomicBool>) -> TestProxy {
     let mut relaying = node("sin", revoked);
     relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
-    Bed::set_up(rule, Setup { relaying, ..Setup::default() })
+    TestProxy::set_up(rule, Setup { relaying, ..Setup::default() })
 }
 
 /// A node in `fra` that knows these relays.
-pub(crate) fn first(rule: Rule, relays: &[SocketAddr]) -> Bed {
+pub(crate) fn first(rule: Rule, relays: &[SocketAddr]) -> TestProxy {
     first_with(rule, relays, &Arc::default())
 }
 
 /// The same, for which the certificates of all relays are invalid once `revoked` is set.
-fn first_with(rule: Rule, relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Bed {
-    Bed::set_up(rule, Setup { relaying: knowing(relays, revoked), ..Setup::default() })
+fn first_with(rule: Rule, relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> TestProxy {
+    TestProxy::set_up(rule, Setup { relaying: knowing(relays, revoked), ..Setup::default() })
 }
 
 /// The certificate of a node in `fra`, and these relays in `sin`.
@@ -142,13 +142,13 @@ pub(crate) fn knowing(relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Relay
     relaying
 }
 
-pub(crate) fn address(bed: &Bed) -> SocketAddr {
-    bed.proxy.addresses()[0]
+pub(crate) fn address(proxy: &TestProxy) -> SocketAddr {
+    proxy.handle.addresses()[0]
 }
 
-pub(crate) fn post(bed: &Bed, body: &str) -> String {
+pub(crate) fn post(proxy: &TestProxy, body: &str) -> String {
     let length = body.len();
-    bed.raw(&format!(
+    proxy.raw(&format!(
         "POST /p HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
     ))
 }
@@ -157,8 +157,8 @@ pub(crate) fn post(bed: &Bed, body: &str) -> String {
 fn a_target_gets_the_request_as_the_first_node_sends_it() {
     let origin = Origin::start(ok);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
-    let bed = first(only_from_sin(&[origin.address]), &[address(&relay)]);
-    let answer = bed.raw(
+    let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
+    let answer = proxy.raw(
         "GET /a?b=c HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\nx-own: 1\r\n\
          x-forwarded-for: 6.6.6.6\r\ntradewind-target: http://127.0.0.1:1\r\n\
          tradewind-rule: other\r\n\r\n",
@@ -180,9 +180,9 @@ fn a_target_gets_the_request_as_the_first_node_sends_it() {
     ] {
         assert_eq!(field(&seen, name), value, "{name}: {seen}");
     }
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(origin.next().0, 0, "both connections are kept");
-    let shown = bed.shown();
+    let shown = proxy.shown();
     assert!(shown.contains("outcome=\"success\"} 2"), "{shown}");
     eventually("it is counted once", || relay.metrics.relayed.load(Relaxed) == 2);
     assert!(!relay.shown().contains("outcome=\"success\""), "{}", relay.shown());
@@ -195,11 +195,11 @@ fn a_relay_that_fails_is_neither_an_attempt_nor_a_failure_of_the_target() {
     // This one does not have the rule yet.
     let behind = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let relay = relay(rule.clone(), &Arc::default());
-    let bed = first(rule, &[closed_port(), address(&behind), address(&relay)]);
+    let proxy = first(rule, &[closed_port(), address(&behind), address(&relay)]);
     for _ in 0..4 {
-        assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"));
+        assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"));
     }
-    let shown = bed.shown();
+    let shown = proxy.shown();
     assert!(shown.contains("outcome=\"success\"} 4"), "{shown}");
     assert!(!shown.contains("outcome=\"connect_error\""), "{shown}");
 }
@@ -210,11 +210,11 @@ fn a_target_that_fails_is_told_from_its_relay() {
     let mut rule = only_from_sin(&[gone, origin.address]);
     rule.balance = Balance::First;
     let relay = relay(rule.clone(), &Arc::default());
-    let bed = first(rule, &[address(&relay)]);
-    assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"), "the next target gets it");
-    assert!(bed.shown().contains("outcome=\"connect_error\"} 1"), "{}", bed.shown());
-    let bed = first(only_from_sin(&[gone]), &[address(&relay)]);
-    let answer = bed.get();
+    let proxy = first(rule, &[address(&relay)]);
+    assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"), "the next target gets it");
+    assert!(proxy.shown().contains("outcome=\"connect_error\"} 1"), "{}", proxy.shown());
+    let proxy = first(only_from_sin(&[gone]), &[address(&relay)]);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
     let why = field(&answer, "proxy-status").unwrap();
     assert!(why.ends_with("error=connection_refused"), "{answer}");
@@ -223,8 +223,8 @@ fn a_target_that_fails_is_told_from_its_relay() {
 #[test]
 fn no_node_of_another_region_connects_to_the_target() {
     let origin = Origin::start(ok);
-    let bed = first(only_from_sin(&[origin.address]), &[]);
-    let answer = bed.get();
+    let proxy = first(only_from_sin(&[origin.address]), &[]);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
     let why = field(&answer, "proxy-status").unwrap();
     assert!(why.ends_with("error=destination_unavailable"), "{answer}");
@@ -235,11 +235,11 @@ fn no_node_of_another_region_connects_to_the_target() {
 fn a_revoked_node_is_refused_at_once() {
     let (origin, revoked) = (Origin::start(ok), Arc::<AtomicBool>::default());
     let relay = relay(only_from_sin(&[origin.address]), &revoked);
-    let bed = first(only_from_sin(&[origin.address]), &[address(&relay)]);
-    assert_eq!(status(&bed.get()), 200);
+    let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
+    assert_eq!(status(&proxy.get()), 200);
     origin.next();
     revoked.store(true, Relaxed);
-    assert_eq!(status(&bed.get()), 502, "over the connection that is open");
+    assert_eq!(status(&proxy.get()), 502, "over the connection that is open");
     let later = first(only_from_sin(&[origin.address]), &[address(&relay)]);
     assert_eq!(status(&later.get()), 502, "over a new one");
     assert!(origin.is_left_alone());
@@ -247,58 +247,58 @@ fn a_revoked_node_is_refused_at_once() {
 
 /// A relay and a node in front of it, for each of the two that may learn that the other one is
 /// revoked. The revoked node itself goes on as before.
-fn revocable_pairs(origin: &Origin) -> [(Bed, Bed, Arc<AtomicBool>); 2] {
+fn revocable_pairs(origin: &Origin) -> [(TestProxy, TestProxy, Arc<AtomicBool>); 2] {
     [0, 1].map(|informed| {
         let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
         let relay = relay(only_from_sin(&[origin.address]), &revoked[0]);
-        let bed = first_with(only_from_sin(&[origin.address]), &[address(&relay)], &revoked[1]);
-        (relay, bed, revoked[informed].clone())
+        let proxy = first_with(only_from_sin(&[origin.address]), &[address(&relay)], &revoked[1]);
+        (relay, proxy, revoked[informed].clone())
     })
 }
 
 /// Waits until neither node has a request under way.
-fn until_all_has_ended(relay: &Bed, bed: &Bed) {
-    let is_idle = |bed: &Bed| bed.metrics.in_flight.get() == 0;
-    eventually("both nodes end the exchange", || is_idle(relay) && is_idle(bed));
+fn until_all_has_ended(relay: &TestProxy, proxy: &TestProxy) {
+    let is_idle = |proxy: &TestProxy| proxy.metrics.in_flight.get() == 0;
+    eventually("both nodes end the exchange", || is_idle(relay) && is_idle(proxy));
 }
 
 #[test]
 fn a_tunnel_ends_when_either_node_is_revoked() {
     let origin = Origin::start(shouting);
-    for (relay, bed, revoked) in revocable_pairs(&origin) {
-        let mut client = bed.client();
+    for (relay, proxy, revoked) in revocable_pairs(&origin) {
+        let mut client = proxy.client();
         client.write_all(format!("{ASK}before").as_bytes()).unwrap();
         assert!(read_until(&mut client, "BEFORE").is_some());
         revoked.store(true, Relaxed);
         let end = client.read(&mut [0]).map_err(|error| error.kind());
         assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
         drop(client);
-        until_all_has_ended(&relay, &bed);
+        until_all_has_ended(&relay, &proxy);
     }
 }
 
 #[test]
 fn a_request_under_way_ends_when_either_node_is_revoked() {
     let origin = Origin::start(silent);
-    for (relay, bed, revoked) in revocable_pairs(&origin) {
-        let mut client = bed.client();
+    for (relay, proxy, revoked) in revocable_pairs(&origin) {
+        let mut client = proxy.client();
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         origin.next();
         revoked.store(true, Relaxed);
         assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 502);
-        until_all_has_ended(&relay, &bed);
+        until_all_has_ended(&relay, &proxy);
     }
 }
 
 #[test]
 fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
     let origin = Origin::start(ok);
-    let [_, (relay, bed, revoked)] = revocable_pairs(&origin);
-    assert_eq!(status(&bed.get()), 200);
+    let [_, (relay, proxy, revoked)] = revocable_pairs(&origin);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(relay.metrics.connections.get(), 1);
     revoked.store(true, Relaxed);
     eventually("the connection is closed", || relay.metrics.connections.get() == 0);
-    assert_eq!(status(&bed.get()), 502);
+    assert_eq!(status(&proxy.get()), 502);
     assert_eq!(relay.metrics.relayed.load(Relaxed), 1);
 }
 
@@ -315,16 +315,16 @@ fn after_either_node_renews_its_certificate_only_running_requests_use_the_old_co
         let mut relaying = node("sin", &Arc::default());
         relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
         let sin = renewable(&mut relaying, Some(credentials("sin")));
-        let relay = Bed::set_up(rule(), Setup { relaying, ..Setup::default() });
+        let relay = TestProxy::set_up(rule(), Setup { relaying, ..Setup::default() });
         let mut relaying = knowing(&[address(&relay)], &Arc::default());
         let fra = renewable(&mut relaying, Some(credentials("fra")));
-        let bed = Bed::set_up(rule(), Setup { relaying, ..Setup::default() });
+        let proxy = TestProxy::set_up(rule(), Setup { relaying, ..Setup::default() });
         let connections_after_a_request = || {
-            assert_eq!(status(&bed.get()), 200);
+            assert_eq!(status(&proxy.get()), 200);
             relay.metrics.connections.get()
         };
         assert_eq!(connections_after_a_request(), 1);
-        let mut upload = bed.client();
+        let mut upload = proxy.client();
         let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1000003\r\n\r\n";
         upload.write_all(&[head.as_bytes(), &vec![b'x'; 1_000_000]].concat()).unwrap();
         while !origin.next().1.starts_with("POST") {}
@@ -347,8 +347,8 @@ fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
     let rule = only_from_sin(&[origin.address]);
     let relay_of = |rule: Rule| relay(rule, &Arc::default());
     let relay = relay_of(rule.clone());
-    let bed = first(rule, &[address(&relay)]);
-    let mut client = bed.client();
+    let proxy = first(rule, &[address(&relay)]);
+    let mut client = proxy.client();
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {LENGTH}\r\n\r\n");
     let body: Vec<u8> = (0..LENGTH).map(|at| (at / 251) as u8).collect();
     client.write_all(&[head.as_bytes(), &body].concat()).unwrap();
@@ -359,8 +359,8 @@ fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
     // A client that reads nothing of an endless response holds it up.
     let rule = only_from_sin(&[endless.address]);
     let relay = relay_of(rule.clone());
-    let bed = first(rule, &[address(&relay)]);
-    let mut idle = bed.client();
+    let proxy = first(rule, &[address(&relay)]);
+    let mut idle = proxy.client();
     idle.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut idle, "\r\n\r\n").unwrap()), 200);
     drop(idle);
@@ -371,8 +371,8 @@ fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
 fn a_websocket_passes() {
     let origin = Origin::start(shouting);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
-    let bed = first(only_from_sin(&[origin.address]), &[address(&relay)]);
-    let mut client = bed.client();
+    let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
+    let mut client = proxy.client();
     client.write_all(format!("{ASK}early").as_bytes()).unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&head), 101, "{head}");
@@ -394,8 +394,8 @@ fn a_call_of_grpc_goes_both_ways_at_once() {
         targets[0].address.scheme = Scheme::H2c;
     }
     let relay = relay(rule.clone(), &Arc::default());
-    let bed = first(rule, &[address(&relay)]);
-    let (_, trailers) = with_runtime(talk(&bed));
+    let proxy = first(rule, &[address(&relay)]);
+    let (_, trailers) = with_runtime(talk(&proxy));
     assert_eq!(trailers["grpc-status"], "0");
     let (_, seen) = origin.next();
     assert_eq!(seen.headers()["te"], "trailers");
@@ -407,7 +407,7 @@ fn no_repeatable_request_fails_when_a_relay_dies() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
-    let bed = first(rule, &relays.each_ref().map(address));
+    let proxy = first(rule, &relays.each_ref().map(address));
     let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -417,7 +417,7 @@ fn no_repeatable_request_fails_when_a_relay_dies() {
                     if is_over.load(Relaxed) {
                         break;
                     }
-                    let answer = bed.get();
+                    let answer = proxy.get();
                     assert_eq!(status(&answer), 200, "{answer}");
                     answered.fetch_add(1, Relaxed);
                 }
@@ -426,14 +426,14 @@ fn no_repeatable_request_fails_when_a_relay_dies() {
         let mut relays = relays.into_iter();
         eventually("there is traffic", || answered.load(Relaxed) > 60);
         // Whichever has the requests: the other one is new after that.
-        let served = |relay: &Bed| relay.metrics.relayed.load(Relaxed) > 0;
-        let (busy, idle): (Vec<Bed>, Vec<Bed>) = relays.by_ref().partition(served);
+        let served = |relay: &TestProxy| relay.metrics.relayed.load(Relaxed) > 0;
+        let (busy, idle): (Vec<TestProxy>, Vec<TestProxy>) = relays.by_ref().partition(served);
         assert_eq!((busy.len(), idle.len()), (1, 1), "a thread stays with its relay");
         drop(busy);
         eventually("the other one relays", || idle[0].metrics.relayed.load(Relaxed) > 60);
         is_over.store(true, Relaxed);
     });
-    assert!(!bed.shown().contains("outcome=\"connect_error\""), "{}", bed.shown());
+    assert!(!proxy.shown().contains("outcome=\"connect_error\""), "{}", proxy.shown());
 }
 
 #[test]
@@ -441,9 +441,9 @@ fn a_rule_that_is_new_at_one_side_is_waited_for() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let mut relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
-    let bed = first(rule.clone(), &[address(&relay)]);
+    let proxy = first(rule.clone(), &[address(&relay)]);
     std::thread::scope(|scope| {
-        let asking = scope.spawn(|| bed.get());
+        let asking = scope.spawn(|| proxy.get());
         eventually("the relay was asked", || relay.metrics.relayed.load(Relaxed) > 0);
         relay.put("one", rule);
         assert_eq!(status(&asking.join().unwrap()), 200);
@@ -454,8 +454,8 @@ fn a_rule_that_is_new_at_one_side_is_waited_for() {
 fn what_a_client_gives_up_ends_at_the_relay() {
     let origin = Origin::start(silent);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
-    let bed = first(only_from_sin(&[origin.address]), &[address(&relay)]);
-    let mut client = bed.client();
+    let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
     assert_eq!(relay.metrics.in_flight.get(), 1);
@@ -469,10 +469,10 @@ fn large_upload_moves_on_if_relay_cannot_connect() {
     let mut rule = only_from_sin(&[closed_port(), closed_port(), origin.address]);
     rule.balance = Balance::First;
     let relay = relay(rule.clone(), &Arc::default());
-    let bed = first(rule, &[address(&relay)]);
+    let proxy = first(rule, &[address(&relay)]);
     let body = "0123456789".repeat(7_000);
 
-    let answer = post(&bed, &body);
+    let answer = post(&proxy, &body);
 
     assert_eq!(status(&answer), 200);
     assert!(answer.ends_with(&body));

@@ -8,7 +8,7 @@ use tradewind_model::ids::RuleId;
 
 use super::requests::{address, first, only_from_sin, post, relay};
 use crate::routes::relay_routes::GRACE_PERIOD;
-use crate::tests::bed::{Origin, closed_port, echo, eventually, ok, status};
+use crate::tests::test_proxy::{Origin, closed_port, echo, eventually, ok, status};
 
 #[test]
 fn a_replaced_target_is_served_until_the_grace_period_ends() {
@@ -33,11 +33,11 @@ fn the_settings_of_the_senders_version_apply_at_the_relay() {
         rule
     };
     let mut relay = relay(limited(2), &Arc::default());
-    let bed = first(limited(100), &[address(&relay)]);
-    assert_ne!(status(&post(&bed, "whole")), 200, "the relay has only the lower limit");
+    let proxy = first(limited(100), &[address(&relay)]);
+    assert_ne!(status(&post(&proxy, "whole")), 200, "the relay has only the lower limit");
     let id = RuleId::parse("one").unwrap();
     relay.state.set_other_versions(&id, None, &[limited(3), limited(100), limited(4)]);
-    assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"));
+    assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"));
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn a_request_waits_longer_for_a_relay_just_after_the_rules_have_changed() {
     let origin = Origin::start(echo);
     let rule = only_from_sin(&[origin.address]);
     let mut relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
-    let bed = first(rule.clone(), &[address(&relay)]);
+    let proxy = first(rule.clone(), &[address(&relay)]);
     std::thread::scope(|scope| {
-        let asking = scope.spawn(|| post(&bed, "whole"));
+        let asking = scope.spawn(|| post(&proxy, "whole"));
         eventually("the usual pauses are over", || relay.metrics.relayed.load(Relaxed) >= 3);
         relay.put("one", rule);
         assert!(asking.join().unwrap().ends_with("\r\n\r\nwhole"));

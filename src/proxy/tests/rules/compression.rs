@@ -10,7 +10,7 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{Bed, Origin, Setup, field, read_until, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, read_until, status};
 use crate::transport::buffers::Buffers;
 
 fn rule(origin: &Origin) -> Rule {
@@ -31,8 +31,8 @@ fn page(head: &str, stream: &mut TcpStream) -> bool {
     stream.write_all(format!("{answer}{body}").as_bytes()).is_ok()
 }
 
-fn ask(bed: &Bed, method: &str, accepted: &str) -> (String, Vec<u8>) {
-    let mut client = bed.client();
+fn ask(proxy: &TestProxy, method: &str, accepted: &str) -> (String, Vec<u8>) {
+    let mut client = proxy.client();
     let request = format!("{method} / HTTP/1.0\r\nhost: a\r\naccept-encoding: {accepted}\r\n\r\n");
     client.write_all(request.as_bytes()).unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
@@ -44,10 +44,10 @@ fn ask(bed: &Bed, method: &str, accepted: &str) -> (String, Vec<u8>) {
 #[test]
 fn a_page_arrives_as_the_target_sent_it() {
     let origin = Origin::start(page);
-    let bed = Bed::start(rule(&origin));
+    let proxy = TestProxy::start(rule(&origin));
     let expected: String = (0..20_000).map(line).collect();
     for (accepted, coding) in [("gzip", "gzip"), ("br, gzip", "br"), ("zstd, br, gzip", "zstd")] {
-        let (head, body) = ask(&bed, "GET", accepted);
+        let (head, body) = ask(&proxy, "GET", accepted);
         assert_eq!(field(&head, "content-encoding"), Some(coding), "{head}");
         assert_eq!(field(&head, "etag"), Some(&*format!("W/\"1-tw-{coding}\"")));
         assert_eq!(
@@ -62,11 +62,11 @@ fn a_page_arrives_as_the_target_sent_it() {
         }
         .unwrap();
         assert!(read == expected && body.len() < expected.len() / 5, "{coding}: {}", body.len());
-        let (of_head, body) = ask(&bed, "HEAD", accepted);
+        let (of_head, body) = ask(&proxy, "HEAD", accepted);
         assert_eq!(field(&of_head, "content-encoding"), Some(coding));
         assert!(body.is_empty() && field(&of_head, "content-length").is_none(), "{of_head}");
     }
-    let (head, body) = ask(&bed, "GET", "identity");
+    let (head, body) = ask(&proxy, "GET", "identity");
     assert!(body == expected.as_bytes() && field(&head, "vary") == Some("accept-encoding"));
 }
 
@@ -81,8 +81,8 @@ fn slow(_: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn what_has_come_is_not_held_back() {
     let origin = Origin::start(slow);
-    let bed = Bed::start(rule(&origin));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule(&origin));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.0\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n").unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(field(&head, "content-encoding"), Some("gzip"));
@@ -96,17 +96,17 @@ fn log_or_page(head: &str, stream: &mut TcpStream) -> bool {
     if head.starts_with("GET /log ") { slow(head, stream) } else { page(head, stream) }
 }
 
-fn bed_with_memory(origin: &Origin, bytes: usize) -> Bed {
+fn bed_with_memory(origin: &Origin, bytes: usize) -> TestProxy {
     let shedding = Arc::new(Shedding::beyond(1_000, Buffers::of(bytes)));
-    Bed::set_up(rule(origin), Setup { shedding, ..Setup::default() })
+    TestProxy::set_up(rule(origin), Setup { shedding, ..Setup::default() })
 }
 
 #[test]
 fn open_streams_leave_memory_for_pages_and_are_all_compressed() {
     let origin = Origin::start(log_or_page);
-    let bed = bed_with_memory(&origin, 8 << 20);
+    let proxy = bed_with_memory(&origin, 8 << 20);
     let follow = |_| {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(b"GET /log HTTP/1.0\r\naccept-encoding: br, gzip\r\n\r\n").unwrap();
         let head = read_until(&mut client, "\r\n\r\n").unwrap();
         (field(&head, "content-encoding").unwrap().to_owned(), client)
@@ -117,22 +117,22 @@ fn open_streams_leave_memory_for_pages_and_are_all_compressed() {
     flate2::read::GzDecoder::new(&mut streams[19].1).read_exact(&mut read).unwrap();
     assert_eq!(&read, b"first \n");
 
-    assert_eq!(field(&ask(&bed, "GET", "br").0, "content-encoding"), Some("br"));
-    assert!(bed.shown().contains("tradewind_compression_memory_shortages_total 18\n"));
+    assert_eq!(field(&ask(&proxy, "GET", "br").0, "content-encoding"), Some("br"));
+    assert!(proxy.shown().contains("tradewind_compression_memory_shortages_total 18\n"));
 }
 
 #[test]
 fn without_memory_a_page_gets_gzip_or_at_least_vary() {
     let origin = Origin::start(page);
-    let bed = bed_with_memory(&origin, 0);
+    let proxy = bed_with_memory(&origin, 0);
     let expected: String = (0..20_000).map(line).collect();
-    let (head, body) = ask(&bed, "GET", "zstd, gzip");
+    let (head, body) = ask(&proxy, "GET", "zstd, gzip");
     assert_eq!(field(&head, "content-encoding"), Some("gzip"));
     let mut read = String::new();
     flate2::read::GzDecoder::new(&*body).read_to_string(&mut read).unwrap();
     assert!(read == expected && body.len() < expected.len() / 5, "{}", body.len());
 
-    let (head, body) = ask(&bed, "GET", "zstd");
+    let (head, body) = ask(&proxy, "GET", "zstd");
     assert!(body == expected.as_bytes());
     assert_eq!(field(&head, "vary"), Some("accept-encoding"));
     assert_eq!(field(&head, "etag"), Some("\"1\""));
@@ -162,32 +162,32 @@ fn documents(head: &str, stream: &mut TcpStream) -> bool {
 
 const GZIP: &str = "accept-encoding: gzip\r\n";
 
-fn request(bed: &Bed, line: &str, more: &str) -> String {
-    bed.raw(&format!("{line} HTTP/1.0\r\nhost: a\r\n{more}\r\n"))
+fn request(proxy: &TestProxy, line: &str, more: &str) -> String {
+    proxy.raw(&format!("{line} HTTP/1.0\r\nhost: a\r\n{more}\r\n"))
 }
 
 #[test]
 fn a_document_is_saved_with_the_tag_of_its_compressed_form() {
     let origin = Origin::start(documents);
-    let mut bed = Bed::start(rule(&origin));
-    let read = request(&bed, "GET /text", GZIP);
+    let mut proxy = TestProxy::start(rule(&origin));
+    let read = request(&proxy, "GET /text", GZIP);
     let tag = field(&read, "etag").unwrap();
-    let save = |bed: &Bed, tags: &str| {
-        status(&request(bed, "PUT /text", &format!("if-match: {tags}\r\n")))
+    let save = |proxy: &TestProxy, tags: &str| {
+        status(&request(proxy, "PUT /text", &format!("if-match: {tags}\r\n")))
     };
-    assert_eq!(save(&bed, tag), 200);
-    assert_eq!(save(&bed, &format!("\"0\", {tag}")), 200);
-    assert_eq!(save(&bed, &tag.replace('1', "0")), 412, "an older version");
-    assert!(bed.put("one", crate::tests::bed::forward(&[origin.address])).is_empty());
-    assert_eq!(save(&bed, tag), 200, "through a rule without compression");
+    assert_eq!(save(&proxy, tag), 200);
+    assert_eq!(save(&proxy, &format!("\"0\", {tag}")), 200);
+    assert_eq!(save(&proxy, &tag.replace('1', "0")), 412, "an older version");
+    assert!(proxy.put("one", crate::tests::test_proxy::forward(&[origin.address])).is_empty());
+    assert_eq!(save(&proxy, tag), 200, "through a rule without compression");
 }
 
 #[test]
 fn weak_tags_of_the_target_and_if_range_arrive_as_they_were_sent() {
     let origin = Origin::start(documents);
-    let bed = Bed::start(rule(&origin));
+    let proxy = TestProxy::start(rule(&origin));
     for (name, tag) in [("if-match", "W/\"1\""), ("if-range", "W/\"1-tw-gzip\"")] {
-        request(&bed, "GET /text", &format!("{GZIP}if-none-match: \"0\"\r\n{name}: {tag}\r\n"));
+        request(&proxy, "GET /text", &format!("{GZIP}if-none-match: \"0\"\r\n{name}: {tag}\r\n"));
         assert_eq!(field(&origin.next().1, name), Some(tag));
     }
 }
@@ -195,7 +195,7 @@ fn weak_tags_of_the_target_and_if_range_arrive_as_they_were_sent() {
 #[test]
 fn a_304_has_the_tag_and_the_vary_of_its_200() {
     let origin = Origin::start(documents);
-    let bed = Bed::start(rule(&origin));
+    let proxy = TestProxy::start(rule(&origin));
     let date = "if-modified-since: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
     for (path, accepted, is_by_date) in [
         ("/text", GZIP, false),
@@ -207,10 +207,10 @@ fn a_304_has_the_tag_and_the_vary_of_its_200() {
         ("/image", GZIP, false),
         ("/short", GZIP, false),
     ] {
-        let whole = request(&bed, &format!("GET {path}"), accepted);
+        let whole = request(&proxy, &format!("GET {path}"), accepted);
         let by_tag = format!("if-none-match: {}\r\n", field(&whole, "etag").unwrap());
         let condition = if is_by_date { date } else { &by_tag };
-        let confirmed = request(&bed, &format!("GET {path}"), &format!("{accepted}{condition}"));
+        let confirmed = request(&proxy, &format!("GET {path}"), &format!("{accepted}{condition}"));
         assert_eq!(status(&confirmed), 304, "{path} {accepted}");
         for name in ["etag", "vary"] {
             assert_eq!(
@@ -225,14 +225,14 @@ fn a_304_has_the_tag_and_the_vary_of_its_200() {
 #[test]
 fn a_304_selects_a_stored_form_that_the_client_can_read() {
     let origin = Origin::start(documents);
-    let bed = Bed::start(rule(&origin));
+    let proxy = TestProxy::start(rule(&origin));
     for (stored, expected, tag) in [
         (r#"W/"1-tw-br", W/"0-tw-gzip", W/"1-tw-gzip""#, 304, r#"W/"1-tw-gzip""#),
         (r#"W/"1-tw-br""#, 200, r#"W/"1-tw-gzip""#),
         // From a node of an earlier release.
         (r#"W/"1""#, 304, r#"W/"1""#),
     ] {
-        let answer = request(&bed, "GET /text", &format!("{GZIP}if-none-match: {stored}\r\n"));
+        let answer = request(&proxy, "GET /text", &format!("{GZIP}if-none-match: {stored}\r\n"));
         assert_eq!((status(&answer), field(&answer, "etag")), (expected, Some(tag)), "{stored}");
         assert_eq!(field(&answer, "vary"), Some("accept-encoding"), "{stored}");
     }

@@ -7,20 +7,20 @@ use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, field, status};
+use crate::tests::test_proxy::{Origin, TestProxy, field, status};
 
 const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 
 /// A proxy without a rule for the host `api`, and a target that sends CORS headers itself.
 struct Api {
-    bed: Bed,
+    proxy: TestProxy,
     target: Origin,
 }
 
 impl Api {
     fn start() -> Api {
         let elsewhere = rule(&json!({ "match": { "hosts": ["elsewhere"] }, "respond": {} }));
-        Api { bed: Bed::start(elsewhere), target: Origin::start(with_own_headers) }
+        Api { proxy: TestProxy::start(elsewhere), target: Origin::start(with_own_headers) }
     }
 
     fn put(&mut self, id: &str, alternative: Value, filters: Value) {
@@ -29,15 +29,17 @@ impl Api {
             "filters": filters,
             "targets": [{ "url": format!("http://{}", self.target.address) }],
         });
-        assert!(self.bed.put(id, rule(&data)).is_empty());
+        assert!(self.proxy.put(id, rule(&data)).is_empty());
     }
 
     fn put_site(&mut self, filters: Value) {
-        assert!(self.bed.put("site", rule(&json!({ "site": {}, "filters": filters }))).is_empty());
+        assert!(
+            self.proxy.put("site", rule(&json!({ "site": {}, "filters": filters }))).is_empty()
+        );
     }
 
     fn request(&self, method: &str, more: &str) -> String {
-        self.bed.raw(&format!("{method} / HTTP/1.0\r\nhost: api\r\n{more}\r\n"))
+        self.proxy.raw(&format!("{method} / HTTP/1.0\r\nhost: api\r\n{more}\r\n"))
     }
 
     /// The response to a preflight for a PUT with these headers.

@@ -19,12 +19,12 @@ use crate::phases::explain::{ExplainingNode, explain};
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::routes::auth_sources::NewSource;
 use crate::routes::table::RouteChange;
-use crate::tests::access::auth_bed::{ANNA, basic_auth, forward_auth};
-use crate::tests::bed::{Bed, Origin, Setup, field, forward, ok, status};
+use crate::tests::access::auth_proxy::{ANNA, basic_auth, forward_auth};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, forward, ok, status};
 
 /// A proxy whose rules can be replaced, with a target and an auth service that approves everything.
 struct Compared {
-    bed: Bed,
+    proxy: TestProxy,
     limiter: Arc<RateLimiter>,
     target: Origin,
     service: Origin,
@@ -50,14 +50,14 @@ impl Compared {
         let limiter = Arc::<RateLimiter>::default();
         let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
         let setup = Setup { trusted_proxies, limiter: limiter.clone(), ..Setup::default() };
-        let bed = Bed::set_up(forward(&[target.address]), setup);
-        Compared { bed, limiter, target, service, ids: vec![RuleId::parse("one").unwrap()] }
+        let proxy = TestProxy::set_up(forward(&[target.address]), setup);
+        Compared { proxy, limiter, target, service, ids: vec![RuleId::parse("one").unwrap()] }
     }
 
     /// Replaces all rules. One without an action gets the target.
     fn set_rules(&mut self, rules: &[(&str, Value)]) {
         let removal = |id| RouteChange { id, version: None, rule: None, created: WallTime(1) };
-        self.bed.state.apply(self.ids.drain(..).map(removal).collect());
+        self.proxy.state.apply(self.ids.drain(..).map(removal).collect());
         let service = json!([{ "url": format!("http://{}", self.service.address) }]);
         let login = ("login", json!({ "match": { "hosts": ["login"] }, "targets": service }));
         for (id, mut data) in rules.iter().cloned().chain([login]) {
@@ -67,7 +67,7 @@ impl Compared {
             }
             let parsed =
                 rule_data_from_json(id, &data).unwrap_or_else(|why| panic!("{data}: {why}"));
-            assert!(self.bed.put(id, parsed.rule).is_empty());
+            assert!(self.proxy.put(id, parsed.rule).is_empty());
             self.ids.push(parsed.id);
         }
     }
@@ -90,16 +90,16 @@ impl Compared {
             is_provisional: false,
             limiter: &self.limiter,
             cache,
-            clock: self.bed.clock,
+            clock: self.proxy.clock,
             https_port,
             certificates: None,
         };
-        explain(&self.bed.state.published().load(), &request.body(()).unwrap(), Some(node))
+        explain(&self.proxy.state.published().load(), &request.body(()).unwrap(), Some(node))
     }
 
     fn send(&self, asked: Asked<'_>) -> String {
         let Asked { method, host, path, headers, client } = asked;
-        self.bed.raw(&format!(
+        self.proxy.raw(&format!(
             "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\
              x-forwarded-for: {client}\r\n{headers}\r\n"
         ))
@@ -239,7 +239,7 @@ fn random_request(rng: &mut ChaCha8Rng) -> Asked<'static> {
 fn the_verdict_is_the_response_for_random_rules_and_requests() {
     let mut compared = Compared::start();
     // The loader ends each load at once and without content, as for a file that does not exist.
-    let mut sources = compared.bed.state.auth_sources().subscribe();
+    let mut sources = compared.proxy.state.auth_sources().subscribe();
     let mut seen = BTreeSet::new();
     for seed in 0..120 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);

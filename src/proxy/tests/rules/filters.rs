@@ -9,8 +9,10 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, Setup, closed_port, field, ok, status, with_runtime as run};
 use crate::tests::downstream::http2::{ask, connect, get};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, field, ok, status, with_runtime as run,
+};
 
 /// A rule with these filters for a target at this address.
 fn rule(filters: Value, target: SocketAddr) -> Rule {
@@ -19,8 +21,8 @@ fn rule(filters: Value, target: SocketAddr) -> Rule {
 }
 
 /// A request with these lines behind its Host.
-fn request(bed: &Bed, line: &str, more: &str) -> String {
-    bed.raw(&format!("{line} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{more}\r\n"))
+fn request(proxy: &TestProxy, line: &str, more: &str) -> String {
+    proxy.raw(&format!("{line} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{more}\r\n"))
 }
 
 fn body(answer: &str) -> &str {
@@ -41,7 +43,7 @@ fn only_those_who_are_let_in_reach_the_target() {
     } }]);
     let trusted_proxies = vec![Network::parse("127.0.0.1").unwrap()];
     let setup = Setup { trusted_proxies, ..Setup::default() };
-    let bed = Bed::set_up(rule(filters, origin.address), setup);
+    let proxy = TestProxy::set_up(rule(filters, origin.address), setup);
     for (path, from, agent, expected) in [
         ("/", "10.1.2.3", "curl", 200),
         ("/", "10.1.2.3", "SomeBot/1", 403),
@@ -49,7 +51,7 @@ fn only_those_who_are_let_in_reach_the_target() {
         ("/healthz", "203.0.113.9", "curl", 200),
     ] {
         let more = format!("x-forwarded-for: {from}\r\nuser-agent: {agent}\r\n");
-        let answer = request(&bed, &format!("GET {path}"), &more);
+        let answer = request(&proxy, &format!("GET {path}"), &more);
         assert_eq!(status(&answer), expected, "{path} {from} {agent}: {answer}");
         assert_eq!(expected == 200, origin.soon().is_ok(), "{path} {from} {agent}");
     }
@@ -60,11 +62,11 @@ fn a_connection_may_be_closed_without_a_response() {
     let origin = Origin::start(ok);
     let deny = json!([{ "path": { "prefix": "/.git" } }]);
     let filters = json!([{ "access": { "deny": deny, "close": true } }]);
-    let bed = Bed::start(rule(filters, origin.address));
-    assert_eq!(request(&bed, "GET /.git/config", ""), "");
-    assert_eq!(status(&request(&bed, "GET /", "")), 200);
+    let proxy = TestProxy::start(rule(filters, origin.address));
+    assert_eq!(request(&proxy, "GET /.git/config", ""), "");
+    assert_eq!(status(&request(&proxy, "GET /", "")), 200);
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let error = ask(&sender, get("http://shop/.git/config")).await.unwrap_err();
         assert_eq!(error.reason(), Some(h2::Reason::CANCEL));
         assert_eq!(ask(&sender, get("http://shop/")).await.unwrap().status(), 200);
@@ -83,11 +85,14 @@ fn a_preflight_is_answered_and_every_response_has_the_headers() {
         "filters": [cors],
         "targets": [{ "url": format!("http://{}", origin.address) }],
     });
-    let mut bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+    let mut proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
     let page = "origin: https://www.shop.example\r\n";
     let preflight = format!("{page}access-control-request-method: GET\r\n");
-    let answer =
-        request(&bed, "OPTIONS /", &format!("{preflight}access-control-request-headers: x-a\r\n"));
+    let answer = request(
+        &proxy,
+        "OPTIONS /",
+        &format!("{preflight}access-control-request-headers: x-a\r\n"),
+    );
     assert_eq!(status(&answer), 204, "{answer}");
     for (name, value) in [
         ("access-control-allow-origin", "https://www.shop.example"),
@@ -101,17 +106,17 @@ fn a_preflight_is_answered_and_every_response_has_the_headers() {
     }
     assert!(origin.is_left_alone());
     let of_post = preflight.replace("GET", "POST");
-    assert_eq!(status(&request(&bed, "OPTIONS /", &of_post)), 404, "no rule takes a POST");
+    assert_eq!(status(&request(&proxy, "OPTIONS /", &of_post)), 404, "no rule takes a POST");
 
-    let answer = request(&bed, "GET /", page);
+    let answer = request(&proxy, "GET /", page);
     assert_eq!(field(&answer, "access-control-expose-headers"), Some("x-total"), "{answer}");
-    let answer = request(&bed, "GET /", "origin: https://evil.example\r\n");
+    let answer = request(&proxy, "GET /", "origin: https://evil.example\r\n");
     assert_eq!((status(&answer), field(&answer, "vary")), (200, Some("origin")));
     assert_eq!(field(&answer, "access-control-allow-origin"), None, "{answer}");
 
     data["targets"][0]["url"] = json!(format!("http://{}", closed_port()));
-    assert!(bed.put("one", rule_data_from_json("one", &data).unwrap().rule).is_empty());
-    let answer = request(&bed, "GET /", page);
+    assert!(proxy.put("one", rule_data_from_json("one", &data).unwrap().rule).is_empty());
+    let answer = request(&proxy, "GET /", page);
     assert_eq!(status(&answer), 502, "{answer}");
     let allowed = field(&answer, "access-control-allow-origin");
     assert_eq!(allowed, Some("https://www.shop.example"), "or the page does not learn of the 502");
@@ -125,19 +130,19 @@ fn own_pages_stand_in_place_of_errors() {
     ]);
     let filters = json!([{ "errors": { "pages": pages } }]);
     let origin = Origin::start(missing);
-    let mut bed = Bed::start(rule(filters.clone(), origin.address));
-    let answer = request(&bed, "GET /", "x-request-id: 7\r\n");
+    let mut proxy = TestProxy::start(rule(filters.clone(), origin.address));
+    let answer = request(&proxy, "GET /", "x-request-id: 7\r\n");
     assert_eq!((status(&answer), body(&answer)), (404, "<p>404 7"), "{answer}");
     assert_eq!(field(&answer, "content-type"), Some("text/html; charset=utf-8"));
     assert_eq!(field(&answer, "etag"), None, "that was another body's");
-    let answer = request(&bed, "HEAD /", "x-request-id: 7\r\n");
+    let answer = request(&proxy, "HEAD /", "x-request-id: 7\r\n");
     assert_eq!((field(&answer, "content-length"), body(&answer)), (Some("8"), ""), "{answer}");
-    let answer = request(&bed, "GET /", "x-request-id: 7\r\naccept: application/json\r\n");
+    let answer = request(&proxy, "GET /", "x-request-id: 7\r\naccept: application/json\r\n");
     let shown: Value = serde_json::from_str(body(&answer)).unwrap();
     assert_eq!((&shown["status"], &shown["requestId"]), (&json!(404), &json!("7")));
 
-    assert!(bed.put("one", rule(filters, closed_port())).is_empty());
-    let answer = request(&bed, "GET /", "");
+    assert!(proxy.put("one", rule(filters, closed_port())).is_empty());
+    let answer = request(&proxy, "GET /", "");
     assert_eq!((status(&answer), body(&answer)), (502, "<p>soon"), "{answer}");
     assert!(field(&answer, "proxy-status").is_some(), "{answer}");
 }
@@ -154,20 +159,20 @@ fn an_error_page_is_not_cached_longer_than_the_error() {
     let pages = json!([{ "statuses": ["404", "502"], "html": "<p>sorry", "replaceTargets": true }]);
     let filters = json!([{ "errors": { "pages": pages } }]);
     let origin = Origin::start(missing_with_directive);
-    let mut bed = Bed::start(rule(filters.clone(), origin.address));
+    let mut proxy = TestProxy::start(rule(filters.clone(), origin.address));
     for directive in ["no-store", "private", "max-age=5"] {
-        let answer = request(&bed, &format!("GET /{directive}"), "");
+        let answer = request(&proxy, &format!("GET /{directive}"), "");
         assert_eq!(body(&answer), "<p>sorry");
         assert_eq!(field(&answer, "cache-control"), Some(directive), "{answer}");
         assert_eq!(field(&answer, "vary"), Some("accept"), "other clients get JSON");
     }
 
-    assert!(bed.put("one", rule(filters, closed_port())).is_empty());
+    assert!(proxy.put("one", rule(filters, closed_port())).is_empty());
     for (directive, is_kept) in [("private, No-Store", true), ("max-age=3600", false)] {
         let set = json!([{ "name": "cache-control", "value": directive }]);
         let site = json!({ "site": {}, "filters": [{ "responseHeaders": { "set": set } }] });
-        assert!(bed.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty());
-        let answer = request(&bed, "GET /", "");
+        assert!(proxy.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty());
+        let answer = request(&proxy, "GET /", "");
         assert_eq!((status(&answer), body(&answer)), (502, "<p>sorry"));
         assert_eq!(field(&answer, "cache-control"), is_kept.then_some(directive), "{answer}");
     }
@@ -185,11 +190,11 @@ fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
         { "rewrite": { "path": "/index.html" }, "when": below("/app") },
         { "redirect": { "path": "/new" }, "when": below("/old") },
     ]);
-    let bed = Bed::start(rule(filters, origin.address));
+    let proxy = TestProxy::start(rule(filters, origin.address));
     for (path, age, seen) in
         [("/a", 1, "GET /a "), ("/img/a", 9, "GET /img/a "), ("/app/x", 1, "GET /index.html ")]
     {
-        let answer = request(&bed, &format!("GET {path}"), "");
+        let answer = request(&proxy, &format!("GET {path}"), "");
         assert_eq!(field(&answer, "cache-control"), Some(&*format!("max-age={age}")), "{answer}");
         assert_eq!(field(&answer, "x-content-type-options"), Some("nosniff"), "{answer}");
         assert_eq!(field(&answer, "strict-transport-security"), None, "in clear text");
@@ -197,7 +202,7 @@ fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
         assert!(head.starts_with(seen), "{head}");
         assert_eq!(field(&head, "x-img").is_some(), path.starts_with("/img"), "{head}");
     }
-    let answer = request(&bed, "GET /old/x", "");
+    let answer = request(&proxy, "GET /old/x", "");
     assert_eq!(field(&answer, "location"), Some("http://shop/new"), "{answer}");
 }
 
@@ -217,11 +222,11 @@ fn map_paths_leaves_an_absolute_url_that_another_rule_takes_by_its_path() {
         "targets": [{ "url": format!("http://{}", origin.address) }],
     });
     let page = |path: Value| at(json!({ "path": path }), json!({ "respond": {} }));
-    let mut bed = Bed::start(at(json!({ "path": { "prefix": "/wiki" } }), wiki));
-    bed.put("sso", page(json!({ "prefix": "/sso" })));
-    bed.put("exit", page(json!({ "exact": "/exit" })));
+    let mut proxy = TestProxy::start(at(json!({ "path": { "prefix": "/wiki" } }), wiki));
+    proxy.put("sso", page(json!({ "prefix": "/sso" })));
+    proxy.put("exit", page(json!({ "exact": "/exit" })));
     for catch_all in [json!({ "prefix": "/" }), json!({ "regex": "/.+" })] {
-        bed.put("rest", page(catch_all));
+        proxy.put("rest", page(catch_all));
         for (sent, expected) in [
             ("http://shop/sso/login", "http://shop/sso/login"),
             ("http://shop/%65xit?to=a#b", "http://shop/%65xit?to=a#b"),
@@ -230,7 +235,7 @@ fn map_paths_leaves_an_absolute_url_that_another_rule_takes_by_its_path() {
             ("/sso/login", "/wiki/sso/login"),
             (&format!("http://{}/sso", origin.address), "http://shop/wiki/sso"),
         ] {
-            let response = request(&bed, "GET /wiki/page", &format!("x-to: {sent}\r\n"));
+            let response = request(&proxy, "GET /wiki/page", &format!("x-to: {sent}\r\n"));
             assert_eq!(field(&response, "location"), Some(expected));
         }
     }

@@ -5,13 +5,14 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, closed_port, echo, eventually, field, ok, read_until, silent, status,
-};
 use crate::tests::downstream::passthrough::rule;
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, closed_port, echo, eventually, field, ok, read_until, silent,
+    status,
+};
 
 /// A rule that mirrors with these settings to the rule `copy`, which refuses all clients.
-fn bed(origin: &Origin, mut mirror: Value, receiver: SocketAddr) -> Bed {
+fn proxy(origin: &Origin, mut mirror: Value, receiver: SocketAddr) -> TestProxy {
     mirror["rule"] = json!("copy");
     let filters = json!([
         { "access": { "deny": [{ "path": { "prefix": "/admin" } }] } },
@@ -20,7 +21,7 @@ fn bed(origin: &Origin, mut mirror: Value, receiver: SocketAddr) -> Bed {
         { "mirror": mirror },
     ]);
     let targets = [format!("http://{}", origin.address)];
-    let mut bed = Bed::start(rule(&json!({ "filters": filters, "targets": targets })));
+    let mut proxy = TestProxy::start(rule(&json!({ "filters": filters, "targets": targets })));
     let copy = json!({
         "match": { "hosts": ["copy.invalid"] },
         "filters": [
@@ -29,18 +30,18 @@ fn bed(origin: &Origin, mut mirror: Value, receiver: SocketAddr) -> Bed {
         ],
         "targets": [format!("http://{receiver}")],
     });
-    assert!(bed.put("copy", rule(&copy)).is_empty());
-    bed
+    assert!(proxy.put("copy", rule(&copy)).is_empty());
+    proxy
 }
 
-fn count(bed: &Bed, result: &str) -> u64 {
+fn count(proxy: &TestProxy, result: &str) -> u64 {
     let name = format!("tradewind_mirrored_requests_total{{rule=\"copy\",result=\"{result}\"}} ");
-    bed.shown().lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).unwrap_or(0)
+    proxy.shown().lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).unwrap_or(0)
 }
 
-fn post(bed: &Bed, path: &str, body: &str) -> String {
+fn post(proxy: &TestProxy, path: &str, body: &str) -> String {
     let fields = format!("host: a\r\nx-user: me\r\ncontent-length: {}", body.len());
-    bed.raw(&format!("POST {path} HTTP/1.1\r\n{fields}\r\nconnection: close\r\n\r\n{body}"))
+    proxy.raw(&format!("POST {path} HTTP/1.1\r\n{fields}\r\nconnection: close\r\n\r\n{body}"))
 }
 
 fn accept(listener: &TcpListener) -> TcpStream {
@@ -53,10 +54,13 @@ fn the_copy_is_the_request_that_the_target_gets_and_is_counted_apart() {
     // The original of the larger body would be spliced without a mirror.
     for size in [10, 900_000] {
         let (origin, receiver) = (Origin::start(echo), TcpListener::bind("127.0.0.1:0").unwrap());
-        let bed = bed(&origin, json!({}), receiver.local_addr().unwrap());
-        assert_eq!(status(&post(&bed, "/admin", "secret")), 403);
+        let proxy = proxy(&origin, json!({}), receiver.local_addr().unwrap());
+        assert_eq!(status(&post(&proxy, "/admin", "secret")), 403);
         let body = "0123456789".repeat(size / 10);
-        assert!(post(&bed, "/a?b", &body).ends_with(&body), "the mirror has not read anything yet");
+        assert!(
+            post(&proxy, "/a?b", &body).ends_with(&body),
+            "the mirror has not read anything yet"
+        );
 
         let mut stream = accept(&receiver);
         let (head, original) = (read_until(&mut stream, "\r\n\r\n").unwrap(), origin.next().1);
@@ -69,33 +73,33 @@ fn the_copy_is_the_request_that_the_target_gets_and_is_counted_apart() {
         stream.read_exact(&mut copied).unwrap();
         assert!(copied == body.as_bytes());
         stream.write_all(b"HTTP/1.1 500 Bad\r\ncontent-length: 0\r\n\r\n").unwrap();
-        eventually("the copy is counted", || count(&bed, "failed") == 1);
-        assert!(!bed.shown().contains("tradewind_requests_total{rule=\"copy\""));
+        eventually("the copy is counted", || count(&proxy, "failed") == 1);
+        assert!(!proxy.shown().contains("tradewind_requests_total{rule=\"copy\""));
     }
 }
 
 #[test]
 fn a_hanging_mirror_gets_a_limited_number_of_copies_and_delays_nothing() {
     let (origin, receiver) = (Origin::start(ok), Origin::start(silent));
-    let mut bed = bed(&origin, json!({}), receiver.address);
+    let mut proxy = proxy(&origin, json!({}), receiver.address);
     let limited = json!({
         "match": { "hosts": ["copy.invalid"] },
         "limits": { "maxInFlight": 3 },
         "targets": [format!("http://{}", receiver.address)],
     });
-    bed.put("copy", rule(&limited));
-    (0..10).for_each(|_| assert_eq!(status(&bed.get()), 200));
-    assert_eq!(count(&bed, "busy"), 7);
+    proxy.put("copy", rule(&limited));
+    (0..10).for_each(|_| assert_eq!(status(&proxy.get()), 200));
+    assert_eq!(count(&proxy, "busy"), 7);
 }
 
 #[test]
 fn a_dead_or_missing_mirror_fails_nothing() {
     let origin = Origin::start(ok);
-    let mut bed = bed(&origin, json!({}), closed_port());
-    assert_eq!(status(&bed.get()), 200);
-    eventually("the copy has failed", || count(&bed, "unanswered") == 1);
-    bed.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
-    assert_eq!((status(&bed.get()), count(&bed, "no_rule")), (200, 1));
+    let mut proxy = proxy(&origin, json!({}), closed_port());
+    assert_eq!(status(&proxy.get()), 200);
+    eventually("the copy has failed", || count(&proxy, "unanswered") == 1);
+    proxy.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
+    assert_eq!((status(&proxy.get()), count(&proxy, "no_rule")), (200, 1));
 }
 
 #[test]
@@ -104,19 +108,19 @@ fn a_body_is_copied_whole_or_not_at_all() {
         read_until(stream, "0\r\n\r\n").is_some() && ok(head, stream)
     };
     let (origin, receiver) = (Origin::start(read_chunks), Origin::start(echo));
-    let bed = bed(&origin, json!({ "maxBody": "1KiB" }), receiver.address);
+    let proxy = proxy(&origin, json!({ "maxBody": "1KiB" }), receiver.address);
     let begun = |size: usize| {
         let fields = "host: a\r\ntransfer-encoding: chunked\r\nconnection: close";
         format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n{size:x}\r\n{}\r\n", "x".repeat(size))
     };
-    let mut leaving = bed.client();
+    let mut leaving = proxy.client();
     leaving.write_all(begun(5).as_bytes()).unwrap();
     origin.next();
     drop(leaving);
     for size in [1_025, 1_024] {
-        assert_eq!(status(&bed.raw(&(begun(size) + "0\r\n\r\n"))), 200);
+        assert_eq!(status(&proxy.raw(&(begun(size) + "0\r\n\r\n"))), 200);
     }
-    eventually("all are counted", || count(&bed, "body") == 2 && count(&bed, "good") == 1);
+    eventually("all are counted", || count(&proxy, "body") == 2 && count(&proxy, "good") == 1);
     assert_eq!(field(&receiver.next().1, "content-length"), Some("1024"));
     assert!(receiver.is_left_alone());
 }
@@ -124,28 +128,28 @@ fn a_body_is_copied_whole_or_not_at_all() {
 #[test]
 fn a_share_of_the_requests_is_copied_without_their_bodies() {
     let (origin, receiver) = (Origin::start(echo), Origin::start(ok));
-    let mut bed = bed(&origin, json!({ "percent": "50%", "omitBody": true }), receiver.address);
-    (0..40).for_each(|_| assert!(post(&bed, "/", "body").ends_with("body")));
+    let mut proxy = proxy(&origin, json!({ "percent": "50%", "omitBody": true }), receiver.address);
+    (0..40).for_each(|_| assert!(post(&proxy, "/", "body").ends_with("body")));
     assert_eq!(field(&receiver.next().1, "content-length"), Some("0"));
     // Without a receiver, each copy is counted before its original is answered.
-    bed.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
-    (0..100).for_each(|_| drop(bed.get()));
-    assert!((20..80).contains(&count(&bed, "no_rule")));
+    proxy.put("copy", rule(&json!({ "match": { "hosts": ["copy.invalid"] }, "respond": {} })));
+    (0..100).for_each(|_| drop(proxy.get()));
+    assert!((20..80).contains(&count(&proxy, "no_rule")));
 }
 
 #[test]
 fn a_rule_never_mirrors_to_itself() {
     let origin = Origin::start(echo);
-    let mut bed = bed(&origin, json!({}), origin.address);
+    let mut proxy = proxy(&origin, json!({}), origin.address);
     let copy = json!({
         "match": { "hosts": ["a"] },
         "filters": [{ "mirror": { "rule": "copy" } }],
         "targets": [format!("http://{}", origin.address)],
     });
-    assert!(bed.put("copy", rule(&copy)).is_empty());
+    assert!(proxy.put("copy", rule(&copy)).is_empty());
     for path in ["/first", "/second"] {
-        assert_eq!(status(&post(&bed, path, "order")), 200);
+        assert_eq!(status(&post(&proxy, path, "order")), 200);
         assert!(origin.next().1.contains(path));
     }
-    assert!(!bed.shown().contains("tradewind_mirrored_requests_total{"));
+    assert!(!proxy.shown().contains("tradewind_mirrored_requests_total{"));
 }

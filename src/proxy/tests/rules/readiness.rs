@@ -18,12 +18,12 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use crate::exchange::bounds::Bounds;
 use crate::routes::readiness::ReadinessWatch;
 use crate::routes::table::RouteChange;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, ok, read_all,
-    read_until, status, with_runtime,
-};
 use crate::tests::downstream::tls::Wardrobe;
 use crate::tests::downstream::{http2, http3};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, ok, read_all,
+    read_until, status, with_runtime,
+};
 use crate::upstream::relays::Relaying;
 
 fn rule(data: &Value) -> Rule {
@@ -36,40 +36,40 @@ fn ready(rules: &[&str]) -> Rule {
     )
 }
 
-fn put_drain(bed: &mut Bed, region: &str) {
+fn put_drain(proxy: &mut TestProxy, region: &str) {
     let id = format!("tradewind.drain.{region}");
     let drain = rule_data_from_json(&id, &json!({ "drain": { "region": region } })).unwrap();
-    assert!(bed.put(&id, drain.rule).is_empty());
+    assert!(proxy.put(&id, drain.rule).is_empty());
 }
 
-fn remove(bed: &mut Bed, id: &str) {
+fn remove(proxy: &mut TestProxy, id: &str) {
     let id = RuleId::parse(id).unwrap();
-    bed.state.apply(vec![RouteChange { id, version: None, rule: None, created: WallTime(0) }]);
-    bed.state.publish();
+    proxy.state.apply(vec![RouteChange { id, version: None, rule: None, created: WallTime(0) }]);
+    proxy.state.publish();
 }
 
-fn get(bed: &Bed, host: &str, path: &str) -> String {
-    bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
+fn get(proxy: &TestProxy, host: &str, path: &str) -> String {
+    proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
 }
 
-/// The status and the word with which the bed answers a check.
-fn check(bed: &Bed) -> (u16, String) {
-    let answer = get(bed, "shop.example", "/ready");
+/// The status and the word with which the proxy answers a check.
+fn check(proxy: &TestProxy) -> (u16, String) {
+    let answer = get(proxy, "shop.example", "/ready");
     (status(&answer), answer.split("\r\n\r\n").nth(1).unwrap_or_default().trim().to_owned())
 }
 
-fn update(bed: &Bed, watch: &mut ReadinessWatch, now: Moment) {
-    let routes = bed.state.published().load_full();
+fn update(proxy: &TestProxy, watch: &mut ReadinessWatch, now: Moment) {
+    let routes = proxy.state.published().load_full();
     watch.update(&routes.readiness, &routes, now);
 }
 
 /// Makes the node drain, and lets its `ready` rule report that if it is to have one.
-fn drain_node(bed: &mut Bed, has_ready_rule: bool) {
+fn drain_node(proxy: &mut TestProxy, has_ready_rule: bool) {
     if has_ready_rule {
-        bed.put("ready", ready(&[]));
+        proxy.put("ready", ready(&[]));
     }
-    bed.state.published().load().readiness.set_node_check(|| Some(NotReadyCause::Draining));
-    update(bed, &mut ReadinessWatch::default(), bed.clock.now());
+    proxy.state.published().load().readiness.set_node_check(|| Some(NotReadyCause::Draining));
+    update(proxy, &mut ReadinessWatch::default(), proxy.clock.now());
 }
 
 fn ending_at_once() -> Bounds {
@@ -78,7 +78,7 @@ fn ending_at_once() -> Bounds {
 
 #[test]
 fn checkers_get_an_answer_without_host_and_leave_no_trace() {
-    let bed = Bed::start(ready(&[]));
+    let proxy = TestProxy::start(ready(&[]));
     for (request, body) in [
         ("GET /ready HTTP/1.0\r\n\r\n", "ready\n"),
         ("OPTIONS /ready HTTP/1.0\r\n\r\n", "ready\n"),
@@ -86,21 +86,22 @@ fn checkers_get_an_answer_without_host_and_leave_no_trace() {
         ("HEAD /ready HTTP/1.0\r\n\r\n", ""),
         ("GET /%72eady?a=b HTTP/1.1\r\nhost: 10.0.0.1:80\r\nconnection: close\r\n\r\n", "ready\n"),
     ] {
-        let answer = bed.raw(request);
+        let answer = proxy.raw(request);
         assert_eq!((status(&answer), field(&answer, "cache-control")), (200, Some("no-store")));
         assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{answer}");
     }
-    assert_eq!(bed.metrics.answered(), 0);
-    assert_eq!(status(&get(&bed, "a", "/other")), 404, "a path of the same length");
-    assert_eq!(bed.metrics.answered(), 1);
+    assert_eq!(proxy.metrics.answered(), 0);
+    assert_eq!(status(&get(&proxy, "a", "/other")), 404, "a path of the same length");
+    assert_eq!(proxy.metrics.answered(), 1);
 }
 
 #[test]
 fn of_the_other_rules_and_sites_of_a_host_only_access_applies() {
     let hosts = json!({ "hosts": ["shop.example"] });
-    let mut bed = Bed::start(rule(&json!({ "match": hosts, "respond": { "status": 404 } })));
-    bed.put("ready", ready(&[]));
-    assert_eq!(check(&bed), (200, "ready".into()), "before a rule for the exact host");
+    let mut proxy =
+        TestProxy::start(rule(&json!({ "match": hosts, "respond": { "status": 404 } })));
+    proxy.put("ready", ready(&[]));
+    assert_eq!(check(&proxy), (200, "ready".into()), "before a rule for the exact host");
     let cached = json!({ "set": [{ "name": "cache-control", "value": "max-age=60" }] });
     for filter in [
         json!({ "redirect": { "scheme": "https" } }),
@@ -108,43 +109,43 @@ fn of_the_other_rules_and_sites_of_a_host_only_access_applies() {
         json!({ "rateLimit": { "rate": "1/h", "burst": 1 } }),
         json!({ "responseHeaders": cached }),
     ] {
-        bed.put("site", rule(&json!({ "match": hosts, "site": {}, "filters": [filter] })));
+        proxy.put("site", rule(&json!({ "match": hosts, "site": {}, "filters": [filter] })));
         for _ in 0..3 {
-            let answer = get(&bed, "shop.example", "/ready");
+            let answer = get(&proxy, "shop.example", "/ready");
             let seen = (status(&answer), field(&answer, "cache-control"));
             assert_eq!(seen, (200, Some("no-store")), "{filter}");
         }
     }
-    bed.put("closed", rule(&json!({ "match": hosts, "maintenance": {} })));
-    assert_eq!((check(&bed).0, status(&get(&bed, "shop.example", "/"))), (200, 503));
+    proxy.put("closed", rule(&json!({ "match": hosts, "maintenance": {} })));
+    assert_eq!((check(&proxy).0, status(&get(&proxy, "shop.example", "/"))), (200, 503));
     let deny = json!({ "access": { "deny": [{ "clientAddress": ["127.0.0.0/8"] }] } });
-    bed.put("site", rule(&json!({ "match": hosts, "site": {}, "filters": [deny] })));
-    assert_eq!(check(&bed).0, 403);
-    remove(&mut bed, "ready");
-    assert_eq!(check(&bed).0, 503, "maintenance takes the path again");
+    proxy.put("site", rule(&json!({ "match": hosts, "site": {}, "filters": [deny] })));
+    assert_eq!(check(&proxy).0, 403);
+    remove(&mut proxy, "ready");
+    assert_eq!(check(&proxy).0, 503, "maintenance takes the path again");
 }
 
 #[test]
 fn a_node_that_sheds_load_stays_ready() {
     let setup = Setup::default();
     setup.shedding.memory_is_short(true);
-    let bed = Bed::set_up(ready(&[]), setup);
-    assert_eq!(check(&bed), (200, "ready".into()));
-    assert_eq!(status(&get(&bed, "a", "/other")), 503);
-    assert_eq!(bed.metrics.shed.load(Relaxed), 1);
+    let proxy = TestProxy::set_up(ready(&[]), setup);
+    assert_eq!(check(&proxy), (200, "ready".into()));
+    assert_eq!(status(&get(&proxy, "a", "/other")), 503);
+    assert_eq!(proxy.metrics.shed.load(Relaxed), 1);
 }
 
 #[test]
 fn a_check_is_never_misdirected() {
     let wardrobe = Wardrobe::new();
     let certificates = Some(wardrobe.certificates.clone());
-    let bed = Bed::set_up(ready(&[]), Setup { certificates, ..Setup::default() });
+    let proxy = TestProxy::set_up(ready(&[]), Setup { certificates, ..Setup::default() });
     let mut config = (*wardrobe.client(&[])).clone();
     config.enable_sni = false;
     for (path, expected) in [("/ready", 200), ("/other", 421)] {
         let name = "first.example".try_into().unwrap();
         let connection = ClientConnection::new(Arc::new(config.clone()), name).unwrap();
-        let mut stream = StreamOwned::new(connection, bed.client());
+        let mut stream = StreamOwned::new(connection, proxy.client());
         write!(stream, "GET {path} HTTP/1.1\r\nhost: blog.example\r\n\r\n").unwrap();
         assert_eq!(status(&read_until(&mut stream, "\r\n\r\n").unwrap()), expected);
     }
@@ -154,13 +155,13 @@ fn a_check_is_never_misdirected() {
 fn readiness_follows_the_health_checks_of_the_named_rules() {
     let target = |weight| json!({ "url": format!("http://{}", closed_port()), "weight": weight });
     let health = json!({ "active": { "tcp": true } });
-    let mut bed = Bed::start(ready(&["shop", "absent", "unchecked"]));
-    bed.put("unchecked", forward(&[closed_port()]));
-    bed.put(
+    let mut proxy = TestProxy::start(ready(&["shop", "absent", "unchecked"]));
+    proxy.put("unchecked", forward(&[closed_port()]));
+    proxy.put(
         "shop",
         rule(&json!({ "targets": [target(1), target(1), target(0)], "health": health })),
     );
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let upstreams = &routes.route(&RuleId::parse("shop").unwrap()).unwrap().payload.upstreams;
     let mut watch = ReadinessWatch::default();
     for (second, healthy, word) in [
@@ -180,13 +181,13 @@ fn readiness_follows_the_health_checks_of_the_named_rules() {
             check.record(healthy);
             check.record(healthy);
         }
-        update(&bed, &mut watch, Moment::START + Duration::from_secs(second));
-        assert_eq!(check(&bed).1, word, "after {second} s");
+        update(&proxy, &mut watch, Moment::START + Duration::from_secs(second));
+        assert_eq!(check(&proxy).1, word, "after {second} s");
     }
     assert_eq!(routes.readiness.draining_since(), None, "only a drain ends connections");
-    remove(&mut bed, "shop");
-    update(&bed, &mut watch, Moment::START + Duration::from_secs(56));
-    assert_eq!(check(&bed).0, 200, "a deleted rule fails nothing");
+    remove(&mut proxy, "shop");
+    update(&proxy, &mut watch, Moment::START + Duration::from_secs(56));
+    assert_eq!(check(&proxy).0, 200, "a deleted rule fails nothing");
 }
 
 #[test]
@@ -196,20 +197,21 @@ fn a_rule_without_a_result_fails_only_a_node_that_has_just_started() {
         rule(&json!({ "targets": [target], "health": { "active": { "tcp": true } } }))
     };
     for (has_started, word) in [(true, "no_target"), (false, "ready")] {
-        let (mut bed, mut watch) = (Bed::start(ready(&["shop", "blog"])), Default::default());
-        bed.put("shop", checked());
-        let routes = bed.state.published().load_full();
+        let (mut proxy, mut watch) =
+            (TestProxy::start(ready(&["shop", "blog"])), Default::default());
+        proxy.put("shop", checked());
+        let routes = proxy.state.published().load_full();
         if has_started {
             routes.readiness.set_starting();
         }
-        assert_eq!(check(&bed).1, word, "before the first update");
-        update(&bed, &mut watch, Moment::START);
-        assert_eq!(check(&bed).1, word);
+        assert_eq!(check(&proxy).1, word, "before the first update");
+        update(&proxy, &mut watch, Moment::START);
+        assert_eq!(check(&proxy).1, word);
         let shop = routes.route(&RuleId::parse("shop").unwrap()).unwrap();
         shop.payload.upstreams[0].check.as_ref().unwrap().record(true);
-        bed.put("blog", checked());
-        update(&bed, &mut watch, Moment::START);
-        assert_eq!(check(&bed).1, "ready", "shop is usable, and blog came after the start");
+        proxy.put("blog", checked());
+        update(&proxy, &mut watch, Moment::START);
+        assert_eq!(check(&proxy).1, "ready", "shop is usable, and blog came after the start");
     }
 }
 
@@ -226,20 +228,21 @@ fn the_drain_of_its_own_region_fails_a_node_and_ends_its_connections() {
     let origin = Origin::start(ok);
     let relaying = Relaying { region: "SIN".into(), ..Relaying::default() };
     let setup = Setup { relaying, bounds: ending_at_once(), ..Setup::default() };
-    let (mut bed, mut watch) = (Bed::set_up(forward(&[origin.address]), setup), Default::default());
-    bed.put("ready", ready(&[]));
-    let mut client = bed.client();
-    put_drain(&mut bed, "fra");
-    update(&bed, &mut watch, bed.clock.now());
-    assert!(check(&bed).0 == 200 && !is_ended(&mut client));
-    put_drain(&mut bed, "sin");
-    assert_eq!(check(&bed), (503, "drained".into()));
-    update(&bed, &mut watch, bed.clock.now());
+    let (mut proxy, mut watch) =
+        (TestProxy::set_up(forward(&[origin.address]), setup), Default::default());
+    proxy.put("ready", ready(&[]));
+    let mut client = proxy.client();
+    put_drain(&mut proxy, "fra");
+    update(&proxy, &mut watch, proxy.clock.now());
+    assert!(check(&proxy).0 == 200 && !is_ended(&mut client));
+    put_drain(&mut proxy, "sin");
+    assert_eq!(check(&proxy), (503, "drained".into()));
+    update(&proxy, &mut watch, proxy.clock.now());
     assert!(is_ended(&mut client));
     assert_eq!(read_all(&mut client), "");
-    remove(&mut bed, "tradewind.drain.sin");
-    update(&bed, &mut watch, bed.clock.now());
-    assert!(check(&bed).0 == 200 && !is_ended(&mut bed.client()));
+    remove(&mut proxy, "tradewind.drain.sin");
+    update(&proxy, &mut watch, proxy.clock.now());
+    assert!(check(&proxy).0 == 200 && !is_ended(&mut proxy.client()));
 }
 
 #[test]
@@ -249,9 +252,9 @@ fn a_connection_is_kept_before_its_moment_and_without_a_ready_rule() {
     for (bounds, has_ready_rule, expected) in
         [(ending_at_once(), true, true), (ending_at_once(), false, false), (never, true, false)]
     {
-        let mut bed = Bed::within(forward(&[origin.address]), bounds);
-        drain_node(&mut bed, has_ready_rule);
-        assert_eq!(is_ended(&mut bed.client()), expected);
+        let mut proxy = TestProxy::within(forward(&[origin.address]), bounds);
+        drain_node(&mut proxy, has_ready_rule);
+        assert_eq!(is_ended(&mut proxy.client()), expected);
     }
 }
 
@@ -276,11 +279,11 @@ fn end_stream(origin: &Origin) {
 #[test]
 fn a_busy_http2_connection_gets_goaway_and_its_stream_stays() {
     let origin = Origin::start(streaming::<0>);
-    let mut bed = Bed::within(forward(&[origin.address]), ending_at_once());
+    let mut proxy = TestProxy::within(forward(&[origin.address]), ending_at_once());
     with_runtime(async {
-        let sender = http2::connect(&bed, &h2::client::Builder::new()).await;
+        let sender = http2::connect(&proxy, &h2::client::Builder::new()).await;
         let stream = http2::ask(&sender, http2::get("http://a/stream")).await.unwrap();
-        drain_node(&mut bed, true);
+        drain_node(&mut proxy, true);
         let until_refused = async {
             loop {
                 match http2::ask(&sender, http2::get("http://a/")).await {
@@ -301,15 +304,15 @@ fn a_busy_http2_connection_gets_goaway_and_its_stream_stays() {
 #[test]
 fn a_busy_http3_connection_gets_goaway_and_its_stream_stays() {
     let (origin, wardrobe) = (Origin::start(streaming::<1>), Wardrobe::new());
-    let mut bed = http3::bed_within(&origin, &wardrobe, 1, ending_at_once());
+    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, ending_at_once());
     with_runtime(async {
-        let client = http3::Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let stream = client.ask(http3::get("https://shop.example/stream"), b"");
         let drain = async {
             while origin.soon().is_err() {
                 tokio::task::yield_now().await;
             }
-            drain_node(&mut bed, true);
+            drain_node(&mut proxy, true);
             let error = loop {
                 match client.ask(http3::get("https://shop.example/"), b"").await {
                     Ok((_, body, _)) => assert_eq!(body, b"ok"),

@@ -6,29 +6,29 @@ use tradewind_model::network::Network;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::phases::explain;
-use crate::tests::bed::{Bed, Setup, field, status};
+use crate::tests::test_proxy::{Setup, TestProxy, field, status};
 
 /// A proxy with this redirect, `one`, and a rule behind it, `rest`, that answers everything. Its
 /// clients say themselves which scheme they use.
-fn bed(one: &Value) -> Bed {
+fn proxy(one: &Value) -> TestProxy {
     let rule = |data: &Value| rule_data_from_json("one", data).unwrap().rule;
     let trusted_proxies = vec![Network::parse("127.0.0.1").unwrap()];
-    let mut bed = Bed::set_up(rule(one), Setup { trusted_proxies, ..Setup::default() });
-    assert!(bed.put("rest", rule(&json!({ "respond": { "body": "here" } }))).is_empty());
-    bed
+    let mut proxy = TestProxy::set_up(rule(one), Setup { trusted_proxies, ..Setup::default() });
+    assert!(proxy.put("rest", rule(&json!({ "respond": { "body": "here" } }))).is_empty());
+    proxy
 }
 
 /// Where a request for this URL is sent; none where the rule behind answers it. What is explained
 /// is the same.
-fn led(bed: &Bed, url: &str) -> Option<String> {
+fn led(proxy: &TestProxy, url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://").unwrap();
     let (host, path) = rest.split_at(rest.find('/').unwrap());
-    let answer = bed.raw(&format!(
+    let answer = proxy.raw(&format!(
         "GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\
          x-forwarded-proto: {scheme}\r\n\r\n"
     ));
     let request = Request::get(url).version(Version::HTTP_10).body(()).unwrap();
-    let explained = explain::explain(&bed.state.published().load(), &request, None);
+    let explained = explain::explain(&proxy.state.published().load(), &request, None);
     let rule = if status(&answer) == 200 { "rest" } else { "one" };
     assert_eq!(explained.rule.unwrap().as_str(), rule, "{url}: {answer}");
     field(&answer, "location").map(str::to_string)
@@ -55,7 +55,7 @@ fn a_redirect_keeps_the_port_of_the_request_with_its_scheme_and_host_only() {
         (json!({ "path": "/y" }), "https://shop:8443/x", "https://shop:8443/y"),
         (json!({ "scheme": "http", "path": "/y" }), "http://shop:8080/x", "http://shop:8080/y"),
     ] {
-        let led = led(&bed(&json!({ "redirect": redirect })), url);
+        let led = led(&proxy(&json!({ "redirect": redirect })), url);
         assert_eq!(led.as_deref(), Some(location), "{redirect} from {url}");
     }
 }
@@ -74,8 +74,8 @@ fn a_redirect_keeps_the_query_unless_it_has_its_own() {
         (json!({ "prefix": "/" }), "/old", "/"),
         (json!({ "host": "shop" }), "/old?a=b", "/old?a=b"),
     ] {
-        let bed = bed(&json!({ "match": old, "redirect": redirect }));
-        let led = led(&bed, &format!("http://host{path}"));
+        let proxy = proxy(&json!({ "match": old, "redirect": redirect }));
+        let led = led(&proxy, &format!("http://host{path}"));
         let host = if redirect["host"].is_null() { "host" } else { "shop" };
         assert_eq!(led, Some(format!("http://{host}{location}")), "{redirect} from {path}");
     }
@@ -83,27 +83,27 @@ fn a_redirect_keeps_the_query_unless_it_has_its_own() {
 
 #[test]
 fn who_is_there_already_is_not_redirected() {
-    let https = bed(&json!({ "redirect": { "scheme": "https", "status": 308 } }));
+    let https = proxy(&json!({ "redirect": { "scheme": "https", "status": 308 } }));
     assert_eq!(led(&https, "http://shop/cart?x").as_deref(), Some("https://shop/cart?x"));
     for url in ["https://shop/cart?x", "https://SHOP:443/cart", "https://shop./"] {
         assert_eq!(led(&https, url), None, "{url}");
     }
-    let other_port = bed(&json!({ "redirect": { "scheme": "https", "port": 8443 } }));
+    let other_port = proxy(&json!({ "redirect": { "scheme": "https", "port": 8443 } }));
     assert!(led(&other_port, "https://shop/").is_some());
     assert_eq!(led(&other_port, "https://shop:8443/"), None);
     assert_eq!(led(&https, "https://shop:8443/cart"), None, "wherever https is served");
-    let canonical = bed(&json!({ "redirect": { "host": "www.shop" } }));
+    let canonical = proxy(&json!({ "redirect": { "host": "www.shop" } }));
     assert!(led(&canonical, "http://shop/x").is_some());
     assert_eq!(led(&canonical, "http://WWW.shop/x"), None);
-    let one_page = bed(&json!({ "redirect": { "path": "/caf%c3%a9|~" } }));
+    let one_page = proxy(&json!({ "redirect": { "path": "/caf%c3%a9|~" } }));
     assert_eq!(led(&one_page, "http://shop/").as_deref(), Some("http://shop/caf%c3%a9%7C~"));
     for path in ["/caf%C3%A9%7c%7E", "/caf%c3%a9|~", "/./caf%C3%A9%7C~?x=y"] {
         assert_eq!(led(&one_page, &format!("http://shop{path}")), None, "{path}");
     }
-    let no_query = bed(&json!({ "redirect": { "path": "/new?" } }));
+    let no_query = proxy(&json!({ "redirect": { "path": "/new?" } }));
     assert!(led(&no_query, "http://shop/new?x").is_some());
     assert_eq!(led(&no_query, "http://shop/new"), None);
-    let nowhere = bed(&json!({ "redirect": { "status": 301 } }));
+    let nowhere = proxy(&json!({ "redirect": { "status": 301 } }));
     assert_eq!(led(&nowhere, "http://shop/x?y"), None);
 }
 
@@ -113,17 +113,17 @@ fn rules_can_ask_for_a_scheme() {
         "match": { "any": [{ "scheme": "http" }] },
         "redirect": { "host": "plain" },
     });
-    let bed = bed(&rule);
-    assert_eq!(led(&bed, "http://shop/").as_deref(), Some("http://plain/"));
-    assert_eq!(led(&bed, "https://shop/"), None);
+    let proxy = proxy(&rule);
+    assert_eq!(led(&proxy, "http://shop/").as_deref(), Some("http://plain/"));
+    assert_eq!(led(&proxy, "https://shop/"), None);
 }
 
 #[test]
 fn a_redirect_without_a_host_names_none() {
-    let ask = |bed: &Bed, path: &str| bed.raw(&format!("GET {path} HTTP/1.0\r\n\r\n"));
-    let bed = bed(&json!({ "redirect": { "scheme": "https" } }));
-    assert_eq!(field(&ask(&bed, "/x?y"), "location"), Some("/x?y"));
-    let answer = ask(&bed, "//elsewhere.example/x");
+    let ask = |proxy: &TestProxy, path: &str| proxy.raw(&format!("GET {path} HTTP/1.0\r\n\r\n"));
+    let proxy = proxy(&json!({ "redirect": { "scheme": "https" } }));
+    assert_eq!(field(&ask(&proxy, "/x?y"), "location"), Some("/x?y"));
+    let answer = ask(&proxy, "//elsewhere.example/x");
     let location = field(&answer, "location");
     assert_eq!(location, Some("/.//elsewhere.example/x"), "RFC 3986 4.2: no host");
 }

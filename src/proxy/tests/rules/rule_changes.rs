@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::tests::bed::{Bed, Origin, forward, ok, read_until, status};
+use crate::tests::test_proxy::{Origin, TestProxy, forward, ok, read_until, status};
 
 /// Begins an answer, and ends it when the rest of the request comes.
 fn long(head: &str, stream: &mut TcpStream) -> bool {
@@ -19,30 +19,30 @@ fn long(head: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn two_hundred_changes_leave_a_running_answer_and_its_connection_alone() {
     let origin = Origin::start(long);
-    let mut bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let mut proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     let request = "GET /long HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
     client.write_all(request.as_bytes()).unwrap();
     assert!(read_until(&mut client, "first\r\n").is_some());
     for round in 0..200 {
-        bed.put("one", forward(&[origin.address]));
-        bed.put(&format!("other-{}", round % 7), forward(&[origin.address]));
+        proxy.put("one", forward(&[origin.address]));
+        proxy.put(&format!("other-{}", round % 7), forward(&[origin.address]));
     }
     // Both halves of the exchange still move.
     client.write_all(b"2\r\ngo\r\n0\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "0\r\n\r\n").is_some_and(|rest| rest.contains("last")));
-    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(status(&proxy.get()), 200);
 }
 
 #[test]
 fn kept_connections_outlive_a_change_of_their_rule() {
     let origin = Origin::start(ok);
-    let mut bed = Bed::start(forward(&[origin.address]));
+    let mut proxy = TestProxy::start(forward(&[origin.address]));
     for _ in 0..20 {
-        assert_eq!(status(&bed.get()), 200);
-        bed.put("one", forward(&[origin.address]));
+        assert_eq!(status(&proxy.get()), 200);
+        proxy.put("one", forward(&[origin.address]));
         assert_eq!(origin.next().0, 0, "still the first connection");
     }
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!((rows.len(), rows[0].samples), (1, 20), "and all that was learnt");
 }

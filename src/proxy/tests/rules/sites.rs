@@ -7,14 +7,16 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, ok, silent, status};
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, eventually, field, ok, silent, status,
+};
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 
-fn put(bed: &mut Bed, id: &str, data: &Value) {
-    assert!(bed.put(id, rule(data)).is_empty());
+fn put(proxy: &mut TestProxy, id: &str, data: &Value) {
+    assert!(proxy.put(id, rule(data)).is_empty());
 }
 
 fn site(hosts: &[&str], more: &Value) -> Value {
@@ -29,19 +31,20 @@ fn set(name: &str, value: &str) -> Value {
     json!({ "responseHeaders": { "set": [{ "name": name, "value": value }] } })
 }
 
-fn get(bed: &Bed, host: &str, path: &str) -> String {
-    bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
+fn get(proxy: &TestProxy, host: &str, path: &str) -> String {
+    proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))
 }
 
 #[test]
 fn access_of_a_site_comes_before_every_route_and_without_one() {
     let origin = Origin::start(ok);
     let target = json!([{ "url": format!("http://{}", origin.address) }]);
-    let mut bed = Bed::start(rule(&json!({ "match": { "hosts": ["a.x"] }, "targets": target })));
+    let mut proxy =
+        TestProxy::start(rule(&json!({ "match": { "hosts": ["a.x"] }, "targets": target })));
     let deny = json!({ "access": { "deny": [{ "path": { "prefix": "/.git" } }] } });
-    put(&mut bed, "all", &json!({ "site": {}, "filters": [deny] }));
+    put(&mut proxy, "all", &json!({ "site": {}, "filters": [deny] }));
     let moved = json!({ "match": { "hosts": ["b.x"] }, "redirect": { "host": "a.x" } });
-    put(&mut bed, "moved", &moved);
+    put(&mut proxy, "moved", &moved);
     for (host, path, expected) in [
         ("a.x", "/", 200),
         ("a.x", "/.git/config", 403),
@@ -50,11 +53,11 @@ fn access_of_a_site_comes_before_every_route_and_without_one() {
         ("c.x", "/", 404),
         ("c.x", "/.git", 403),
     ] {
-        assert_eq!(status(&get(&bed, host, path)), expected, "{host}{path}");
+        assert_eq!(status(&get(&proxy, host, path)), expected, "{host}{path}");
     }
     let closed = json!({ "match": { "hosts": ["a.x"] }, "maintenance": {} });
-    put(&mut bed, "closed", &closed);
-    assert_eq!(status(&get(&bed, "a.x", "/.git")), 503, "maintenance comes first");
+    put(&mut proxy, "closed", &closed);
+    assert_eq!(status(&get(&proxy, "a.x", "/.git")), 503, "maintenance comes first");
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn the_more_specific_level_counts_and_nothing_protective_is_lost() {
         "filters": [set("x-rule", "rule")],
         "targets": [{ "url": format!("http://{}", origin.address) }],
     });
-    let mut bed = Bed::start(rule(&data));
+    let mut proxy = TestProxy::start(rule(&data));
     let filters =
         |level: &str| json!([set("x-rule", level), set("x-site", level), set(level, "1")]);
     let named = |level: &str| {
@@ -76,40 +79,41 @@ fn the_more_specific_level_counts_and_nothing_protective_is_lost() {
         let deny = json!({ "access": { "deny": [{ "path": { "exact": format!("/{level}") } }] } });
         json!({ "filters": [{ "responseHeaders": { "set": edits } }, deny] })
     };
-    put(&mut bed, "exact", &site(&["a.b.x"], &named("exact")));
-    put(&mut bed, "wild", &site(&["*.x"], &named("wild")));
-    put(&mut bed, "all", &json!({ "site": {}, "filters": named("all")["filters"] }));
-    put(&mut bed, "other", &site(&["*.c.x"], &named("other")));
-    let answer = get(&bed, "a.b.x", "/");
+    put(&mut proxy, "exact", &site(&["a.b.x"], &named("exact")));
+    put(&mut proxy, "wild", &site(&["*.x"], &named("wild")));
+    put(&mut proxy, "all", &json!({ "site": {}, "filters": named("all")["filters"] }));
+    put(&mut proxy, "other", &site(&["*.c.x"], &named("other")));
+    let answer = get(&proxy, "a.b.x", "/");
     let found = ["x-rule", "x-site", "exact", "wild", "all", "other"].map(|it| field(&answer, it));
     let one = Some("1");
     assert_eq!(found, [Some("rule"), Some("exact"), one, one, one, None], "{answer}");
     for (path, expected) in [("/exact", 403), ("/wild", 403), ("/all", 403), ("/other", 200)] {
-        assert_eq!(status(&get(&bed, "a.b.x", path)), expected, "{path}");
+        assert_eq!(status(&get(&proxy, "a.b.x", path)), expected, "{path}");
     }
     // The proxy's own errors have the headers of sites, and none of the rule's.
     data["targets"][0]["url"] = json!(format!("http://{}", closed_port()));
-    put(&mut bed, "one", &data);
-    let answer = get(&bed, "a.b.x", "/");
+    put(&mut proxy, "one", &data);
+    let answer = get(&proxy, "a.b.x", "/");
     assert_eq!((status(&answer), field(&answer, "x-rule")), (502, Some("exact")), "{answer}");
-    assert_eq!(field(&get(&bed, "nobody.x", "/"), "x-site"), Some("wild"), "a 404, too");
+    assert_eq!(field(&get(&proxy, "nobody.x", "/"), "x-site"), Some("wild"), "a 404, too");
 }
 
 #[test]
 fn a_whole_site_leads_to_https_and_keeps_its_pages_for_errors() {
     let origin = Origin::start(ok);
     let target = json!([{ "url": format!("http://{}", origin.address) }]);
-    let mut bed = Bed::start(rule(&json!({ "match": { "hosts": ["a.x"] }, "targets": target })));
+    let mut proxy =
+        TestProxy::start(rule(&json!({ "match": { "hosts": ["a.x"] }, "targets": target })));
     let redirect = json!({ "scheme": "https", "status": 308 });
     let filters = json!([
         { "redirect": redirect, "when": [{ "scheme": "http", "not": [{ "path": { "prefix": "/plain" } }] }] },
         { "errors": { "pages": [{ "statuses": ["404"], "html": "<p>nothing here" }] } },
     ]);
-    put(&mut bed, "all", &site(&["*.x"], &json!({ "filters": filters })));
-    let answer = get(&bed, "a.x", "/p?q");
+    put(&mut proxy, "all", &site(&["*.x"], &json!({ "filters": filters })));
+    let answer = get(&proxy, "a.x", "/p?q");
     assert_eq!(field(&answer, "location"), Some("https://a.x/p?q"), "{answer}");
-    assert_eq!(status(&get(&bed, "a.x", "/plain")), 200);
-    let answer = get(&bed, "nobody.x", "/plain");
+    assert_eq!(status(&get(&proxy, "a.x", "/plain")), 200);
+    let answer = get(&proxy, "nobody.x", "/plain");
     assert!(status(&answer) == 404 && answer.ends_with("<p>nothing here"), "{answer}");
 }
 
@@ -120,18 +124,18 @@ fn rules_of_a_site_share_its_limit_and_keep_their_own_timeouts() {
         let target = json!([{ "url": format!("http://{}", origin.address) }]);
         json!({ "match": { "hosts": [host] }, "timeouts": timeouts, "targets": target })
     };
-    let mut bed = Bed::start(rule(&rule_of("a.x", json!({ "request": "60s" }))));
-    put(&mut bed, "two", &rule_of("b.x", json!({})));
+    let mut proxy = TestProxy::start(rule(&rule_of("a.x", json!({ "request": "60s" }))));
+    put(&mut proxy, "two", &rule_of("b.x", json!({})));
     let settings = json!({ "limits": { "maxInFlight": 1 }, "timeouts": { "request": "100ms" } });
-    put(&mut bed, "all", &site(&["*.x"], &settings));
-    assert_eq!(status(&get(&bed, "b.x", "/")), 504, "after the time of the site");
-    let mut waiting = bed.client();
+    put(&mut proxy, "all", &site(&["*.x"], &settings));
+    assert_eq!(status(&get(&proxy, "b.x", "/")), 504, "after the time of the site");
+    let mut waiting = proxy.client();
     std::io::Write::write_all(&mut waiting, b"GET / HTTP/1.1\r\nhost: a.x\r\n\r\n").unwrap();
     let id = RuleId::parse("all").unwrap();
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let in_flight = &routes.route(&id).unwrap().payload.stats.in_flight;
     eventually("the request is on its way", || in_flight.load(Relaxed) == 1);
-    let answer = get(&bed, "b.x", "/");
+    let answer = get(&proxy, "b.x", "/");
     assert_eq!(status(&answer), 503, "one for both rules: {answer}");
     drop(waiting);
     eventually("its place is free", || in_flight.load(Relaxed) == 0);

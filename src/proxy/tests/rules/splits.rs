@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::tests::bed::{Bed, Origin, closed_port, field, ok, status};
 use crate::tests::downstream::passthrough::rule;
+use crate::tests::test_proxy::{Origin, TestProxy, closed_port, field, ok, status};
 
 fn track(value: &str) -> Value {
     json!([{ "name": "x-track", "value": value }])
@@ -13,7 +13,7 @@ fn track(value: &str) -> Value {
 fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
     let [stable, canary, pooled] = [(); 3].map(|()| Origin::start(ok));
     let url = |origin: &Origin| format!("http://{}", origin.address);
-    let mut bed = Bed::start(rule(&json!({
+    let mut proxy = TestProxy::start(rule(&json!({
         "filters": [
             { "groupHeaders": { "group": "canary", "set": track("canary") } },
             { "groupHeaders": { "group": "dead", "set": track("dead") } },
@@ -27,8 +27,8 @@ fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
             { "pool": "next" },
         ],
     })));
-    bed.put("next", rule(&json!({ "pool": { "name": "next" }, "targets": [url(&pooled)] })));
-    (0..20).for_each(|_| assert_eq!(status(&bed.get()), 200));
+    proxy.put("next", rule(&json!({ "pool": { "name": "next" }, "targets": [url(&pooled)] })));
+    (0..20).for_each(|_| assert_eq!(status(&proxy.get()), 200));
     for (origin, expected) in [(stable, Some("any")), (canary, Some("canary")), (pooled, None)] {
         for (_, head) in std::iter::successors(Some(origin.next()), |_| origin.soon().ok()) {
             assert_eq!(field(&head, "x-track"), expected);
@@ -40,11 +40,11 @@ fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
 fn a_share_of_the_requests_fails_without_reaching_a_target() {
     for (percent, expected) in [("0%", 0..=0), ("50%", 20..=80), ("100%", 100..=100)] {
         let origin = Origin::start(ok);
-        let bed = Bed::start(rule(&json!({
+        let proxy = TestProxy::start(rule(&json!({
             "filters": [{ "abort": { "percent": percent } }],
             "targets": [format!("http://{}", origin.address)],
         })));
-        let failed = (0..100).filter(|_| status(&bed.get()) == 500).count();
+        let failed = (0..100).filter(|_| status(&proxy.get()) == 500).count();
         assert!(expected.contains(&failed), "{percent}: {failed}");
         assert_eq!(std::iter::from_fn(|| origin.soon().ok()).count(), 100 - failed);
     }

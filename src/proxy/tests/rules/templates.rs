@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::access::auth_bed::{ANNA, AuthBed, basic_auth, protected};
-use crate::tests::bed::{Bed, Origin, field, ok, status};
+use crate::tests::access::auth_proxy::{ANNA, AuthProxy, basic_auth, protected};
+use crate::tests::test_proxy::{Origin, TestProxy, field, ok, status};
 
 /// A filter of this kind that sets `x-made`.
 fn setting(kind: &str, template: &str) -> Value {
@@ -15,8 +15,8 @@ fn rewrite(template: &str) -> Value {
     json!({ "rewrite": { "pathTemplate": template } })
 }
 
-fn get(bed: &Bed, path: &str, more: &str) -> String {
-    bed.raw(&format!("GET {path} HTTP/1.0\r\nhost: shop\r\n{more}\r\n"))
+fn get(proxy: &TestProxy, path: &str, more: &str) -> String {
+    proxy.raw(&format!("GET {path} HTTP/1.0\r\nhost: shop\r\n{more}\r\n"))
 }
 
 fn path_of(head: &str) -> &str {
@@ -25,13 +25,13 @@ fn path_of(head: &str) -> &str {
 
 #[test]
 fn a_header_is_made_of_a_header_and_a_parameter() {
-    let bed = AuthBed::start(&[setting("requestHeaders", "{header.X-Org} {query.q}")]);
+    let proxy = AuthProxy::start(&[setting("requestHeaders", "{header.X-Org} {query.q}")]);
     for (request, headers, expected) in [
         ("GET /?a=1&q=b+c%21&q=d", "x-org: Müller\r\nx-org: other\r\n", "Müller b c!"),
         ("GET /?%71=a%0D%0Ax-admin:+1%00", "", "a%0D%0Ax-admin: 1%00"),
         ("GET /", "x-made: forged\r\n", ""),
     ] {
-        let head = bed.forwarded(request, headers);
+        let head = proxy.forwarded(request, headers);
         assert_eq!(field(&head, "x-made"), Some(expected), "{head}");
         assert_eq!(field(&head, "x-admin"), None, "{head}");
     }
@@ -39,49 +39,51 @@ fn a_header_is_made_of_a_header_and_a_parameter() {
 
 #[test]
 fn a_value_stays_within_its_segment_or_its_parameter() {
-    let bed = AuthBed::start(&[rewrite("/files/{query.id}/public?org={header.x-org}")]);
+    let proxy = AuthProxy::start(&[rewrite("/files/{query.id}/public?org={header.x-org}")]);
     for (id, expected) in [("a.b", "a.b"), ("a%3Fb%23+c", "a%3Fb%23%20c"), ("%252e", "%252e")] {
-        let head = bed.forwarded(&format!("GET /?id={id}"), "x-org: a&admin=1#\r\n");
+        let head = proxy.forwarded(&format!("GET /?id={id}"), "x-org: a&admin=1#\r\n");
         assert_eq!(path_of(&head), format!("/files/{expected}/public?org=a%26admin%3D1%23"));
     }
-    assert_eq!(path_of(&bed.forwarded("GET /?id=1", "")), "/files/1/public?org=");
+    assert_eq!(path_of(&proxy.forwarded("GET /?id=1", "")), "/files/1/public?org=");
     for id in ["", ".", "..", "%2e%2E", "../admin", "a/b", "a%2Fb", "a%5Cb", "..;", ";", "a%00"] {
-        assert_eq!(bed.status(&format!("GET /?id={id}"), ""), 400, "{id}");
+        assert_eq!(proxy.status(&format!("GET /?id={id}"), ""), 400, "{id}");
     }
-    assert!(bed.target.is_left_alone());
+    assert!(proxy.target.is_left_alone());
 }
 
 #[test]
 fn a_value_does_not_lead_to_a_protected_page() {
     let below = |path: &str| json!([{ "path": { "prefix": path } }]);
-    let mut bed = AuthBed::start(&[rewrite("/{query.page}?")]);
+    let mut proxy = AuthProxy::start(&[rewrite("/{query.page}?")]);
     let mut password = basic_auth(json!({}));
     password["when"] = below("/staff");
     let limit = json!({ "rateLimit": { "rate": "1000/s" } });
-    bed.set_site(&[json!({ "access": { "deny": below("/internal") } }), password, limit]);
+    proxy.set_site(&[json!({ "access": { "deny": below("/internal") } }), password, limit]);
     let filters = [basic_auth(json!({}))];
     let admin = json!({ "match": { "any": below("/admin") }, "filters": filters, "respond": {} });
-    assert!(bed.bed.put("admin", rule_data_from_json("admin", &admin).unwrap().rule).is_empty());
+    assert!(
+        proxy.inner.put("admin", rule_data_from_json("admin", &admin).unwrap().rule).is_empty()
+    );
     for page in ["internal", "INTERNAL", "staff", "admin", "%61dmin"] {
-        assert_eq!(bed.status(&format!("GET /?page={page}"), ""), 403, "{page}");
+        assert_eq!(proxy.status(&format!("GET /?page={page}"), ""), 403, "{page}");
     }
-    assert!(bed.target.is_left_alone());
-    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/about");
-    assert_eq!(path_of(&bed.forwarded("GET /staff?page=staff", ANNA)), "/staff");
+    assert!(proxy.target.is_left_alone());
+    assert_eq!(path_of(&proxy.forwarded("GET /?page=about", "")), "/about");
+    assert_eq!(path_of(&proxy.forwarded("GET /staff?page=staff", ANNA)), "/staff");
 
-    bed.set_filters(&[rewrite("/internal/{query.page}?")]);
-    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/internal/about");
+    proxy.set_filters(&[rewrite("/internal/{query.page}?")]);
+    assert_eq!(path_of(&proxy.forwarded("GET /?page=about", "")), "/internal/about");
 }
 
 #[test]
 fn a_value_does_not_change_the_host_of_a_redirect() {
     let data = json!({ "redirect": { "pathTemplate": "/{header.x-to}?" } });
-    let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
-    let answer = get(&bed, "/", "x-to: @evil.example\r\n");
+    let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
+    let answer = get(&proxy, "/", "x-to: @evil.example\r\n");
     assert_eq!(field(&answer, "location"), Some("http://shop/%40evil.example"));
     assert_eq!(field(&answer, "vary"), Some("x-to"));
     for value in ["/evil.example", "\\evil.example", "https://evil.example"] {
-        assert_eq!(status(&get(&bed, "/", &format!("x-to: {value}\r\n"))), 400, "{value}");
+        assert_eq!(status(&get(&proxy, "/", &format!("x-to: {value}\r\n"))), 400, "{value}");
     }
     for template in ["{header.x-to}", "{query.to}.shop.example"] {
         let data = json!({ "redirect": { "hostTemplate": template } });
@@ -97,14 +99,14 @@ fn an_identity_header_has_the_value_of_authentication_and_never_the_clients() {
     redirect["when"] = json!([{ "path": { "exact": "/old" } }]);
     let made = "{header.remote-user},{header.remote_user},{header.authorization}";
     let url = rewrite("/?user={header.remote-user}");
-    let bed = AuthBed::start(&[auth, redirect, url, setting("requestHeaders", made)]);
+    let proxy = AuthProxy::start(&[auth, redirect, url, setting("requestHeaders", made)]);
     let forged = "remote-user: root\r\nremote_user: root\r\n";
 
-    let head = bed.forwarded("GET /private", &format!("{forged}{ANNA}"));
+    let head = proxy.forwarded("GET /private", &format!("{forged}{ANNA}"));
     assert_eq!((path_of(&head), field(&head, "x-made")), ("/?user=anna", Some("anna,anna,")));
-    let head = bed.forwarded("GET /public", forged);
+    let head = proxy.forwarded("GET /public", forged);
     assert_eq!((path_of(&head), field(&head, "x-made")), ("/?user=", Some(",,")));
-    let answer = get(&bed.bed, "/old", forged);
+    let answer = get(&proxy.inner, "/old", forged);
     assert_eq!(field(&answer, "location"), Some("http://shop/new?user="), "before authentication");
 }
 
@@ -112,18 +114,18 @@ fn an_identity_header_has_the_value_of_authentication_and_never_the_clients() {
 fn a_header_that_the_proxy_drops_is_empty() {
     let filters = [setting("requestHeaders", "{header.x-forwarded-user},{header.x-org}")];
     let sent = "x-forwarded-user: root\r\nx-org: a\r\n";
-    let trusting = AuthBed::start(&filters);
+    let trusting = AuthProxy::start(&filters);
     assert_eq!(field(&trusting.forwarded("GET /", sent), "x-made"), Some("root,a"));
 
     let target = Origin::start(ok);
-    let bed = Bed::start(protected(&filters, &format!("http://{}", target.address)));
-    get(&bed, "/", &format!("{sent}connection: x-org\r\n"));
+    let proxy = TestProxy::start(protected(&filters, &format!("http://{}", target.address)));
+    get(&proxy, "/", &format!("{sent}connection: x-org\r\n"));
     assert_eq!(field(&target.next().1, "x-made"), Some(","));
 }
 
 #[test]
 fn a_response_that_depends_on_a_header_tells_caches_so() {
-    let mut bed = AuthBed::start(&[]);
+    let mut proxy = AuthProxy::start(&[]);
     for (filter, vary) in [
         (setting("responseHeaders", "{header.x-org}"), Some("x-org")),
         (rewrite("/{header.x-org}{path}"), Some("x-org")),
@@ -131,17 +133,17 @@ fn a_response_that_depends_on_a_header_tells_caches_so() {
         (setting("responseHeaders", "{query.org}"), None),
         (setting("requestHeaders", "{header.x-org}"), None),
     ] {
-        bed.set_filters(std::slice::from_ref(&filter));
-        assert_eq!(field(&get(&bed.bed, "/", "x-org: a\r\n"), "vary"), vary, "{filter}");
+        proxy.set_filters(std::slice::from_ref(&filter));
+        assert_eq!(field(&get(&proxy.inner, "/", "x-org: a\r\n"), "vary"), vary, "{filter}");
     }
 }
 
 #[test]
 fn a_rate_limit_counts_every_spelling_of_a_parameter_together() {
     let limit = json!({ "rateLimit": { "rate": "1/h", "key": { "template": "{query.key}" } } });
-    let bed = AuthBed::start(&[limit]);
+    let proxy = AuthProxy::start(&[limit]);
     for (query, expected) in [("key=a", 200), ("x=1&k%65y=%61", 429), ("key=b", 200)] {
-        assert_eq!(bed.status(&format!("GET /?{query}"), ""), expected, "{query}");
+        assert_eq!(proxy.status(&format!("GET /?{query}"), ""), expected, "{query}");
     }
 }
 
@@ -151,14 +153,14 @@ fn each_filter_sees_the_groups_of_its_own_when() {
         filter["when"] = expressions.iter().map(|it| json!({ "path": { "regex": it } })).collect();
         filter
     };
-    let bed = AuthBed::start(&[
+    let proxy = AuthProxy::start(&[
         when(rewrite("/api/{part}"), &["/v1/(?<part>[^/]*)/.*", "/v2/[^/]*/(?<part>.*)"]),
         when(setting("requestHeaders", "{part}"), &["/(?<part>v[0-9])/.*"]),
     ]);
     for (path, sent, made) in
         [("/v1/a/b", "/api/a", Some("v1")), ("/v2/a/b", "/api/b", Some("v2")), ("/c", "/c", None)]
     {
-        let head = bed.forwarded(&format!("GET {path}"), "");
+        let head = proxy.forwarded(&format!("GET {path}"), "");
         assert_eq!((path_of(&head), field(&head, "x-made")), (sent, made), "{head}");
     }
     let of_other = [when(rewrite("/"), &["/(?<part>.*)"]), setting("requestHeaders", "{part}")];
@@ -177,8 +179,9 @@ fn a_rate_limit_counts_each_value_of_a_group_by_itself() {
         json!({ "match": { "any": paths }, "filters": [{ "rateLimit": limit }], "respond": {} }),
         json!({ "filters": [{ "rateLimit": limit, "when": paths }], "respond": {} }),
     ] {
-        let bed = Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, Default::default());
-        let statuses = ["/a/1", "/b/1", "/a/2"].map(|path| status(&get(&bed, path, "")));
+        let proxy =
+            TestProxy::set_up(rule_data_from_json("one", &data).unwrap().rule, Default::default());
+        let statuses = ["/a/1", "/b/1", "/a/2"].map(|path| status(&get(&proxy, path, "")));
         assert_eq!(statuses, [200, 200, 429], "{data}");
     }
 }

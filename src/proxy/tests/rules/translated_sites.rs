@@ -4,10 +4,10 @@ use tradewind_model::network::Network;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_test_support::repository_path;
 
-use crate::tests::bed::{Bed, Origin, Setup, field, ok, status};
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, ok, status};
 
 /// The rules of a site, with the application as their target. Its clients state their address and scheme.
-fn bed(site: &str, origin: &Origin) -> Bed {
+fn proxy(site: &str, origin: &Origin) -> TestProxy {
     let path = repository_path(format!("tests/data/sites/{site}.yaml"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{site}: {error}"));
     let text = text.replace("TARGET", &origin.address.to_string());
@@ -15,19 +15,20 @@ fn bed(site: &str, origin: &Origin) -> Bed {
     let trusted_proxies = vec![Network::parse("127.0.0.1").unwrap()];
     let mut rules = rules.into_iter();
     let first = rules.next().unwrap();
-    let mut bed = Bed::set_up(first.rule.clone(), Setup { trusted_proxies, ..Setup::default() });
-    // The bed knows its first rule as `one`, in the place of which the same one may stand.
-    assert!(bed.put(first.id.as_str(), first.rule).is_empty());
-    rules.for_each(|rule| assert!(bed.put(rule.id.as_str(), rule.rule).is_empty()));
-    bed
+    let mut proxy =
+        TestProxy::set_up(first.rule.clone(), Setup { trusted_proxies, ..Setup::default() });
+    // The proxy knows its first rule as `one`, in the place of which the same one may stand.
+    assert!(proxy.put(first.id.as_str(), first.rule).is_empty());
+    rules.for_each(|rule| assert!(proxy.put(rule.id.as_str(), rule.rule).is_empty()));
+    proxy
 }
 
 /// What a client gets: the status, 0 for none; and what the application saw: its request line.
-fn ask(bed: &Bed, origin: &Origin, request: &str, more: &str) -> (String, u16, String) {
+fn ask(proxy: &TestProxy, origin: &Origin, request: &str, more: &str) -> (String, u16, String) {
     let (method, url) = request.split_once(' ').unwrap();
     let (scheme, rest) = url.split_once("://").unwrap();
     let (host, path) = rest.split_at(rest.find('/').unwrap());
-    let answer = bed.raw(&format!(
+    let answer = proxy.raw(&format!(
         "{method} {path} HTTP/1.1\r\nhost: {host}\r\nx-forwarded-proto: {scheme}\r\n{more}\
          connection: close\r\n\r\n"
     ));
@@ -38,23 +39,23 @@ fn ask(bed: &Bed, origin: &Origin, request: &str, more: &str) -> (String, u16, S
 /// A request, headers, the status, and the beginning of what the application saw; empty where it saw none.
 type Case = (&'static str, &'static str, u16, &'static str);
 
-fn check(site: &str, cases: &[Case]) -> (Bed, Origin) {
+fn check(site: &str, cases: &[Case]) -> (TestProxy, Origin) {
     let origin = Origin::start(ok);
-    let bed = bed(site, &origin);
+    let proxy = proxy(site, &origin);
     for (request, more, expected, line) in cases {
-        let (answer, status, seen) = ask(&bed, &origin, request, more);
+        let (answer, status, seen) = ask(&proxy, &origin, request, more);
         assert_eq!(status, *expected, "{site}: {request} {more}: {answer}");
         assert!(seen.starts_with(line), "{site}: {request} {more}: {seen}");
         assert_eq!(seen.is_empty(), line.is_empty(), "{site}: {request} {more}: {seen}");
     }
-    (bed, origin)
+    (proxy, origin)
 }
 
 const CURL: &str = "user-agent: curl/8\r\n";
 
 #[test]
 fn a_site_of_nginx() {
-    let (bed, origin) = check(
+    let (proxy, origin) = check(
         "nginx",
         &[
             ("GET http://app.example.com/a?b", "", 200, "GET /a?b "),
@@ -64,15 +65,15 @@ fn a_site_of_nginx() {
         ],
     );
     let from = "x-forwarded-for: 203.0.113.9\r\n";
-    let (_, _, seen) = ask(&bed, &origin, "GET http://app.example.com/", from);
+    let (_, _, seen) = ask(&proxy, &origin, "GET http://app.example.com/", from);
     assert_eq!(field(&seen, "x-real-ip"), Some("203.0.113.9"));
-    let (answer, ..) = ask(&bed, &origin, "GET http://app.example.com/.svn/", "");
+    let (answer, ..) = ask(&proxy, &origin, "GET http://app.example.com/.svn/", "");
     assert!(answer.ends_with("<h1>There is no such page</h1>"), "{answer}");
 }
 
 #[test]
 fn a_site_of_caddy() {
-    let (bed, origin) = check(
+    let (proxy, origin) = check(
         "caddy",
         &[
             ("GET https://example.org/page", "", 200, "GET /page "),
@@ -81,9 +82,9 @@ fn a_site_of_caddy() {
             ("GET https://www.example.org/page?a=b", "", 301, ""),
         ],
     );
-    let (answer, ..) = ask(&bed, &origin, "GET https://www.example.org/page?a=b", "");
+    let (answer, ..) = ask(&proxy, &origin, "GET https://www.example.org/page?a=b", "");
     assert_eq!(field(&answer, "location"), Some("https://example.org/page?a=b"));
-    let (answer, ..) = ask(&bed, &origin, "GET https://example.org/proxy-health", "");
+    let (answer, ..) = ask(&proxy, &origin, "GET https://example.org/proxy-health", "");
     assert_eq!(field(&answer, "strict-transport-security"), Some("max-age=31536000"));
 }
 
@@ -110,7 +111,7 @@ fn a_site_of_haproxy() {
 #[test]
 fn a_site_of_traefik() {
     let inside = "x-forwarded-for: 192.168.0.7\r\n";
-    let (bed, origin) = check(
+    let (proxy, origin) = check(
         "traefik",
         &[
             ("GET http://gate.example.com/", inside, 200, "GET / "),
@@ -120,9 +121,9 @@ fn a_site_of_traefik() {
             ("GET https://www.shop.example/p?q=1", "", 308, ""),
         ],
     );
-    let (answer, ..) = ask(&bed, &origin, "GET https://www.shop.example/p?q=1", "");
+    let (answer, ..) = ask(&proxy, &origin, "GET https://www.shop.example/p?q=1", "");
     assert_eq!(field(&answer, "location"), Some("https://shop.example/p?q=1"));
-    let (_, _, seen) = ask(&bed, &origin, "GET http://a.b.example.com/whoami", "");
+    let (_, _, seen) = ask(&proxy, &origin, "GET http://a.b.example.com/whoami", "");
     assert_eq!(field(&seen, "x-tenant"), Some("a.b"));
 }
 
@@ -130,7 +131,7 @@ fn a_site_of_traefik() {
 fn a_site_of_kubernetes() {
     let preflight =
         "origin: https://frontend.example.com\r\naccess-control-request-method: PUT\r\n";
-    let (bed, origin) = check(
+    let (proxy, origin) = check(
         "ingress",
         &[
             ("GET https://shop.example.com/api/orders/7?x=1", "", 200, "GET /orders/7?x=1 "),
@@ -146,14 +147,14 @@ fn a_site_of_kubernetes() {
         ],
     );
     let page = "origin: https://frontend.example.com\r\n";
-    let (answer, ..) = ask(&bed, &origin, "GET https://shop.example.com/api/a", page);
+    let (answer, ..) = ask(&proxy, &origin, "GET https://shop.example.com/api/a", page);
     let allowed = field(&answer, "access-control-allow-origin");
     assert_eq!(allowed, Some("https://frontend.example.com"), "{answer}");
 }
 
 #[test]
 fn a_site_of_envoy() {
-    let (bed, origin) = check(
+    let (proxy, origin) = check(
         "envoy",
         &[
             ("GET http://edge.example.net/a", "", 200, "GET /a "),
@@ -162,10 +163,10 @@ fn a_site_of_envoy() {
             ("GET http://edge.example.net/service/shop/items/7", "", 200, "GET /lookup?id=7 "),
         ],
     );
-    let (_, _, seen) = ask(&bed, &origin, "GET http://edge.example.net/service/shop/items/7", "");
+    let (_, _, seen) = ask(&proxy, &origin, "GET http://edge.example.net/service/shop/items/7", "");
     assert_eq!(field(&seen, "host"), Some("shop.internal.example"));
     let (answer, _, seen) =
-        ask(&bed, &origin, "GET http://edge.example.net/a", "origin: http://x\r\n");
+        ask(&proxy, &origin, "GET http://edge.example.net/a", "origin: http://x\r\n");
     assert_eq!(field(&seen, "host"), Some("www.internal.example"));
     assert_eq!(field(&answer, "access-control-expose-headers"), Some("grpc-status, grpc-message"));
 }

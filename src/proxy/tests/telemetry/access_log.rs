@@ -13,15 +13,15 @@ use serde_json::Value;
 use tradewind_model::rule::{Action, Balance, Rule, Scheme};
 use tradewind_platform::telemetry::access_log::AccessLog;
 
-use crate::tests::bed::{
-    Bed, Origin, Setup, block_on, closed_port, eventually, forward, forward_by, ok, read_until,
-    silent, with_runtime,
-};
 use crate::tests::downstream::http2::{ask, connect, whole};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, block_on, closed_port, eventually, forward, forward_by, ok,
+    read_until, silent, with_runtime,
+};
 use crate::tests::upstream::targets::Origin2;
 
 pub(crate) struct Logged {
-    pub(crate) bed: Bed,
+    pub(crate) proxy: TestProxy,
     path: PathBuf,
     log: Arc<AccessLog>,
     _directory: tempfile::TempDir,
@@ -33,8 +33,8 @@ impl Logged {
         let path = directory.path().join("access.log");
         let log = Arc::new(AccessLog::open(&path).unwrap());
         let access_log = Some(log.clone());
-        let bed = Bed::set_up(rule, Setup { access_log, ..Setup::default() });
-        Logged { bed, path, log, _directory: directory }
+        let proxy = TestProxy::set_up(rule, Setup { access_log, ..Setup::default() });
+        Logged { proxy, path, log, _directory: directory }
     }
 
     /// All lines, once there are so many.
@@ -64,7 +64,7 @@ fn a_line_tells_the_rule_its_version_the_target_and_the_time() {
     let logged = Logged::start(forward(&[origin.address]));
     let request = "GET /a/b?secret=1 HTTP/1.1\r\nhost: shop.example\r\nx-request-id: id-7\r\n\
                    connection: close\r\n\r\n";
-    let answer = logged.bed.raw(request);
+    let answer = logged.proxy.raw(request);
     let line = &logged.lines(1)[0];
     for (name, value) in [
         ("method", "GET"),
@@ -100,7 +100,7 @@ fn user_names_and_passwords_of_urls_are_not_logged() {
         ("GET /get/http://me:secret@a/b@c HTTP/1.1", "shop.example", "/get/http://a/b@c"),
         (&format!("GET /http://{long}@a/b HTTP/1.1"), "shop.example", "/http://a/b"),
     ] {
-        logged.bed.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+        logged.proxy.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
         let lines = logged.take_lines(1);
         let logged = (&lines[0]["host"], &lines[0]["path"]);
         assert_eq!(logged, (&"shop.example".into(), &shown.into()), "{line}");
@@ -113,7 +113,7 @@ fn retries_failures_and_what_no_rule_takes_are_told_apart() {
     let mut rule = forward(&[nobody]);
     rule.balance = Balance::RoundRobin;
     let mut logged = Logged::start(rule.clone());
-    logged.bed.get();
+    logged.proxy.get();
     let line = &logged.lines(1)[0];
     assert_eq!((&line["status"], &line["attempts"]), (&502.into(), &2.into()), "{line}");
     assert_eq!(line["target"], format!("http://{nobody}"));
@@ -124,9 +124,9 @@ fn retries_failures_and_what_no_rule_takes_are_told_apart() {
         headers: Vec::new(),
         body: "12345".into(),
     });
-    logged.bed.put("one", rule);
-    logged.bed.get();
-    logged.bed.raw("GET / HTTP/1.1\r\nhost: b\r\nconnection: close\r\n\r\n");
+    logged.proxy.put("one", rule);
+    logged.proxy.get();
+    logged.proxy.raw("GET / HTTP/1.1\r\nhost: b\r\nconnection: close\r\n\r\n");
     let lines = logged.lines(3);
     assert_eq!((&lines[1]["status"], &lines[1]["rule"]), (&404.into(), &Value::Null));
     assert_eq!((&lines[2]["status"], &lines[2]["bytes"]), (&200.into(), &5.into()));
@@ -137,7 +137,7 @@ fn retries_failures_and_what_no_rule_takes_are_told_apart() {
 fn a_client_that_goes_away_leaves_a_line() {
     let origin = Origin::start(silent);
     let logged = Logged::start(forward(&[origin.address]));
-    let mut client = logged.bed.client();
+    let mut client = logged.proxy.client();
     client.write_all(b"GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
     drop(client);
@@ -158,7 +158,7 @@ fn a_request_that_cannot_be_read_leaves_a_line() {
         (format!("GET /{endless} HTTP/1.1\r\nhost: a\r\n\r\n"), 414),
     ];
     for (request, status) in &asked {
-        let answer = logged.bed.raw(request);
+        let answer = logged.proxy.raw(request);
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
     }
     for (line, (request, expected)) in logged.lines(3).iter().zip(&asked) {
@@ -180,7 +180,7 @@ fn an_answer_with_a_blank_before_the_value_of_a_trailer_is_complete() {
     let origin = Origin2::start(blank);
     let logged = Logged::start(forward_by(Scheme::H2c, &[origin.address]));
     for _ in 0..3 {
-        logged.bed.get();
+        logged.proxy.get();
         assert_eq!(origin.next().0, 0, "other streams have done nothing wrong");
     }
     for line in logged.lines(3) {
@@ -197,7 +197,7 @@ fn an_answer_whose_head_is_malformed_is_its_streams_own() {
     let origin = Origin2::start(blank);
     let logged = Logged::start(forward_by(Scheme::H2c, &[origin.address]));
     for _ in 0..3 {
-        logged.bed.get();
+        logged.proxy.get();
         assert_eq!(origin.next().0, 0, "asked once, and over the same connection");
     }
     assert!(origin.is_quiet(), "and not again");
@@ -214,7 +214,7 @@ fn an_answer_that_breaks_off_is_not_complete() {
     }
     let origin = Origin::start(half);
     let logged = Logged::start(forward(&[origin.address]));
-    let mut client = logged.bed.client();
+    let mut client = logged.proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     read_until(&mut client, "ha");
     drop(client);
@@ -227,10 +227,10 @@ fn an_answer_that_breaks_off_is_not_complete() {
 fn what_a_drain_cuts_off_is_said_before_the_drain_is_over() {
     let origin = Origin::start(silent);
     let logged = Logged::start(forward(&[origin.address]));
-    let mut client = logged.bed.client();
+    let mut client = logged.proxy.client();
     client.write_all(b"GET /cut HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    block_on(logged.bed.drain(Duration::ZERO));
+    block_on(logged.proxy.drain(Duration::ZERO));
     logged.log.flush();
     let text = std::fs::read_to_string(logged.path).unwrap();
     let line: Value = serde_json::from_str(text.trim()).unwrap();
@@ -242,7 +242,7 @@ fn a_line_has_the_cause_of_an_error_and_the_trace_of_the_client() {
     let trace = "0af7651916cd43dd8448eb211c80319c";
     let logged = Logged::start(forward(&[closed_port()]));
     let header = format!("traceparent: 00-{trace}-b7ad6b7169203331-01");
-    logged.bed.raw(&format!("GET / HTTP/1.0\r\nhost: a\r\n{header}\r\n\r\n"));
+    logged.proxy.raw(&format!("GET / HTTP/1.0\r\nhost: a\r\n{header}\r\n\r\n"));
     let line = &logged.lines(1)[0];
     assert!(line["error"] == "connection_refused" && line["trace_id"] == trace, "{line}");
     assert!(line.get("grpc_status").is_none(), "{line}");
@@ -263,7 +263,7 @@ fn a_call_has_the_grpc_status_of_its_target_or_of_this_node() {
         with_runtime(async {
             let call =
                 Request::post("http://a/shop/save").header("content-type", "application/grpc");
-            let client = connect(&logged.bed, &h2::client::Builder::new()).await;
+            let client = connect(&logged.proxy, &h2::client::Builder::new()).await;
             let response = ask(&client, call.body(()).unwrap()).await.unwrap();
             whole(response.into_body()).await.unwrap();
         });

@@ -8,24 +8,24 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{HostPattern, RetryOn};
 use tradewind_routing::balance::prior::Prior;
 
-use crate::tests::bed::{
-    Bed, Origin, closed_port, eventually, field, forward, ok, read_until, silent, status,
+use crate::tests::test_proxy::{
+    Origin, TestProxy, closed_port, eventually, field, forward, ok, read_until, silent, status,
 };
 
 #[test]
 fn a_client_that_goes_away_counts_as_aborted_and_leaves_nothing_behind() {
     let origin = Origin::start(silent);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    assert_eq!(bed.metrics.in_flight.get(), 1);
-    assert_eq!(bed.metrics.connections.get(), 1);
+    assert_eq!(proxy.metrics.in_flight.get(), 1);
+    assert_eq!(proxy.metrics.connections.get(), 1);
     drop(client);
-    eventually("the abort is counted", || bed.shown().contains("outcome=\"aborted\"} 1"));
-    eventually("nothing is in flight", || bed.metrics.in_flight.get() == 0);
-    eventually("nobody is connected", || bed.metrics.connections.get() == 0);
-    let row = &bed.state.latency_rows(bed.clock.now());
+    eventually("the abort is counted", || proxy.shown().contains("outcome=\"aborted\"} 1"));
+    eventually("nothing is in flight", || proxy.metrics.in_flight.get() == 0);
+    eventually("nobody is connected", || proxy.metrics.connections.get() == 0);
+    let row = &proxy.state.latency_rows(proxy.clock.now());
     assert!(row.iter().all(|row| row.samples == 0 && row.err == 0.0), "no sample, no error");
 }
 
@@ -38,13 +38,13 @@ fn a_request_is_in_flight_until_its_last_byte() {
         false
     }
     let origin = Origin::start(half);
-    let bed = Bed::start(forward(&[origin.address]));
-    let mut client = bed.client();
+    let proxy = TestProxy::start(forward(&[origin.address]));
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "ha").is_some());
-    assert_eq!(bed.metrics.in_flight.get(), 1, "the body is still on its way");
+    assert_eq!(proxy.metrics.in_flight.get(), 1, "the body is still on its way");
     drop(client);
-    eventually("an aborted body ends it too", || bed.metrics.in_flight.get() == 0);
+    eventually("an aborted body ends it too", || proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -53,48 +53,48 @@ fn without_a_connection_another_target_is_asked_if_the_rule_says_so() {
     let origin = Origin::start(ok);
     let mut rule = forward(&[nobody, origin.address]);
     rule.balance = tradewind_model::rule::Balance::RoundRobin;
-    let mut bed = Bed::start(rule.clone());
+    let mut proxy = TestProxy::start(rule.clone());
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi";
     for _ in 0..4 {
-        assert_eq!(status(&bed.raw(post)), 200, "nothing was sent: any method may go elsewhere");
+        assert_eq!(status(&proxy.raw(post)), 200, "nothing was sent: any method may go elsewhere");
     }
-    assert!(bed.shown().contains("outcome=\"connect_error\""), "the fault happened");
+    assert!(proxy.shown().contains("outcome=\"connect_error\""), "the fault happened");
 
     rule.retry.on = vec![RetryOn::RefusedStream];
-    bed.put("one", rule);
-    let answers: Vec<u16> = (0..4).map(|_| status(&bed.get())).collect();
+    proxy.put("one", rule);
+    let answers: Vec<u16> = (0..4).map(|_| status(&proxy.get())).collect();
     assert!(answers.contains(&502), "not retried unless asked for: {answers:?}");
 }
 
 #[test]
 fn with_every_target_away_the_answer_comes_at_once_and_says_so() {
     let nobody = closed_port();
-    let bed = Bed::start(forward(&[nobody]));
+    let proxy = TestProxy::start(forward(&[nobody]));
     let begun = std::time::Instant::now();
-    let answer = bed.get();
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502);
     assert_eq!(field(&answer, "proxy-status"), Some("tradewind-edge; error=connection_refused"));
     let mut rule = forward(&[nobody]);
     if let tradewind_model::rule::Action::Forward(targets) = &mut rule.action {
         targets[0].weight = 0;
     }
-    let bed = Bed::start(rule);
-    let answer = bed.get();
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 503, "{answer}");
     assert!(answer.contains("error=destination_unavailable"));
-    assert!(begun.elapsed() < crate::tests::bed::PATIENCE / 5);
+    assert!(begun.elapsed() < crate::tests::test_proxy::PATIENCE / 5);
 }
 
 #[test]
 fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
     let origin = Origin::start(ok);
-    let mut bed = Bed::start(forward(&[origin.address]));
+    let mut proxy = TestProxy::start(forward(&[origin.address]));
     let mut bad = forward(&["127.0.0.1:1".parse().unwrap()]);
     bad.alternatives[0].path = Some(tradewind_model::rule::PathMatch::Regex("(".to_string()));
-    assert_eq!(bed.put("one", bad.clone()).len(), 1);
-    assert_eq!(bed.put("new", bad).len(), 1);
-    assert_eq!(status(&bed.get()), 200, "the last version serves");
-    let shown = bed.shown();
+    assert_eq!(proxy.put("one", bad.clone()).len(), 1);
+    assert_eq!(proxy.put("new", bad).len(), 1);
+    assert_eq!(status(&proxy.get()), 200, "the last version serves");
+    let shown = proxy.shown();
     assert!(shown.contains("rule=\"one\",target="), "and is still counted: {shown}");
     assert!(!shown.contains("rule=\"new\""));
 }
@@ -102,33 +102,34 @@ fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
 #[test]
 fn what_is_known_of_a_target_outlives_its_rule_and_goes_with_the_last_one() {
     let origin = Origin::start(ok);
-    let mut bed = Bed::start(forward(&[origin.address]));
-    assert_eq!(status(&bed.get()), 200);
+    let mut proxy = TestProxy::start(forward(&[origin.address]));
+    assert_eq!(status(&proxy.get()), 200);
     let mut other = forward(&[origin.address]);
     other.hosts = vec![HostPattern::Exact("b".to_string())];
-    bed.put("one", other.clone());
-    let samples =
-        |bed: &Bed| bed.state.latency_rows(bed.clock.now()).iter().map(|r| r.samples).sum();
-    let kept: u64 = samples(&bed);
+    proxy.put("one", other.clone());
+    let samples = |proxy: &TestProxy| {
+        proxy.state.latency_rows(proxy.clock.now()).iter().map(|r| r.samples).sum()
+    };
+    let kept: u64 = samples(&proxy);
     assert_eq!(kept, 1, "a change of the rule keeps it");
     for port in 1..200u16 {
-        bed.put("one", forward(&[std::net::SocketAddr::from(([127, 0, 0, 1], port))]));
+        proxy.put("one", forward(&[std::net::SocketAddr::from(([127, 0, 0, 1], port))]));
     }
-    assert!(bed.state.known_targets() < 140, "what no rule names is let go");
-    let gone: u64 = samples(&bed);
+    assert!(proxy.state.known_targets() < 140, "what no rule names is let go");
+    let gone: u64 = samples(&proxy);
     assert_eq!(gone, 0);
 }
 
 #[test]
 fn what_peers_find_typical_is_the_mean_over_a_rules_targets_whoever_else_names_them() {
     let at = |port: u16| std::net::SocketAddr::from(([127, 0, 0, 1], port));
-    let mut bed = Bed::start(forward(&[at(1), at(2)]));
+    let mut proxy = TestProxy::start(forward(&[at(1), at(2)]));
     let mut other = forward(&[at(2), at(3)]);
     other.hosts = vec![HostPattern::Exact("b".to_string())];
-    bed.put("two", other);
-    let now = bed.clock.now();
+    proxy.put("two", other);
+    let now = proxy.clock.now();
     let prior = |svc_ms| Prior { net_ms: 1.0, svc_ms, err: 0.0, age: Duration::ZERO };
-    let told = bed
+    let told = proxy
         .state
         .unknown_targets(now)
         .remaining(now)
@@ -136,9 +137,9 @@ fn what_peers_find_typical_is_the_mean_over_a_rules_targets_whoever_else_names_t
         .zip([800.0, 40.0, 20.0].map(prior));
     let told: BTreeMap<_, _> = told.collect();
     assert_eq!(told.len(), 3);
-    assert_eq!(bed.state.import(&told, now), 3);
-    assert!(bed.state.unknown_targets(now).is_empty());
-    let routes = bed.state.published().load_full();
+    assert_eq!(proxy.state.import(&told, now), 3);
+    assert!(proxy.state.unknown_targets(now).is_empty());
+    let routes = proxy.state.published().load_full();
     let typical = |id: &str| {
         let route = routes.route(&RuleId::parse(id).unwrap()).unwrap();
         tradewind_routing::samples::median_ms(&route.payload.stats.selector)

@@ -9,15 +9,15 @@ use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use crate::routes::table::RouteChange;
-use crate::tests::access::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
-use crate::tests::bed::{Bed, closed_port, status};
+use crate::tests::access::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth};
+use crate::tests::test_proxy::{TestProxy, closed_port, status};
 
 fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 
-fn get(bed: &Bed, host: &str, path: &str) -> u16 {
-    status(&bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n")))
+fn get(proxy: &TestProxy, host: &str, path: &str) -> u16 {
+    status(&proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n")))
 }
 
 fn deny(prefix: &str) -> Value {
@@ -25,9 +25,9 @@ fn deny(prefix: &str) -> Value {
 }
 
 /// The refusals since the last call, each as `RULE CAUSE BY`.
-fn refusals(bed: &Bed) -> Vec<String> {
+fn refusals(proxy: &TestProxy) -> Vec<String> {
     let name = |id: &Option<RuleId>| id.as_ref().map_or("-".to_owned(), RuleId::to_string);
-    let taken = bed.metrics.take_refusals().into_iter().map(|(rule, one)| {
+    let taken = proxy.metrics.take_refusals().into_iter().map(|(rule, one)| {
         assert_eq!(one.requests, 1, "{one:?}");
         format!("{} {} {}", name(&rule), one.reason.cause.as_str(), name(&one.reason.by))
     });
@@ -36,7 +36,7 @@ fn refusals(bed: &Bed) -> Vec<String> {
 
 #[test]
 fn the_level_whose_filter_refuses_is_named() {
-    let mut auth = AuthBed::start(&[deny("/own"), basic_auth(json!({}))]);
+    let mut auth = AuthProxy::start(&[deny("/own"), basic_auth(json!({}))]);
     let limit = json!({ "rateLimit": { "rate": "4/day" } });
     auth.set_site(&[deny("/site"), forward_auth(json!({})), limit]);
     for (path, headers, status, expected) in [
@@ -49,23 +49,23 @@ fn the_level_whose_filter_refuses_is_named() {
         ("/", ANNA, 429, &["one rate_limit site"]),
     ] {
         assert_eq!(auth.status(&format!("GET {path}"), headers), status, "{path} {headers}");
-        assert_eq!(refusals(&auth.bed), expected, "{path} {headers}");
+        assert_eq!(refusals(&auth.inner), expected, "{path} {headers}");
     }
     let metric = "tradewind_refused_requests_total{rule=\"site\",cause=\"rate_limit\"} 1\n";
-    assert!(auth.bed.shown().contains(metric), "{}", auth.bed.shown());
+    assert!(auth.inner.shown().contains(metric), "{}", auth.inner.shown());
 }
 
 #[test]
 fn an_auth_service_asks_for_a_sign_in_or_refuses_credentials_and_a_missing_one_refuses_nothing() {
-    let mut auth = AuthBed::start(&[]);
+    let mut auth = AuthProxy::start(&[]);
     auth.set_site(&[forward_auth(json!({}))]);
     assert_eq!(auth.status("GET /", ""), 401);
-    assert_eq!(refusals(&auth.bed), ["one no_credentials site"]);
+    assert_eq!(refusals(&auth.inner), ["one no_credentials site"]);
     assert_eq!(auth.status("GET /", "authorization: Bearer wrong\r\n"), 401);
-    assert_eq!(refusals(&auth.bed), ["one authentication site"]);
+    assert_eq!(refusals(&auth.inner), ["one authentication site"]);
     auth.set_site(&[json!({ "forwardAuth": { "rule": "missing", "path": "/" } })]);
     assert_eq!(auth.status("GET /", ""), 503);
-    assert_eq!(refusals(&auth.bed), [""; 0]);
+    assert_eq!(refusals(&auth.inner), [""; 0]);
 }
 
 #[test]
@@ -73,10 +73,10 @@ fn rules_that_share_their_filters_are_told_apart() {
     let for_host = |host: &str| {
         rule(&json!({ "match": { "hosts": [host] }, "respond": {}, "filters": [deny("/")] }))
     };
-    let mut bed = Bed::start(for_host("a"));
-    assert!(bed.put("two", for_host("b")).is_empty());
-    assert_eq!([get(&bed, "a", "/"), get(&bed, "b", "/")], [403, 403]);
-    assert_eq!(refusals(&bed), ["one access one", "two access two"]);
+    let mut proxy = TestProxy::start(for_host("a"));
+    assert!(proxy.put("two", for_host("b")).is_empty());
+    assert_eq!([get(&proxy, "a", "/"), get(&proxy, "b", "/")], [403, 403]);
+    assert_eq!(refusals(&proxy), ["one access one", "two access two"]);
 }
 
 #[test]
@@ -85,54 +85,54 @@ fn a_request_without_a_rule_names_the_rule_that_matched_it_before() {
         let conditions = json!({ "hosts": [host], "any": [{ "path": { "prefix": "/api" } }] });
         rule(&json!({ "match": conditions, "respond": {} }))
     };
-    let mut bed = Bed::start(matching("*.a.x"));
-    assert!(bed.put("one", matching("b.x")).is_empty());
+    let mut proxy = TestProxy::start(matching("*.a.x"));
+    assert!(proxy.put("one", matching("b.x")).is_empty());
     let id = RuleId::parse("one").unwrap();
-    bed.state.apply(vec![RouteChange { id, version: None, rule: None, created: WallTime(1) }]);
-    bed.state.publish();
+    proxy.state.apply(vec![RouteChange { id, version: None, rule: None, created: WallTime(1) }]);
+    proxy.state.publish();
     for (host, path, expected) in [
         ("tenant.a.x", "/api/items", "one no_rule -"),
         ("b.x", "/api", "one no_rule -"),
         ("b.x", "/wp-admin", "- no_rule -"),
         ("c.x", "/api", "- no_rule -"),
     ] {
-        assert_eq!(get(&bed, host, path), 404);
-        assert_eq!(refusals(&bed), [expected], "{host}{path}");
+        assert_eq!(get(&proxy, host, path), 404);
+        assert_eq!(refusals(&proxy), [expected], "{host}{path}");
     }
-    assert!(bed.shown().contains("{rule=\"_none\",cause=\"no_rule\"} 4\n"));
+    assert!(proxy.shown().contains("{rule=\"_none\",cause=\"no_rule\"} 4\n"));
 }
 
 #[test]
 fn a_site_counts_the_requests_that_it_applies_to() {
     let targets = json!([{ "url": format!("http://{}", closed_port()) }]);
-    let mut bed = Bed::start(rule(&json!({ "targets": targets })));
+    let mut proxy = TestProxy::start(rule(&json!({ "targets": targets })));
     let limits = json!({ "maxRequestBody": "1KiB" });
     let site = json!({ "match": { "hosts": ["a"] }, "site": {}, "filters": [deny("/x")], "limits": limits });
-    assert!(bed.put("site", rule(&site)).is_empty());
-    assert_eq!([get(&bed, "a", "/x"), get(&bed, "a", "/")], [403, 502]);
-    assert!(get(&bed, "b", "/x") >= 500, "the site does not apply");
+    assert!(proxy.put("site", rule(&site)).is_empty());
+    assert_eq!([get(&proxy, "a", "/x"), get(&proxy, "a", "/")], [403, 502]);
+    assert!(get(&proxy, "b", "/x") >= 500, "the site does not apply");
     let upload = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2000\r\nconnection: close\r\n\r\n";
-    assert_eq!(status(&bed.raw(&format!("{upload}{}", "a".repeat(2_000)))), 413);
-    assert_eq!(refusals(&bed), ["one access site", "one body_limit site"]);
+    assert_eq!(status(&proxy.raw(&format!("{upload}{}", "a".repeat(2_000)))), 413);
+    assert_eq!(refusals(&proxy), ["one access site", "one body_limit site"]);
 
-    let routes = bed.state.published().load_full();
+    let routes = proxy.state.published().load_full();
     let counters = &routes.route(&RuleId::parse("site").unwrap()).unwrap().payload.stats.counters;
     let expected = SiteRequests { answered: 3, failed: 1, refused: 2 };
     assert_eq!(counters.take_site_requests(), Some(expected));
     assert_eq!(counters.take_site_requests(), None);
-    assert_eq!(bed.metrics.by_status().0, [0, 0, 2, 2]);
+    assert_eq!(proxy.metrics.by_status().0, [0, 0, 2, 2]);
 }
 
 #[test]
 fn the_access_log_names_the_site_and_the_filter() {
     let mut logged = Logged::start(rule(&json!({ "respond": { "status": 403 } })));
     let site = json!({ "site": {}, "filters": [deny("/x")] });
-    assert!(logged.bed.put("office", rule(&site)).is_empty());
+    assert!(logged.proxy.put("office", rule(&site)).is_empty());
     for (path, expected) in [
         ("/x", json!(["one", "access", "office", "access"])),
         ("/", json!(["one", null, null, null])),
     ] {
-        assert_eq!(get(&logged.bed, "a", path), 403);
+        assert_eq!(get(&logged.proxy, "a", path), 403);
         let line = &logged.take_lines(1)[0];
         let fields = ["rule", "refusal", "refused_by", "filter"].map(|key| &line[key]);
         assert_eq!(json!(fields), expected);

@@ -14,7 +14,7 @@ use tradewind_model::rule::Scheme;
 use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
-use crate::tests::bed::{Bed, PATIENCE, block_on, closed_port, forward, status};
+use crate::tests::test_proxy::{PATIENCE, TestProxy, block_on, closed_port, forward, status};
 use crate::upstream::dial::{OpenedConnection, TargetDialer};
 use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::idle_budget::IdleBudget;
@@ -58,12 +58,12 @@ fn two<T>(make: impl Fn(SocketAddr) -> Option<T>) -> (T, TcpListener, [IpAddr; 2
 #[test]
 fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = Bed::start(forward(&[listener.local_addr().unwrap()]));
-    let now = bed.clock.now();
+    let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
+    let now = proxy.clock.now();
     let prior = Prior { net_ms: 90.0, svc_ms: 5.0, err: 0.0, age: Duration::ZERO };
-    let target = bed.state.unknown_targets(now).remaining(now).remove(0);
-    assert_eq!(bed.state.import(&[(target, prior)].into(), now), 1);
-    let state = Mutex::new(bed.state);
+    let target = proxy.state.unknown_targets(now).remaining(now).remove(0);
+    assert_eq!(proxy.state.import(&[(target, prior)].into(), now), 1);
+    let state = Mutex::new(proxy.state);
     let (_, dialer) = named(Scheme::Http, 1, &[]);
     let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
     let net_at = |now| {
@@ -121,7 +121,7 @@ fn who_does_not_take_a_connection_in_time_is_a_504() {
     let _hole = BlackHole::at(address).expect("the port is free");
     let mut rule = forward(&[address]);
     rule.timeouts.connect = Duration::from_millis(200);
-    let answer = Bed::start(rule).get();
+    let answer = TestProxy::start(rule).get();
     assert_eq!(status(&answer), 504, "{answer}");
     assert!(answer.contains("error=connection_timeout"), "RFC 9209 2.3.7: {answer}");
 }

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, closed_port, eventually, field};
 use crate::tests::relays::health::{checks, start_prober};
+use crate::tests::test_proxy::{Origin, TestProxy, closed_port, eventually, field};
 use crate::upstream::relays::Relaying;
 
 pub(super) fn rule(data: &Value) -> Rule {
@@ -36,10 +36,10 @@ fn a_check_goes_to_the_port_that_it_names_and_passes_with_its_statuses() {
     ] {
         active["path"] = json!("/");
         let targets = json!([{ "url": format!("{scheme}://{}", closed_port()) }]);
-        let mut bed =
-            Bed::start(rule(&json!({ "targets": targets, "health": { "active": active } })));
-        let check = checks(&bed).remove(0);
-        let _prober = start_prober(&mut bed, Relaying::default());
+        let mut proxy =
+            TestProxy::start(rule(&json!({ "targets": targets, "health": { "active": active } })));
+        let check = checks(&proxy).remove(0);
+        let _prober = start_prober(&mut proxy, Relaying::default());
         eventually("the check has a result", || !check.is_unchecked());
         assert_eq!(check.has_passed(), passes, "{scheme} {active}");
     }
@@ -58,14 +58,14 @@ fn a_further_host_that_fails_is_down_without_those_that_share_its_check() {
                 "health": { "active": { "path": "/", "interval": "1h" } },
             }))
         };
-        let mut bed = Bed::start(of_host("a"));
+        let mut proxy = TestProxy::start(of_host("a"));
         for host in ["b", "c", "d"].iter().chain(further) {
-            bed.put(host, of_host(host));
+            proxy.put(host, of_host(host));
         }
-        let routes = bed.state.published().load_full();
+        let routes = proxy.state.published().load_full();
         let all: Vec<_> =
             routes.routes().map(|it| it.payload.upstreams[0].check.clone().unwrap()).collect();
-        let _prober = start_prober(&mut bed, Relaying::default());
+        let _prober = start_prober(&mut proxy, Relaying::default());
         eventually("all checks have a result", || all.iter().all(|check| !check.is_unchecked()));
         assert_eq!(
             all.iter().filter(|check| check.has_passed()).count(),

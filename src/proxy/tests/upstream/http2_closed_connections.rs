@@ -13,8 +13,10 @@ use http::{Method, Request};
 use tradewind_model::rule::Scheme;
 
 use super::targets::{Origin2, fine};
-use crate::tests::bed::{Bed, PATIENCE, eventually, forward_by, status, with_runtime as run};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
+use crate::tests::test_proxy::{
+    PATIENCE, TestProxy, eventually, forward_by, status, with_runtime as run,
+};
 
 const SHORT: Duration = Duration::from_millis(150);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -29,14 +31,14 @@ fn accepted(listener: &TcpListener) -> TcpStream {
     stream
 }
 
-fn bed(listener: &TcpListener) -> Bed {
-    Bed::start(forward_by(Scheme::H2c, &[listener.local_addr().unwrap()]))
+fn proxy(listener: &TcpListener) -> TestProxy {
+    TestProxy::start(forward_by(Scheme::H2c, &[listener.local_addr().unwrap()]))
 }
 
 #[test]
 fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = bed(&listener);
+    let proxy = proxy(&listener);
     let (leave, told) = channel::<()>();
     let target = std::thread::spawn(move || {
         let stream = accepted(&listener);
@@ -44,7 +46,7 @@ fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
         drop((stream, listener));
     });
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let asked = (0..2).map(|_| {
             let mut request = get("http://a/");
             *request.method_mut() = Method::POST;
@@ -52,14 +54,14 @@ fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
             tokio::spawn(async move { ask(&sender, request).await.unwrap().status().as_u16() })
         });
         let asked: Vec<_> = asked.collect();
-        eventually("both wait", || bed.metrics.in_flight.get() == 2);
+        eventually("both wait", || proxy.metrics.in_flight.get() == 2);
         leave.send(()).unwrap();
         for answer in asked {
             assert_eq!(answer.await.unwrap(), 502);
         }
     });
     target.join().unwrap();
-    assert!(!bed.shown().contains("outcome=\"aborted\""), "{}", bed.shown());
+    assert!(!proxy.shown().contains("outcome=\"aborted\""), "{}", proxy.shown());
 }
 
 #[test]
@@ -73,9 +75,9 @@ fn a_connection_over_which_nothing_comes_any_more_is_not_asked_again() {
     let origin = Origin2::start(deaf);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.per_try = SHORT;
-    let bed = Bed::start(rule);
+    let proxy = TestProxy::start(rule);
     let ask = |path: &str| {
-        bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
+        proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
     };
     for (path, code, at) in [("/", 200, 0), ("/", 200, 0), ("/dead", 504, 0), ("/", 200, 1)] {
         assert_eq!(status(&ask(path)), code, "{path}");
@@ -86,7 +88,7 @@ fn a_connection_over_which_nothing_comes_any_more_is_not_asked_again() {
 #[test]
 fn an_early_answer_of_a_known_length_is_whole_though_the_connection_ends_with_it() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = bed(&listener);
+    let proxy = proxy(&listener);
     let target = std::thread::spawn(move || {
         let mut stream = accepted(&listener);
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
@@ -109,7 +111,7 @@ fn an_early_answer_of_a_known_length_is_whole_though_the_connection_ends_with_it
         while stream.read(&mut seen).is_ok_and(|read| read > 0) {}
     });
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = get("http://a/");
         *request.method_mut() = Method::POST;
         let mut sender = sender.ready().await.unwrap();

@@ -17,11 +17,11 @@ use tokio::sync::{mpsc, watch};
 use tradewind_model::rule::{Action, Scheme};
 
 use super::refused_streams::assert_blameless;
-use crate::tests::bed::{
-    Bed, PATIENCE, eventually, forward_by, read_all, read_until, status, with_runtime,
-};
 use crate::tests::downstream::http2::connect;
 use crate::tests::relays::requests::{address, first, only_from_sin, relay};
+use crate::tests::test_proxy::{
+    PATIENCE, TestProxy, eventually, forward_by, read_all, read_until, status, with_runtime,
+};
 use crate::upstream::sharing::{MAX_EXCLUSIVE_CONNECTIONS, MAX_HEAD_TRIALS};
 
 /// The longest field that the target accepts by default, as nginx does.
@@ -70,8 +70,8 @@ impl StrictTarget {
         StrictTarget { address, state, requests }
     }
 
-    fn proxy(&self) -> Bed {
-        Bed::start(forward_by(Scheme::H2c, &[self.address]))
+    fn proxy(&self) -> TestProxy {
+        TestProxy::start(forward_by(Scheme::H2c, &[self.address]))
     }
 
     /// Waits for `count` requests, and returns the connections that carried them.
@@ -153,7 +153,7 @@ async fn respond(
 }
 
 /// Sends a POST, which is never retried, with a query of this many bytes.
-fn begin_post(proxy: &Bed, path: &str, query_bytes: usize) -> TcpStream {
+fn begin_post(proxy: &TestProxy, path: &str, query_bytes: usize) -> TcpStream {
     let query = "a".repeat(query_bytes);
     let mut client = proxy.client();
     let request = format!("POST {path}?{query} HTTP/1.0\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
@@ -161,7 +161,7 @@ fn begin_post(proxy: &Bed, path: &str, query_bytes: usize) -> TcpStream {
     client
 }
 
-fn begin_events(proxy: &Bed) -> TcpStream {
+fn begin_events(proxy: &TestProxy) -> TcpStream {
     let mut client = begin_post(proxy, "/events", 0);
     read_until(&mut client, "first event").expect("the stream begins");
     client
@@ -177,7 +177,7 @@ fn assert_complete(mut client: TcpStream) {
 }
 
 /// Cancels `count` requests after they have reached the target.
-fn cancel_requests(proxy: &Bed, target: &StrictTarget, count: usize) {
+fn cancel_requests(proxy: &TestProxy, target: &StrictTarget, count: usize) {
     let in_flight = proxy.metrics.in_flight.get();
     let clients = Vec::from_iter((0..count).map(|_| begin_post(proxy, "/held", 0)));
     target.connections_of(count);
@@ -187,7 +187,7 @@ fn cancel_requests(proxy: &Bed, target: &StrictTarget, count: usize) {
 }
 
 /// Makes the target close its shared connection, and waits until the proxy has noticed.
-fn overuse_connection(proxy: &Bed, target: &StrictTarget) {
+fn overuse_connection(proxy: &TestProxy, target: &StrictTarget) {
     let victims = Vec::from_iter((0..10).map(|_| begin_post(proxy, "/held", 0)));
     let streams = Vec::from_iter((0..10).map(|_| begin_events(proxy)));
     assert_eq!(target.connections_of(20).len(), 1);
@@ -224,7 +224,8 @@ fn rejected_head_fails_only_its_own_request() {
 #[test]
 fn rejected_head_is_not_retried_at_another_target() {
     let targets = [StrictTarget::start(), StrictTarget::start()];
-    let proxy = Bed::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
+    let proxy =
+        TestProxy::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
 
     let response = proxy.raw(&format!("GET /{} HTTP/1.0\r\nhost: a\r\n\r\n", "a".repeat(12_000)));
 
@@ -328,7 +329,8 @@ fn slow_requests_with_large_heads_share_connections() {
 fn large_get_is_retried_after_crash_of_its_target() {
     let targets = [StrictTarget::start(), StrictTarget::start()];
     targets.iter().for_each(|target| target.state.max_field_bytes.store(20_000, Relaxed));
-    let proxy = Bed::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
+    let proxy =
+        TestProxy::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
     let mut client = proxy.client();
     write!(client, "GET /held?{} HTTP/1.0\r\nhost: a\r\n\r\n", "a".repeat(12_000)).unwrap();
     let mut first = None;

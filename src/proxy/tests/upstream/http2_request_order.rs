@@ -12,8 +12,8 @@ use http::Request;
 use tradewind_model::rule::Scheme;
 
 use super::refused_streams::{DATA, Part, SETTINGS, answer, frame, next_part};
-use crate::tests::bed::{Bed, PATIENCE, block_on, forward_by, status};
 use crate::tests::downstream::http2::{ask, connect, get};
+use crate::tests::test_proxy::{PATIENCE, TestProxy, block_on, forward_by, status};
 
 /// A frame of a request, by the numbers of its connection and its stream.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -55,10 +55,10 @@ fn serve(mut stream: TcpStream, connection: usize, told: &Sender<Seen>) -> Optio
 #[test]
 fn a_request_that_ends_with_its_head_does_not_overtake_a_body() {
     let (address, seen) = start();
-    let bed = Bed::start(forward_by(Scheme::H2c, &[address]));
+    let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     // One thread: what is sent together arrives together.
     block_on(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         // Behind its first answer the target has said how many it allows.
         assert!(ask(&sender, get("http://a/")).await.is_ok());
         let mut sender = sender.ready().await.unwrap();
@@ -85,7 +85,7 @@ fn a_request_that_ends_with_its_head_does_not_overtake_a_body() {
 #[test]
 fn requests_of_many_clients_end_in_the_order_of_their_streams() {
     let (address, seen) = start();
-    let bed = Bed::start(forward_by(Scheme::H2c, &[address]));
+    let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     let head = |method: &str| format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
     let requests = [
         format!("{}\r\n", head("GET")),
@@ -97,10 +97,10 @@ fn requests_of_many_clients_end_in_the_order_of_their_streams() {
     ];
     std::thread::scope(|scope| {
         for client in 0..12 {
-            let (bed, request) = (&bed, &requests[client % 3]);
+            let (proxy, request) = (&proxy, &requests[client % 3]);
             scope.spawn(move || {
                 for _ in 0..20 {
-                    let answer = bed.raw(request);
+                    let answer = proxy.raw(request);
                     assert_eq!(status(&answer), 200, "{answer}");
                 }
             });
@@ -112,12 +112,12 @@ fn requests_of_many_clients_end_in_the_order_of_their_streams() {
 #[test]
 fn a_short_body_that_is_malformed_costs_the_target_nothing() {
     let (address, seen) = start();
-    let bed = Bed::start(forward_by(Scheme::H2c, &[address]));
+    let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
-    let answer = bed.raw(&format!("{head}5\r\norder\r\nno size\r\n"));
+    let answer = proxy.raw(&format!("{head}5\r\norder\r\nno size\r\n"));
     assert_eq!(status(&answer), 400, "{answer}");
     assert!(seen.try_recv().is_err(), "the request was not sent");
-    assert!(!bed.shown().contains("outcome=\"failure\""), "{}", bed.shown());
+    assert!(!proxy.shown().contains("outcome=\"failure\""), "{}", proxy.shown());
 }
 
 fn assert_in_order(seen: &[Seen]) {

@@ -14,8 +14,10 @@ use tradewind_model::rule::{Rule, Scheme};
 
 use super::targets::Origin2;
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{Bed, PATIENCE, eventually, forward_by, read_until, status, with_runtime};
 use crate::tests::downstream::http2::connect;
+use crate::tests::test_proxy::{
+    PATIENCE, TestProxy, eventually, forward_by, read_until, status, with_runtime,
+};
 
 const SHORT: Duration = Duration::from_millis(150);
 
@@ -57,8 +59,8 @@ fn rule(origin: &Origin2, idle: Duration) -> Rule {
 }
 
 /// A client that sends more than all buffers on the way take in, and has heard the answer.
-fn begin(bed: &Bed) -> (TcpStream, JoinHandle<()>) {
-    let mut client = bed.client();
+fn begin(proxy: &TestProxy) -> (TcpStream, JoinHandle<()>) {
+    let mut client = proxy.client();
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     client.write_all(head.as_bytes()).unwrap();
     let mut sending = client.try_clone().unwrap();
@@ -68,24 +70,24 @@ fn begin(bed: &Bed) -> (TcpStream, JoinHandle<()>) {
     (client, writer)
 }
 
-fn under_way(bed: &Bed) -> i64 {
-    bed.metrics.in_flight.get()
+fn under_way(proxy: &TestProxy) -> i64 {
+    proxy.metrics.in_flight.get()
 }
 
 #[test]
 fn what_nobody_takes_in_behind_a_whole_answer_counts_and_is_given_up_in_time() {
     let (origin, ends) = shut(true);
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
-    let mut bed = Bed::within(rule(&origin, PATIENCE * 2), bounds);
-    let (patient, waiting) = begin(&bed);
-    assert_eq!(under_way(&bed), 1, "the request is not gone yet");
-    bed.put("one", rule(&origin, SHORT));
-    let (_client, writer) = begin(&bed);
+    let mut proxy = TestProxy::within(rule(&origin, PATIENCE * 2), bounds);
+    let (patient, waiting) = begin(&proxy);
+    assert_eq!(under_way(&proxy), 1, "the request is not gone yet");
+    proxy.put("one", rule(&origin, SHORT));
+    let (_client, writer) = begin(&proxy);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
-    eventually("and the client is let go", || bed.metrics.connections.get() == 1);
+    eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
     writer.join().unwrap();
-    assert_eq!(under_way(&bed), 1, "it is over; the other rule had more patience");
+    assert_eq!(under_way(&proxy), 1, "it is over; the other rule had more patience");
     assert!(ends.try_recv().is_err(), "and its stream goes on");
     patient.shutdown(Shutdown::Both).unwrap();
     waiting.join().unwrap();
@@ -94,12 +96,12 @@ fn what_nobody_takes_in_behind_a_whole_answer_counts_and_is_given_up_in_time() {
 #[test]
 fn what_nobody_takes_in_ends_with_its_answer_when_that_breaks_off() {
     let (origin, ends) = shut(false);
-    let bed = Bed::start(rule(&origin, SHORT));
-    let (_client, writer) = begin(&bed);
+    let proxy = TestProxy::start(rule(&origin, SHORT));
+    let (_client, writer) = begin(&proxy);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     writer.join().unwrap();
-    eventually("nothing is left", || under_way(&bed) == 0);
+    eventually("nothing is left", || under_way(&proxy) == 0);
 }
 
 #[test]
@@ -121,11 +123,11 @@ fn a_call_in_which_only_one_side_speaks_lives_on() {
         }
         sending.send_data(Bytes::from_static(b"end"), true).unwrap();
     });
-    let bed = Bed::start(rule(&origin, SHORT));
+    let proxy = TestProxy::start(rule(&origin, SHORT));
     with_runtime(async {
         for first in ["listen", "speak"] {
             let mut sender =
-                connect(&bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+                connect(&proxy, &h2::client::Builder::new()).await.ready().await.unwrap();
             let call = Request::post("http://a/").body(()).unwrap();
             let (answer, mut saying) = sender.send_request(call, false).unwrap();
             saying.send_data(Bytes::from_static(first.as_bytes()), false).unwrap();

@@ -8,18 +8,18 @@ use tradewind_model::rule::{Alternative, Rule, Scheme};
 
 use super::targets::{Origin2, fine};
 use crate::exchange::bounds::Bounds;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, Setup, eventually, forward, forward_by, ok, read_until, status,
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, Setup, TestProxy, eventually, forward, forward_by, ok, read_until, status,
 };
 use crate::upstream::idle_budget::MaxIdle;
 
-fn bed(rule: Rule, idle_connections: MaxIdle, threads: usize) -> Bed {
+fn proxy(rule: Rule, idle_connections: MaxIdle, threads: usize) -> TestProxy {
     let bounds = Bounds { idle_connections, ..Bounds::default() };
-    Bed::set_up(rule, Setup { bounds, threads, ..Setup::default() })
+    TestProxy::set_up(rule, Setup { bounds, threads, ..Setup::default() })
 }
 
-fn metric(bed: &Bed, name: &str) -> usize {
-    let (shown, name) = (bed.shown(), format!("tradewind_target_connections_{name} "));
+fn metric(proxy: &TestProxy, name: &str) -> usize {
+    let (shown, name) = (proxy.shown(), format!("tradewind_target_connections_{name} "));
     shown.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
 }
 
@@ -30,8 +30,8 @@ fn for_method(method: &str, mut rule: Rule) -> Rule {
     rule
 }
 
-fn send(bed: &Bed, method: &str) -> TcpStream {
-    let mut client = bed.client();
+fn send(proxy: &TestProxy, method: &str) -> TcpStream {
+    let mut client = proxy.client();
     write!(client, "{method} / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     client
 }
@@ -41,8 +41,8 @@ fn expect_ok(client: &mut TcpStream) {
 }
 
 /// Accepts so many connections, and responds on each after all have a request.
-fn serve_burst(bed: &Bed, target: &TcpListener, count: usize) -> Vec<TcpStream> {
-    let mut clients: Vec<_> = (0..count).map(|_| send(bed, "GET")).collect();
+fn serve_burst(proxy: &TestProxy, target: &TcpListener, count: usize) -> Vec<TcpStream> {
+    let mut clients: Vec<_> = (0..count).map(|_| send(proxy, "GET")).collect();
     let mut connections: Vec<_> = (0..count).map(|_| target.accept().unwrap().0).collect();
     respond(&mut connections);
     clients.iter_mut().for_each(expect_ok);
@@ -62,13 +62,13 @@ fn respond(connections: &mut [TcpStream]) {
 #[test]
 fn connections_beyond_the_limit_of_all_threads_are_closed() {
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = bed(forward(&[target.local_addr().unwrap()]), MaxIdle::Fixed(2), 2);
-    let connections = serve_burst(&bed, &target, 40);
+    let proxy = proxy(forward(&[target.local_addr().unwrap()]), MaxIdle::Fixed(2), 2);
+    let connections = serve_burst(&proxy, &target, 40);
     connections.iter().for_each(|connection| connection.set_nonblocking(true).unwrap());
     let is_closed = |mut connection: &TcpStream| matches!(connection.read(&mut [0]), Ok(0));
     eventually("the target sees that they are closed", || {
         let closed = connections.iter().filter(|it| is_closed(it)).count();
-        let counted = (metric(&bed, "evicted_total"), metric(&bed, "idle"));
+        let counted = (metric(&proxy, "evicted_total"), metric(&proxy, "idle"));
         (36..=38).contains(&closed) && counted == (closed, 40 - closed)
     });
 }
@@ -79,13 +79,13 @@ fn by_default_a_busy_target_keeps_all_its_connections() {
     let target = socket2::Socket::from(TcpListener::bind("127.0.0.1:0").unwrap());
     target.listen(1_024).unwrap();
     let target = TcpListener::from(target);
-    let bed = bed(forward(&[target.local_addr().unwrap()]), MaxIdle::AbovePeak(4), 1);
-    let mut connections = serve_burst(&bed, &target, BURST);
-    eventually("all are idle", || metric(&bed, "idle") == BURST);
-    let mut clients: Vec<_> = (0..BURST).map(|_| send(&bed, "GET")).collect();
+    let proxy = proxy(forward(&[target.local_addr().unwrap()]), MaxIdle::AbovePeak(4), 1);
+    let mut connections = serve_burst(&proxy, &target, BURST);
+    eventually("all are idle", || metric(&proxy, "idle") == BURST);
+    let mut clients: Vec<_> = (0..BURST).map(|_| send(&proxy, "GET")).collect();
     respond(&mut connections);
     clients.iter_mut().for_each(expect_ok);
-    assert_eq!(metric(&bed, "evicted_total"), 0);
+    assert_eq!(metric(&proxy, "evicted_total"), 0);
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn connections_of_both_protocols_count_and_one_in_use_is_not_closed() {
         }
     });
     let (http2, http1) = (Origin2::start(fine), Origin::start(ok));
-    let mut bed = bed(for_method("GET", forward(&[http1.address])), MaxIdle::Fixed(1), 1);
-    bed.put("slow", for_method("DELETE", forward_by(Scheme::H2c, &[slow.address])));
-    bed.put("http2", for_method("OPTIONS", forward_by(Scheme::H2c, &[http2.address])));
-    let mut waiting = send(&bed, "DELETE");
+    let mut proxy = proxy(for_method("GET", forward(&[http1.address])), MaxIdle::Fixed(1), 1);
+    proxy.put("slow", for_method("DELETE", forward_by(Scheme::H2c, &[slow.address])));
+    proxy.put("http2", for_method("OPTIONS", forward_by(Scheme::H2c, &[http2.address])));
+    let mut waiting = send(&proxy, "DELETE");
     slow.next();
     for (evicted, method) in [(0, "OPTIONS"), (0, "OPTIONS"), (1, "GET"), (2, "OPTIONS")] {
-        expect_ok(&mut send(&bed, method));
-        let counted = || (metric(&bed, "idle"), metric(&bed, "evicted_total"));
+        expect_ok(&mut send(&proxy, method));
+        let counted = || (metric(&proxy, "idle"), metric(&proxy, "evicted_total"));
         eventually("one connection is idle", || counted() == (1, evicted));
     }
     assert_eq!([(); 3].map(|()| http2.next().0), [0, 0, 1], "it was reused until it was closed");

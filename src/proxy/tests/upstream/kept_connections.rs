@@ -17,7 +17,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
-use crate::tests::bed::{PATIENCE, block_on};
+use crate::tests::test_proxy::{PATIENCE, block_on};
 use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::upstream::dial::TargetDialer;
 use crate::upstream::http1::request::BodyFraming;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use tradewind_model::rule::Balance;
 
-use crate::tests::bed::{Bed, Origin, field, forward, read_until, status};
+use crate::tests::test_proxy::{Origin, TestProxy, field, forward, read_until, status};
 
 #[test]
 fn a_response_that_two_parsers_could_read_differently_is_a_502() {
@@ -25,9 +25,9 @@ fn a_response_that_two_parsers_could_read_differently_is_a_502() {
     }
     let origin = Origin::start(odd);
     for path in ["/lengths", "/length", "/head", "/name", "/nothing"] {
-        let bed = Bed::start(forward(&[origin.address]));
+        let proxy = TestProxy::start(forward(&[origin.address]));
         let answer =
-            bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+            proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
         assert_eq!(status(&answer), 502, "{path}: {answer}");
         assert!(field(&answer, "proxy-status").is_some(), "{path}");
     }
@@ -41,9 +41,9 @@ fn an_answer_with_two_framings_is_framed_once_and_its_connection_left() {
         stream.write_all(answer.as_bytes()).is_ok()
     }
     let origin = Origin::start(both);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for connection in 0..3 {
-        let answer = bed.get();
+        let answer = proxy.get();
         assert_eq!(field(&answer, "content-length"), None, "RFC 9112 6.3: {answer}");
         assert!(answer.ends_with("5\r\nhello\r\n0\r\n\r\n"), "not cut by the length: {answer}");
         assert_eq!(origin.next().0, connection, "nothing more is believed of a connection");
@@ -63,9 +63,9 @@ fn an_answer_in_a_coding_that_nobody_asked_for_is_a_502() {
     }
     let origin = Origin::start(coded);
     for path in ["/gzip", "/unending", "/twice"] {
-        let bed = Bed::start(forward(&[origin.address]));
+        let proxy = TestProxy::start(forward(&[origin.address]));
         let answer =
-            bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+            proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
         assert_eq!(status(&answer), 502, "RFC 9112 6.1, {path}: {answer}");
     }
 }
@@ -76,7 +76,7 @@ fn a_length_that_may_not_be_is_not_passed_on() {
         stream.write_all(b"HTTP/1.1 204 No Content\r\ncontent-length: 7\r\n\r\n").is_ok()
     }
     let origin = Origin::start(empty);
-    let answer = Bed::start(forward(&[origin.address])).get();
+    let answer = TestProxy::start(forward(&[origin.address])).get();
     assert_eq!((status(&answer), field(&answer, "content-length")), (204, None), "RFC 9110 8.6");
 }
 
@@ -88,9 +88,9 @@ fn bytes_that_nobody_asked_for_never_answer_the_next_request() {
         stream.write_all(format!("{one}{two}").as_bytes()).is_ok()
     }
     let origin = Origin::start(pushy);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for _ in 0..5 {
-        let answer = bed.get();
+        let answer = proxy.get();
         assert!(!answer.contains("forged"), "{answer}");
         assert!(matches!(status(&answer), 200 | 502), "{answer}");
     }
@@ -99,7 +99,7 @@ fn bytes_that_nobody_asked_for_never_answer_the_next_request() {
 /// Answers before the request body has come, and reads no more of it.
 fn early(_: &str, stream: &mut TcpStream) -> bool {
     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly");
-    std::thread::park_timeout(crate::tests::bed::PATIENCE);
+    std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
     false
 }
 
@@ -108,8 +108,8 @@ fn a_connection_with_unsent_bytes_is_not_used_again() {
     let origin = Origin::start(early);
     let mut rule = forward(&[origin.address]);
     rule.balance = Balance::RoundRobin;
-    let bed = Bed::start(rule);
-    let mut client = bed.client();
+    let proxy = TestProxy::start(rule);
+    let mut client = proxy.client();
     // More than all buffers on the way take in: some of it stays unsent.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     client.write_all(head.as_bytes()).unwrap();
@@ -126,7 +126,7 @@ fn a_connection_with_unsent_bytes_is_not_used_again() {
     };
     assert!(read_until(&mut client, "early").is_some(), "the early answer comes through");
     assert_eq!(origin.next().0, 0);
-    let answer = bed.get();
+    let answer = proxy.get();
     assert!(answer.ends_with("early"), "{answer}");
     assert_eq!(origin.next().0, 1, "on a connection of its own");
     let _ = client.shutdown(std::net::Shutdown::Both);
@@ -144,9 +144,9 @@ fn an_early_refusal_is_passed_on_though_its_target_hangs_up() {
         false
     }
     let origin = Origin::start(refuse);
-    let bed = Bed::start(forward(&[origin.address]));
+    let proxy = TestProxy::start(forward(&[origin.address]));
     for round in 0..20 {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
         client.write_all(head.as_bytes()).unwrap();
         let mut sending = client.try_clone().unwrap();

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::health_checks::rule;
-use crate::tests::bed::{Bed, Origin, field, ok};
 use crate::tests::relays::health::start_prober;
 use crate::tests::relays::requests::{address, first, relay};
+use crate::tests::test_proxy::{Origin, TestProxy, field, ok};
 use crate::upstream::relays::Relaying;
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
 
 /// The node for clients, and the relay through which it reaches the targets.
-fn nodes(mut data: Value, origins: &[&Origin], is_relayed: bool) -> (Bed, Option<Bed>) {
+fn nodes(mut data: Value, origins: &[&Origin], is_relayed: bool) -> (TestProxy, Option<TestProxy>) {
     let target = |it: &&Origin| json!({ "url": format!("http://{}", it.address), "region": "sin" });
     data["targets"] = origins.iter().map(target).collect();
     if !is_relayed {
-        return (Bed::start(rule(&data)), None);
+        return (TestProxy::start(rule(&data)), None);
     }
 
     for target in data["targets"].as_array_mut().unwrap() {
@@ -40,9 +40,9 @@ fn each_attempt_has_the_name_of_its_target_which_is_mapped_back() {
     for is_relayed in [false, true] {
         let origins = [&Origin::start(|_, _| false), &Origin::start(names_itself)];
         let data = json!({ "hostHeader": "target", "balance": { "policy": "first" } });
-        let (bed, _relay) = nodes(data, &origins, is_relayed);
+        let (proxy, _relay) = nodes(data, &origins, is_relayed);
 
-        let response = bed.raw(GET);
+        let response = proxy.raw(GET);
         assert_eq!(field(&response, "location"), Some("http://shop.example/in"));
         assert_eq!(field(&response, "set-cookie"), Some("a=b; Domain=shop.example"));
         for origin in origins {
@@ -68,9 +68,9 @@ fn values_outside_ascii_are_mapped_byte_for_byte() {
         let response = [&b"HTTP/1.1 302 X\r\ncontent-length: 0\r\n"[..], &fields, b"\r\n\r\n"];
         stream.write_all(&response.concat()).is_ok()
     });
-    let (bed, _) = nodes(json!({ "hostHeader": "target" }), &[&origin], false);
+    let (proxy, _) = nodes(json!({ "hostHeader": "target" }), &[&origin], false);
 
-    let mut client = bed.client();
+    let mut client = proxy.client();
     client.write_all(GET.as_bytes()).unwrap();
     let mut response = Vec::new();
     client.read_to_end(&mut response).unwrap();
@@ -89,8 +89,8 @@ fn a_check_has_the_name_of_its_target_and_its_own_headers() {
         "hostHeader": "target",
         "health": { "active": { "path": "/", "headers": { "Accept": "text/plain" } } },
     });
-    let (mut bed, _) = nodes(data, &[&origin], false);
-    let _prober = start_prober(&mut bed, Relaying::default());
+    let (mut proxy, _) = nodes(data, &[&origin], false);
+    let _prober = start_prober(&mut proxy, Relaying::default());
 
     let (_, head) = origin.next();
     assert_eq!(field(&head, "host"), Some(&*origin.address.to_string()));
@@ -101,10 +101,10 @@ fn a_check_has_the_name_of_its_target_and_its_own_headers() {
 fn without_reuse_each_request_has_its_own_connection_to_the_target() {
     for (reuse, is_relayed) in [(true, false), (false, false), (false, true)] {
         let origin = Origin::start(ok);
-        let (bed, relay) =
+        let (proxy, relay) =
             nodes(json!({ "connections": { "reuse": reuse } }), &[&origin], is_relayed);
 
-        assert!(bed.get().ends_with("ok") && bed.get().ends_with("ok"));
+        assert!(proxy.get().ends_with("ok") && proxy.get().ends_with("ok"));
         let (connection, head) = origin.next();
         assert_eq!(origin.next().0 == connection, reuse);
         assert_eq!(field(&head, "connection"), (!reuse).then_some("close"));

@@ -15,11 +15,11 @@ use h2::{RecvStream, SendStream};
 use http::{Request, Response};
 
 use super::targets::Origin2;
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, echo, eventually, ok, read_until, status, vast, with_runtime,
-};
 use crate::tests::downstream::http2::connect;
 use crate::tests::relays::requests::{first, only_from_sin, relay};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, echo, eventually, ok, read_until, status, vast, with_runtime,
+};
 
 const MIB: usize = 1 << 20;
 static BLOCK: [u8; 16 << 10] = [b'x'; 16 << 10];
@@ -41,10 +41,10 @@ async fn send_endlessly(mut body: SendStream<Bytes>, sent: Arc<AtomicUsize>) {
 
 /// Begins so many downloads and reads nothing of their bodies. The client speaks HTTP/2, so that no
 /// socket buffer takes them.
-async fn pause_downloads(bed: &Bed, count: usize) -> Vec<(SendRequest<Bytes>, RecvStream)> {
+async fn pause_downloads(proxy: &TestProxy, count: usize) -> Vec<(SendRequest<Bytes>, RecvStream)> {
     let mut paused = Vec::new();
     for _ in 0..count {
-        let mut sender = connect(bed, &Builder::new()).await.ready().await.unwrap();
+        let mut sender = connect(proxy, &Builder::new()).await.ready().await.unwrap();
         let request = Request::get("http://a/endless").body(()).unwrap();
         let (response, _) = sender.send_request(request, true).unwrap();
         let response = tokio::time::timeout(PATIENCE, response).await.unwrap().unwrap();
@@ -54,8 +54,8 @@ async fn pause_downloads(bed: &Bed, count: usize) -> Vec<(SendRequest<Bytes>, Re
     paused
 }
 
-fn begin_download(bed: &Bed) -> TcpStream {
-    let mut client = bed.client();
+fn begin_download(proxy: &TestProxy) -> TcpStream {
+    let mut client = proxy.client();
     client.write_all(b"GET /endless HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
     client
@@ -67,10 +67,10 @@ fn read_mib(client: &mut TcpStream, mib: u64) {
 }
 
 /// The relay and the node with the clients, for a target that only the relay reaches.
-fn relayed(origin: &Origin) -> (Bed, Bed) {
+fn relayed(origin: &Origin) -> (TestProxy, TestProxy) {
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
-    let bed = first(only_from_sin(&[origin.address]), &[relay.proxy.addresses()[0]]);
-    (relay, bed)
+    let proxy = first(only_from_sin(&[origin.address]), &[relay.handle.addresses()[0]]);
+    (relay, proxy)
 }
 
 #[test]
@@ -82,12 +82,12 @@ fn paused_downloads_from_a_target_stall_nothing_and_hold_bounded_memory() {
         assert_eq!(connection, 0, "all requests share one connection");
         send_endlessly(respond.send_response(Response::new(()), false).unwrap(), counter.clone())
     });
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     with_runtime(async {
-        let _paused = pause_downloads(&bed, PAUSED).await;
+        let _paused = pause_downloads(&proxy, PAUSED).await;
         eventually("the windows are full", || sent.load(Relaxed) >= PAUSED * MIB / 4);
         // More than the stream window with which h2 is configured.
-        read_mib(&mut begin_download(&bed), 80);
+        read_mib(&mut begin_download(&proxy), 80);
         // The base window and what a client's window takes, the budget, and the running download.
         let bound = PAUSED * MIB / 2 + 64 * MIB + (80 + 20) * MIB;
         assert!(sent.load(Relaxed) < bound, "{} MiB", sent.load(Relaxed) / MIB);
@@ -100,13 +100,13 @@ fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
     let origin = Origin::start(|head, stream| {
         if head.starts_with("GET /endless") { vast(head, stream) } else { ok(head, stream) }
     });
-    let (relay, bed) = relayed(&origin);
-    let mut running = begin_download(&bed);
+    let (relay, proxy) = relayed(&origin);
+    let mut running = begin_download(&proxy);
     with_runtime(async {
-        let _paused = pause_downloads(&bed, 199).await;
+        let _paused = pause_downloads(&proxy, 199).await;
         let connections = || relay.metrics.connections.get();
         eventually("two connections are full, and a third is open", || connections() == 3);
-        assert!(bed.get().ends_with("ok"));
+        assert!(proxy.get().ends_with("ok"));
         read_mib(&mut running, 32);
         assert_eq!(connections(), 3);
     });
@@ -122,9 +122,9 @@ fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
         }
         echo(head, stream)
     });
-    let (relay, bed) = relayed(&origin);
+    let (relay, proxy) = relayed(&origin);
     let upload = |bytes: usize| {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.set_write_timeout(Some(PATIENCE)).unwrap();
         write!(client, "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {bytes}\r\n\r\n").unwrap();
         client.write_all(&vec![b'x'; bytes]).expect("the upload continues");
@@ -136,7 +136,7 @@ fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
     with_runtime(async {
         let sent = Arc::new(AtomicUsize::new(0));
         for _ in 0..STALLED {
-            let mut sender = connect(&bed, &Builder::new()).await.ready().await.unwrap();
+            let mut sender = connect(&proxy, &Builder::new()).await.ready().await.unwrap();
             let request = Request::post("http://a/stalled").body(()).unwrap();
             let (response, body) = sender.send_request(request, false).unwrap();
             tokio::spawn(response);
@@ -155,8 +155,8 @@ fn a_handshake_with_a_relay_continues_after_its_request_has_timed_out() {
     rule.timeouts.connect = Duration::from_millis(100);
     let relay = relay(rule.clone(), &Arc::default());
     let slow_link = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = first(rule, &[slow_link.local_addr().unwrap()]);
-    assert_ne!(status(&bed.get()), 200, "nothing has reached the relay yet");
+    let proxy = first(rule, &[slow_link.local_addr().unwrap()]);
+    assert_ne!(status(&proxy.get()), 200, "nothing has reached the relay yet");
     let (mut near, _) = slow_link.accept().unwrap();
     near.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut far = relay.client();

@@ -13,10 +13,11 @@ use tradewind_model::rule::{Balance, Rule, Scheme};
 
 use super::targets::call;
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{
-    Bed, PATIENCE, Setup, eventually, field, forward_by, read_all, status, with_runtime as run,
-};
 use crate::tests::downstream::http2::connect;
+use crate::tests::test_proxy::{
+    PATIENCE, Setup, TestProxy, eventually, field, forward_by, read_all, status,
+    with_runtime as run,
+};
 use crate::transport::buffers::Buffers;
 
 /// What a target does with a request.
@@ -171,17 +172,17 @@ pub(crate) const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW: u8 = 8;
 
-fn post(bed: &Bed, body: &str) -> String {
+fn post(proxy: &TestProxy, body: &str) -> String {
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: ";
-    bed.raw(&format!("{head}{}\r\n\r\n{body}", body.len()))
+    proxy.raw(&format!("{head}{}\r\n\r\n{body}", body.len()))
 }
 
 /// Nothing that happened is held against a target.
-pub(super) fn assert_blameless(bed: &Bed) {
-    let shown = bed.shown();
+pub(super) fn assert_blameless(proxy: &TestProxy) {
+    let shown = proxy.shown();
     let blames = |line: &str| line.contains("outcome=\"failure\"") || line.contains("_error\"");
     assert!(shown.lines().all(|line| !blames(line) || line.ends_with(" 0")), "{shown}");
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0), "{rows:?}");
 }
 
@@ -194,9 +195,9 @@ fn a_body_that_was_sent_to_a_target_that_leaves_is_sent_again() {
             if request == 1 { Reaction::Answer } else { Reaction::Leave }
         },
     );
-    let bed = Bed::start(target.rule());
+    let proxy = TestProxy::start(target.rule());
     for number in 0..8 {
-        let answer = post(&bed, &format!("order {number}"));
+        let answer = post(&proxy, &format!("order {number}"));
         assert_eq!(status(&answer), 200, "{answer}");
     }
     let mut left = 0;
@@ -209,8 +210,8 @@ fn a_body_that_was_sent_to_a_target_that_leaves_is_sent_again() {
         assert_eq!(body, format!("order {number}").as_bytes());
     }
     assert!(left > 3, "the fault happened {left} times");
-    assert_blameless(&bed);
-    assert!(bed.state.retry_budgets(100, bed.clock.now()).is_empty(), "nothing was spent");
+    assert_blameless(&proxy);
+    assert!(proxy.state.retry_budgets(100, proxy.clock.now()).is_empty(), "nothing was spent");
 }
 
 #[test]
@@ -222,8 +223,8 @@ fn a_body_is_sent_again_from_its_beginning_while_the_client_still_sends() {
                 if request < 3 { Reaction::Refuse } else { Reaction::Answer }
             },
         );
-    let bed = Bed::start(target.rule());
-    let mut client = bed.client();
+    let proxy = TestProxy::start(target.rule());
+    let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n4\r\nhalf\r\n").as_bytes()).unwrap();
     for _ in 0..2 {
@@ -233,20 +234,20 @@ fn a_body_is_sent_again_from_its_beginning_while_the_client_still_sends() {
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 200, "{answer}");
     assert_eq!(target.next(), (0, Reaction::Answer, b"half more".to_vec()));
-    assert_blameless(&bed);
+    assert_blameless(&proxy);
 }
 
 #[test]
 fn what_cannot_be_sent_again_is_the_clients_to_repeat_and_nobodys_fault() {
     let target = Target::start(true, |_, _| Reaction::Leave);
     let shedding = Shedding::beyond(10, Buffers::of(0)).into();
-    let bed = Bed::set_up(target.rule(), Setup { shedding, ..Setup::default() });
+    let proxy = TestProxy::set_up(target.rule(), Setup { shedding, ..Setup::default() });
     let kept = 64 << 10;
-    let answer = post(&bed, &"x".repeat(kept + 1));
+    let answer = post(&proxy, &"x".repeat(kept + 1));
     assert_eq!(status(&answer), 503, "{answer}");
     assert!(field(&answer, "retry-after").is_some(), "{answer}");
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         // A status of gRPC would say the same, but callers repeat what was refused by themselves.
         for request in [Request::post("http://a/").body(()).unwrap(), call("/s/M")] {
             let mut sender = sender.clone().ready().await.unwrap();
@@ -257,8 +258,8 @@ fn what_cannot_be_sent_again_is_the_clients_to_repeat_and_nobodys_fault() {
         }
     });
     assert_eq!(target.got.try_iter().count(), 3, "each was sent once");
-    assert_blameless(&bed);
-    assert_eq!(status(&post(&bed, &"x".repeat(kept))), 502, "refused four times");
+    assert_blameless(&proxy);
+    assert_eq!(status(&post(&proxy, &"x".repeat(kept))), 502, "refused four times");
     assert_eq!(target.got.try_iter().count(), 4);
 }
 
@@ -276,15 +277,16 @@ fn large_upload_above_goaway_is_resent_within_budget() {
             |connection, _| if connection < 2 { Reaction::Leave } else { Reaction::Answer },
         );
     let shedding = Arc::new(Shedding::beyond(10, Buffers::of(BUDGET)));
-    let bed = Bed::set_up(target.rule(), Setup { shedding: shedding.clone(), ..Setup::default() });
+    let proxy =
+        TestProxy::set_up(target.rule(), Setup { shedding: shedding.clone(), ..Setup::default() });
 
-    let response = post(&bed, &large_upload());
+    let response = post(&proxy, &large_upload());
 
     assert_eq!(status(&response), 200, "{response}");
     assert_eq!(target.next().1, Reaction::Leave);
     assert_eq!(target.next().1, Reaction::Leave);
     assert!(target.next().2 == large_upload().as_bytes());
-    assert_blameless(&bed);
+    assert_blameless(&proxy);
     eventually("the budget is returned", || shedding.buffers.hold(BUDGET).is_some());
 }
 
@@ -294,7 +296,7 @@ fn large_upload_is_resent_only_above_goaway() {
     let refusing = Target::start(true, |_, _| Reaction::Refuse);
 
     for (target, expected) in [(abandoning, 502), (refusing, 503)] {
-        let response = post(&Bed::start(target.rule()), &large_upload());
+        let response = post(&TestProxy::start(target.rule()), &large_upload());
 
         assert_eq!(status(&response), expected, "{response}");
         assert_eq!(target.got.try_iter().count(), 1);
@@ -307,13 +309,13 @@ fn a_target_that_refuses_all_has_failed() {
     let well = Target::start(true, |_, _| Reaction::Answer);
     let mut rule = forward_by(Scheme::H2c, &[ill.address, well.address]);
     rule.balance = Balance::First;
-    let bed = Bed::start(rule);
-    let answer = post(&bed, "order");
+    let proxy = TestProxy::start(rule);
+    let answer = post(&proxy, "order");
     assert_eq!(status(&answer), 200, "{answer}");
     assert_eq!(well.next().2, b"order", "another one gets all of it");
     assert_eq!(ill.got.try_iter().count(), 4, "after three repeats");
-    assert!(bed.shown().contains("outcome=\"failure\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"failure\"} 1"), "{}", proxy.shown());
     // With a single target there is nobody else.
-    let bed = Bed::start(ill.rule());
-    assert_eq!(status(&post(&bed, "order")), 502);
+    let proxy = TestProxy::start(ill.rule());
+    assert_eq!(status(&post(&proxy, "order")), 502);
 }

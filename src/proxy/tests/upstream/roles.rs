@@ -5,8 +5,8 @@ use std::io::Write;
 use serde_json::json;
 
 use super::health_checks::rule;
-use crate::tests::bed::{Bed, Origin, closed_port, eventually, ok, read_all};
 use crate::tests::relays::health::{checks, start_prober};
+use crate::tests::test_proxy::{Origin, TestProxy, closed_port, eventually, ok, read_all};
 use crate::upstream::relays::Relaying;
 
 #[test]
@@ -23,13 +23,13 @@ fn a_replica_gets_no_request_even_before_its_check_and_differs_from_a_dead_serve
         [replica.address, closed_port(), primary.address].map(|it| format!("http://{it}"));
     let check = json!({ "tcp": true, "send": "INFO\r\n\r\n", "expect": "master", "selectsRole": true, "timeout": "10s" });
     let data = json!({ "targets": targets, "balance": { "policy": "first" }, "health": { "active": check } });
-    let mut bed = Bed::start(rule(&data));
-    let checks = checks(&bed);
+    let mut proxy = TestProxy::start(rule(&data));
+    let checks = checks(&proxy);
 
-    let mut client = bed.client();
+    let mut client = proxy.client();
     write!(client, "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
-    eventually("the request waits", || bed.metrics.in_flight.get() == 1);
-    let _prober = start_prober(&mut bed, Relaying::default());
+    eventually("the request waits", || proxy.metrics.in_flight.get() == 1);
+    let _prober = start_prober(&mut proxy, Relaying::default());
     assert!(read_all(&mut client).ends_with("ok"));
 
     eventually("all have a result", || checks.iter().all(|it| !it.is_unchecked()));
@@ -44,8 +44,8 @@ fn a_standby_has_its_own_check() {
     let targets = [0, 1]
         .map(|at| json!({ "url": format!("http://{}", origins[at].address), "priority": at }));
     let health = json!({ "active": { "path": "/main" }, "standby": { "path": "/spare" } });
-    let mut bed = Bed::start(rule(&json!({ "targets": targets, "health": health })));
-    let _prober = start_prober(&mut bed, Relaying::default());
+    let mut proxy = TestProxy::start(rule(&json!({ "targets": targets, "health": health })));
+    let _prober = start_prober(&mut proxy, Relaying::default());
 
     assert!(origins[0].next().1.starts_with("GET /main "));
     assert!(origins[1].next().1.starts_with("GET /spare "));

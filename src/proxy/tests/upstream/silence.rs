@@ -10,12 +10,12 @@ use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::{Action, Rule, Scheme};
 
 use super::targets::{Origin2, fine};
-use crate::tests::bed::{
-    Bed, Origin, Setup, closed_port, eventually, forward, forward_by, ok, read_until, status,
-};
 use crate::tests::link::Link;
 use crate::tests::relays::detours::{paths, transit};
 use crate::tests::relays::requests::{address, first, knowing, node, only_from_sin, post, relay};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, eventually, forward, forward_by, ok, read_until, status,
+};
 use crate::upstream::relays::Relaying;
 
 fn impatient(mut rule: Rule) -> Rule {
@@ -24,10 +24,10 @@ fn impatient(mut rule: Rule) -> Rule {
 }
 
 /// Lets a POST fail on a connection that has worked before.
-fn fail_post(bed: &Bed, link: &Link) {
-    assert_eq!(status(&bed.get()), 200);
+fn fail_post(proxy: &TestProxy, link: &Link) {
+    assert_eq!(status(&proxy.get()), 200);
     link.cut();
-    assert_eq!(status(&post(bed, "payment")), 504);
+    assert_eq!(status(&post(proxy, "payment")), 504);
 }
 
 #[test]
@@ -36,8 +36,8 @@ fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
     let (http1, http2) = (Origin::start(ok), Origin2::start(fine));
     for (scheme, origin) in [(Scheme::Http, http1.address), (Scheme::H2c, http2.address)] {
         let link = Link::to(origin);
-        let bed = Bed::start(impatient(forward_by(scheme, &[link.address])));
-        fail_post(&bed, &link);
+        let proxy = TestProxy::start(impatient(forward_by(scheme, &[link.address])));
+        fail_post(&proxy, &link);
         assert_eq!(link.repair(), 0, "{scheme:?}");
     }
 }
@@ -64,7 +64,7 @@ fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
     let iad = transit(&[link.address], &Arc::default(), |_| ());
     let relays = paths(closed_port(), address(&iad), RelayState::Serving, true);
     let relaying = Relaying { relays, ..node("fra", &Arc::default()) };
-    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    let fra = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
     fail_post(&fra, &link);
     eventually("the middle has got the reset", || iad.metrics.connections.get() == 0);
     assert_eq!(link.repair(), 0);
@@ -79,7 +79,7 @@ fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
     let link = Link::to(address(&sin));
     let relaying = knowing(&[link.address], &Arc::default());
     let known = relaying.relays.load().of_region("sin")[0].clone();
-    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    let fra = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
     assert_eq!(status(&fra.get()), 200);
     link.cut();
     known.replace_state(RelayState::Unreachable);
@@ -96,9 +96,9 @@ fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
         ok(head, stream)
     });
     let link = Link::to(origin.address);
-    let bed = Bed::start(impatient(forward(&[link.address])));
+    let proxy = TestProxy::start(impatient(forward(&[link.address])));
     let clients = [(); 2].map(|()| {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client
             .write_all(b"POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n")
             .unwrap();
@@ -110,7 +110,7 @@ fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
         read_until(&mut client, "\r\n\r\nok").unwrap();
     }
     link.cut();
-    assert_eq!([(); 2].map(|()| status(&bed.get())), [504, 200]);
+    assert_eq!([(); 2].map(|()| status(&proxy.get())), [504, 200]);
 }
 
 #[test]

@@ -11,9 +11,11 @@ use tradewind_model::ids::RuleId;
 
 use super::health_checks::rule;
 use crate::routes::active::RuleStats;
-use crate::tests::bed::{Bed, Origin, Setup, closed_port, echo, eventually, read_all, status};
 use crate::tests::relays::health::{checks, start_prober};
 use crate::tests::relays::requests::{address, first, node, relay};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, echo, eventually, read_all, status,
+};
 
 fn waiting_for(target: SocketAddr) -> Value {
     json!({ "targets": [format!("http://{target}")], "waitForTarget": "5m" })
@@ -32,8 +34,8 @@ fn sleeping_server() -> (Socket, SocketAddr) {
     (socket, address)
 }
 
-fn post(bed: &Bed) -> TcpStream {
-    let mut client = bed.client();
+fn post(proxy: &TestProxy) -> TcpStream {
+    let mut client = proxy.client();
     write!(
         client,
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 5\r\n\r\norder"
@@ -42,8 +44,9 @@ fn post(bed: &Bed) -> TcpStream {
     client
 }
 
-fn stats(bed: &Bed) -> Arc<RuleStats> {
-    bed.state
+fn stats(proxy: &TestProxy) -> Arc<RuleStats> {
+    proxy
+        .state
         .published()
         .load()
         .route(&RuleId::parse("one").unwrap())
@@ -53,18 +56,18 @@ fn stats(bed: &Bed) -> Arc<RuleStats> {
         .clone()
 }
 
-fn until_waiting(bed: &Bed, count: u16) {
-    eventually("so many requests wait", || stats(bed).waiting.load(Relaxed) == count);
+fn until_waiting(proxy: &TestProxy, count: u16) {
+    eventually("so many requests wait", || stats(proxy).waiting.load(Relaxed) == count);
 }
 
 #[test]
 fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
     let (socket, target) = sleeping_server();
-    let bed = Bed::start(rule(&waiting_for(target)));
-    let mut clients: Vec<_> = (0..30).map(|_| post(&bed)).collect();
-    until_waiting(&bed, 30);
+    let proxy = TestProxy::start(rule(&waiting_for(target)));
+    let mut clients: Vec<_> = (0..30).map(|_| post(&proxy)).collect();
+    until_waiting(&proxy, 30);
     clients.truncate(20);
-    until_waiting(&bed, 20);
+    until_waiting(&proxy, 20);
 
     socket.listen(128).unwrap();
     let origin = Origin::at(socket.into(), echo);
@@ -79,14 +82,14 @@ fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
 fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
     let denies = json!([{ "access": { "deny": [{ "methods": ["POST"] }] } }]);
     for (filters, is_served) in [(json!([]), true), (denies, false)] {
-        let mut bed = Bed::start(rule(&waiting_for(closed_port())));
-        let mut client = post(&bed);
-        until_waiting(&bed, 1);
+        let mut proxy = TestProxy::start(rule(&waiting_for(closed_port())));
+        let mut client = post(&proxy);
+        until_waiting(&proxy, 1);
 
         let origin = Origin::start(echo);
         let mut data = waiting_for(origin.address);
         data["filters"] = filters;
-        bed.put("one", rule(&data));
+        proxy.put("one", rule(&data));
         assert_eq!(read_all(&mut client).ends_with("order"), is_served);
     }
 }
@@ -94,12 +97,12 @@ fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
 #[test]
 fn the_time_and_the_number_of_waiting_requests_are_limited() {
     let mut data = waiting_for(closed_port());
-    let full = Bed::start(rule(&data));
+    let full = TestProxy::start(rule(&data));
     stats(&full).waiting.store(10_000, Relaxed);
     assert_eq!(status(&read_all(&mut post(&full))), 502);
 
     data["waitForTarget"] = json!("10ms");
-    assert_eq!(status(&read_all(&mut post(&Bed::start(rule(&data))))), 502);
+    assert_eq!(status(&read_all(&mut post(&TestProxy::start(rule(&data))))), 502);
 }
 
 #[test]
@@ -110,23 +113,24 @@ fn a_tcp_client_that_gives_up_no_longer_waits() {
         "targets": [format!("tcp://{}", closed_port())],
         "waitForTarget": "5m",
     });
-    let bed = Bed::set_up(rule(&data), Setup { ports: &["db=127.0.0.1:0"], ..Setup::default() });
-    let mut client = bed.client_at("db");
+    let proxy =
+        TestProxy::set_up(rule(&data), Setup { ports: &["db=127.0.0.1:0"], ..Setup::default() });
+    let mut client = proxy.client_at("db");
     client.write_all(b"SET a 1\r\n").unwrap();
-    until_waiting(&bed, 1);
+    until_waiting(&proxy, 1);
 
     drop(client);
-    until_waiting(&bed, 0);
+    until_waiting(&proxy, 0);
 }
 
 #[test]
 fn an_upload_that_is_too_large_to_be_kept_waits_at_its_relay() {
     let (socket, target) = sleeping_server();
     let relay = relay(rule(&behind_relay(target)), &Arc::default());
-    let bed = first(rule(&behind_relay(target)), &[address(&relay)]);
+    let proxy = first(rule(&behind_relay(target)), &[address(&relay)]);
 
     let body = "x".repeat(100_000);
-    let mut client = bed.client();
+    let mut client = proxy.client();
     write!(
         client,
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 100000\r\n\r\n{body}"
@@ -149,9 +153,9 @@ fn a_waiting_request_hurries_the_health_check_of_a_relay() {
     let _prober = start_prober(&mut relay, node("sin", &Arc::default()));
     eventually("the check fails", || check.is_down());
 
-    let bed = first(rule(&data), &[address(&relay)]);
-    let mut client = post(&bed);
-    until_waiting(&bed, 1);
+    let proxy = first(rule(&data), &[address(&relay)]);
+    let mut client = post(&proxy);
+    until_waiting(&proxy, 1);
 
     socket.listen(128).unwrap();
     let _origin = Origin::at(socket.into(), echo);

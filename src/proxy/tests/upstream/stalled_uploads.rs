@@ -9,14 +9,16 @@ use tradewind_model::rule::Scheme;
 
 use super::targets::Origin2;
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, forward_by, read_until, status};
 use crate::tests::messages::tunnels::ASK;
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, echo, eventually, forward_by, read_until, status,
+};
 use crate::transport::cuts::Cut;
 
-fn start(scheme: Scheme, origin: SocketAddr) -> (Bed, Arc<Shedding>) {
+fn start(scheme: Scheme, origin: SocketAddr) -> (TestProxy, Arc<Shedding>) {
     let shedding = Arc::<Shedding>::default();
     let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
-    (Bed::set_up(forward_by(scheme, &[origin]), setup), shedding)
+    (TestProxy::set_up(forward_by(scheme, &[origin]), setup), shedding)
 }
 
 fn upload(path: &str, length: usize) -> String {
@@ -51,8 +53,8 @@ fn a_stalled_upload_ends_for_its_memory_at_any_stage_of_the_response() {
         (Scheme::Http, http1.address, upload("/complete", 1 << 30), 200),
         (Scheme::Http, http1.address, ASK.to_owned(), 101),
     ] {
-        let (bed, shedding) = start(scheme, origin);
-        let mut client = bed.client();
+        let (proxy, shedding) = start(scheme, origin);
+        let mut client = proxy.client();
         client.write_all(head.as_bytes()).unwrap();
         if expected != 503 {
             client.peek(&mut [0]).unwrap();
@@ -61,7 +63,7 @@ fn a_stalled_upload_ends_for_its_memory_at_any_stage_of_the_response() {
         std::thread::spawn(move || while sender.write_all(&[0; 1 << 16]).is_ok() {});
         eventually(&head, || {
             shedding.stalls.end_longest(Duration::from_millis(200));
-            bed.metrics.cuts.count(Cut::Memory) == 1 && bed.metrics.in_flight.get() == 0
+            proxy.metrics.cuts.count(Cut::Memory) == 1 && proxy.metrics.in_flight.get() == 0
         });
         assert_eq!(status(&read_until(&mut client, "\r\n").unwrap()), expected, "{head}");
         assert_eq!(shedding.stalls.count(), 0);
@@ -72,8 +74,8 @@ fn a_stalled_upload_ends_for_its_memory_at_any_stage_of_the_response() {
 #[test]
 fn an_upload_that_waits_for_its_client_is_not_stalled() {
     let origin = Origin::start(echo);
-    let (bed, shedding) = start(Scheme::Http, origin.address);
-    let mut client = bed.client();
+    let (proxy, shedding) = start(Scheme::Http, origin.address);
+    let mut client = proxy.client();
     client.write_all(upload("/", 200_000).as_bytes()).unwrap();
     client.write_all(&[0; 100_000]).unwrap();
     origin.next();

@@ -17,10 +17,11 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 use tradewind_model::rule::Scheme;
 
-use crate::tests::bed::{
-    Bed, Origin, PATIENCE, field, forward_by, ok, read_all, read_until, status, with_runtime as run,
-};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
+use crate::tests::test_proxy::{
+    Origin, PATIENCE, TestProxy, field, forward_by, ok, read_all, read_until, status,
+    with_runtime as run,
+};
 
 /// A request that reached an origin, with the number of its connection.
 pub(crate) type Seen = (usize, Request<()>);
@@ -73,8 +74,8 @@ impl Origin2 {
         Origin2 { address, seen }
     }
 
-    pub(crate) fn bed(&self) -> Bed {
-        Bed::start(forward_by(Scheme::H2c, &[self.address]))
+    pub(crate) fn proxy(&self) -> TestProxy {
+        TestProxy::start(forward_by(Scheme::H2c, &[self.address]))
     }
 
     pub(crate) fn next(&self) -> Seen {
@@ -96,8 +97,8 @@ pub(crate) async fn fine(_: usize, _: Request<RecvStream>, mut respond: SendResp
 #[test]
 fn a_target_may_speak_http2_to_a_client_that_does_not() {
     let origin = Origin2::start(fine);
-    let bed = origin.bed();
-    let answer = bed.raw(
+    let proxy = origin.proxy();
+    let answer = proxy.raw(
         "GET /x?y HTTP/1.1\r\nhost: Shop.example:81\r\nconnection: close, te\r\nte: gzip\r\n\
          keep-alive: 5\r\ncookie: a=1\r\n\r\n",
     );
@@ -125,13 +126,13 @@ fn a_body_of_either_kind_reaches_such_a_target() {
         sending.send_data(Bytes::from(body), true).unwrap();
     }
     let origin = Origin2::start(echo);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n";
-    let answer = bed.raw(&format!("{head}content-length: 5\r\n\r\nquery"));
+    let answer = proxy.raw(&format!("{head}content-length: 5\r\n\r\nquery"));
     assert_eq!(field(&answer, "x-length"), Some("5"), "{answer}");
     assert!(answer.contains("query"), "{answer}");
     let chunked = "transfer-encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\n\r\n";
-    let answer = bed.raw(&format!("{head}{chunked}"));
+    let answer = proxy.raw(&format!("{head}{chunked}"));
     assert_eq!(field(&answer, "x-length"), Some("5"), "it is short: {answer}");
     assert!(answer.contains("query"), "{answer}");
 }
@@ -151,14 +152,14 @@ fn an_answer_whose_stream_is_reset_without_an_error_does_not_end_whole() {
             }
         }
     });
-    let bed = origin.bed();
-    let mut client = bed.client();
+    let proxy = origin.proxy();
+    let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "part\r\n").is_some());
     came.notify_one();
     assert_eq!(read_all(&mut client), "", "RFC 9112 8: no false end");
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut body = ask(&sender, get("http://a/")).await.unwrap().into_body();
         assert_eq!(body.data().await.unwrap().unwrap(), "part");
         came.notify_one();
@@ -169,10 +170,10 @@ fn an_answer_whose_stream_is_reset_without_an_error_does_not_end_whole() {
 #[test]
 fn an_early_answer_is_whole_though_its_stream_is_reset_then() {
     let origin = Origin2::start(fine);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     // Whoever answers without waiting for the body resets the stream without an error.
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
-    let mut client = bed.client();
+    let mut client = proxy.client();
     client.write_all(head.as_bytes()).unwrap();
     let answer = read_until(&mut client, "0\r\n\r\n").expect("RFC 9113 8.1: an end");
     assert_eq!(status(&answer), 200, "{answer}");
@@ -204,8 +205,8 @@ pub(crate) fn call(path: &str) -> Request<()> {
 }
 
 /// Calls `converse`: sends each message after the answer to the one before, and returns what comes last.
-pub(crate) async fn talk(bed: &Bed) -> (String, HeaderMap) {
-    let sender = connect(bed, &h2::client::Builder::new()).await;
+pub(crate) async fn talk(proxy: &TestProxy) -> (String, HeaderMap) {
+    let sender = connect(proxy, &h2::client::Builder::new()).await;
     let mut ready = sender.ready().await.unwrap();
     let (answer, mut sending) = ready.send_request(call("/s/M"), false).unwrap();
     let mut coming = answer.await.unwrap().into_body();
@@ -223,8 +224,8 @@ pub(crate) async fn talk(bed: &Bed) -> (String, HeaderMap) {
 #[test]
 fn a_call_of_grpc_goes_both_ways_at_once_and_ends_with_its_status() {
     let origin = Origin2::start(converse);
-    let bed = origin.bed();
-    let (rest, trailers) = run(talk(&bed));
+    let proxy = origin.proxy();
+    let (rest, trailers) = run(talk(&proxy));
     assert_eq!((rest.as_str(), &trailers["grpc-status"]), ("", &"0".parse().unwrap()));
     assert_eq!(trailers["grpc-message"], "done");
     let (_, seen) = origin.next();
@@ -239,10 +240,10 @@ fn failures_of_the_proxy_are_statuses_of_grpc() {
         std::future::pending::<()>().await;
     }
     let origin = Origin2::start(silent);
-    let bed = origin.bed();
-    let refused = Bed::start(forward_by(Scheme::H2c, &["127.0.0.1:1".parse().unwrap()]));
+    let proxy = origin.proxy();
+    let refused = TestProxy::start(forward_by(Scheme::H2c, &["127.0.0.1:1".parse().unwrap()]));
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = call("/s/M");
         request.headers_mut().insert("grpc-timeout", "200m".parse().unwrap());
         let begun = std::time::Instant::now();
@@ -258,15 +259,15 @@ fn failures_of_the_proxy_are_statuses_of_grpc() {
         let answer = ask(&sender, get("http://a/")).await.unwrap();
         assert_eq!(answer.status(), 502, "who does not speak gRPC hears HTTP");
     });
-    assert!(bed.shown().contains("code_class=\"5xx\""), "counted as what it was");
+    assert!(proxy.shown().contains("code_class=\"5xx\""), "counted as what it was");
 }
 
 #[test]
 fn a_burst_shares_one_connection() {
     let origin = Origin2::start(fine);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let asked = (0..60).map(|_| {
             tokio::spawn({
                 let sender = sender.clone();
@@ -290,9 +291,9 @@ fn a_target_that_allows_little_is_not_asked_for_more() {
         fine(at, request, respond).await;
     }
     let origin = Origin2::limited(2, slow);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let asked = (0..40).map(|_| {
             tokio::spawn({
                 let sender = sender.clone();
@@ -318,9 +319,9 @@ fn a_target_that_allows_one_is_asked_for_one_at_a_time() {
             fine(at, request, respond).await;
         }
     });
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     run(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         // With its answer the target has said what it allows.
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         assert_eq!(origin.next().0, 0);
@@ -352,9 +353,9 @@ fn a_stream_that_is_refused_is_asked_again_and_one_that_is_reset_is_not() {
         }
     }
     let origin = Origin2::start(moody);
-    let bed = origin.bed();
+    let proxy = origin.proxy();
     let ask = |method: &str, path: &str| {
-        bed.raw(&format!(
+        proxy.raw(&format!(
             "{method} {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
         ))
     };
@@ -393,10 +394,10 @@ fn a_connection_that_the_target_leaves_is_replaced() {
             }
         });
     });
-    let bed = Bed::start(forward_by(Scheme::H2c, &[address]));
+    let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     for _ in 0..10 {
-        let answer =
-            bed.raw("POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+        let answer = proxy
+            .raw("POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
         assert_eq!(status(&answer), 200, "{answer}");
     }
 }
@@ -404,16 +405,16 @@ fn a_connection_that_the_target_leaves_is_replaced() {
 #[test]
 fn a_target_that_does_not_speak_http2_is_a_502() {
     let origin = Origin::start(ok);
-    let bed = Bed::start(forward_by(Scheme::H2c, &[origin.address]));
-    let answer = bed.get();
+    let proxy = TestProxy::start(forward_by(Scheme::H2c, &[origin.address]));
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
 }
 
 #[test]
 fn upgrade_is_not_passed_on_to_http2() {
     let origin = Origin2::start(fine);
-    let bed = origin.bed();
-    let answer = bed.raw(
+    let proxy = origin.proxy();
+    let answer = proxy.raw(
         "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade, close\r\nupgrade: websocket\r\n\r\n",
     );
     assert_eq!(status(&answer), 200, "{answer}");
@@ -432,8 +433,8 @@ fn an_upload_that_breaks_off_is_the_clients_fault() {
     let origin = Origin2::start(patient);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.idle = Duration::from_millis(200);
-    let bed = Bed::start(rule);
-    let answer = bed.raw("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf");
+    let proxy = TestProxy::start(rule);
+    let answer = proxy.raw("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf");
     assert_eq!(status(&answer), 408, "{answer}");
-    assert!(bed.shown().contains("outcome=\"aborted\"} 1"), "{}", bed.shown());
+    assert!(proxy.shown().contains("outcome=\"aborted\"} 1"), "{}", proxy.shown());
 }

@@ -21,12 +21,12 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 
 use crate::routes::prober::Prober;
-use crate::tests::bed::{
-    Bed, PATIENCE, Setup, eventually, field, forward_by, read_until, status, with_runtime,
-};
 use crate::tests::downstream::http2::{ask, connect};
 use crate::tests::downstream::tls::write;
 use crate::tests::messages::tunnels::{agreement, extended};
+use crate::tests::test_proxy::{
+    PATIENCE, Setup, TestProxy, eventually, field, forward_by, read_until, status, with_runtime,
+};
 use crate::tests::upstream::targets::call;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
@@ -118,9 +118,9 @@ fn serving(certificate: &Path, asking: Option<&Path>, alpn: &[&str]) -> ServerCo
     config
 }
 
-fn bed(rule: Rule, authorities: &[PathBuf], identity: Option<&Path>) -> Bed {
+fn proxy(rule: Rule, authorities: &[PathBuf], identity: Option<&Path>) -> TestProxy {
     let target_tls = Arc::new(TargetTls::new(authorities, identity).unwrap());
-    Bed::set_up(rule, Setup { target_tls, ..Setup::default() })
+    TestProxy::set_up(rule, Setup { target_tls, ..Setup::default() })
 }
 
 #[test]
@@ -132,9 +132,9 @@ fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
     let here = [at("here.pem")];
     let good = Origin::start(serving(&here[0], None, &["http/1.1"]));
     for host in ["localhost", "127.0.0.1"] {
-        let bed = bed(good.rule(host), &here, None);
+        let proxy = proxy(good.rule(host), &here, None);
         for _ in 0..2 {
-            assert_eq!(status(&bed.get()), 200, "{host}");
+            assert_eq!(status(&proxy.get()), 200, "{host}");
             assert_eq!(field(&good.heads.recv_timeout(PATIENCE).unwrap(), "host"), Some("a"));
         }
     }
@@ -145,7 +145,7 @@ fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
         (good.rule("localhost"), vec![at("other.pem")]),
         (impostor.rule("localhost"), vec![at("other.pem")]),
     ] {
-        let answer = bed(rule, &believed, None).get();
+        let answer = proxy(rule, &believed, None).get();
         assert_eq!(status(&answer), 502, "{answer}");
         assert!(answer.contains("error=tls_certificate_error"), "RFC 9209 2.3.16: {answer}");
     }
@@ -176,7 +176,7 @@ fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
             let builder = builder.with_protocol_versions(&[version]).unwrap();
             let origin = Origin::start(builder.with_no_client_auth().with_cert_resolver(resolver));
             let answer =
-                bed(origin.rule("127.0.0.1"), std::slice::from_ref(configured), None).get();
+                proxy(origin.rule("127.0.0.1"), std::slice::from_ref(configured), None).get();
             assert_eq!(status(&answer), expected, "{version:?}, {shown:?}: {answer}");
         }
     }
@@ -188,27 +188,27 @@ fn a_target_at_an_address_may_have_a_name_and_its_connections_are_for_that_one()
     write(directory.path(), "here.pem", &["shop.internal", "blog.internal"], false);
     let here = [directory.path().join("here.pem")];
     let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
-    let mut bed = bed(origin.rule("127.0.0.1"), &here, None);
-    let answer = bed.get();
+    let mut proxy = proxy(origin.rule("127.0.0.1"), &here, None);
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "the certificate has no address: {answer}");
     for name in ["shop.internal", "blog.internal"] {
-        assert!(bed.put(name, origin.known_as(name)).is_empty());
+        assert!(proxy.put(name, origin.known_as(name)).is_empty());
     }
     for number in 1..=3 {
         for name in ["shop.internal", "blog.internal"] {
             let ask = format!("GET / HTTP/1.1\r\nhost: {name}\r\nconnection: close\r\n\r\n");
-            let answer = bed.raw(&ask);
+            let answer = proxy.raw(&ask);
             let asked = format!("{number} of {name}");
             assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "{answer}");
         }
     }
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!((rows.len(), rows[0].samples), (1, 3), "one row for the address");
 }
 
 /// For which name the target was asked, and the number of the request on its connection.
-fn asked_for(bed: &Bed, host: &str) -> String {
-    let answer = bed.raw(&format!("GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+fn asked_for(proxy: &TestProxy, host: &str) -> String {
+    let answer = proxy.raw(&format!("GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
     field(&answer, "asked").map_or_else(|| status(&answer).to_string(), str::to_owned)
 }
 
@@ -225,8 +225,8 @@ fn a_target_at_an_ip_address_is_asked_for_the_host_if_that_cannot_fail_its_verif
     let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
     let hosts = ["Shop.example:8443", "blog.example", "shop.example", "192.0.2.1"];
     let asked = |target, filters| {
-        let bed = bed(at_address(&origin, target, &filters), &here, None);
-        hosts.map(|host| asked_for(&bed, host))
+        let proxy = proxy(at_address(&origin, target, &filters), &here, None);
+        hosts.map(|host| asked_for(&proxy, host))
     };
     let unverified = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
     let names = ["1 of shop.example", "1 of blog.example", "2 of shop.example", "1 of nobody"];
@@ -255,12 +255,12 @@ fn a_target_that_refuses_names_is_asked_without_one_and_few_names_keep_connectio
     config.cert_resolver = Arc::new(RefusingBlog(config.cert_resolver));
     let origin = Origin::start(config);
     let unverified = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
-    let bed = bed(at_address(&origin, json!({}), &unverified), &[], None);
-    assert_eq!(asked_for(&bed, "blog.example"), "1 of nobody");
-    assert_eq!(asked_for(&bed, "blog.example"), "2 of nobody");
-    (0..260).for_each(|number| drop(asked_for(&bed, &format!("n{number}.example"))));
-    assert_eq!(asked_for(&bed, "n259.example"), "2 of n259.example");
-    assert_eq!(asked_for(&bed, "blog.example"), "1 of nobody");
+    let proxy = proxy(at_address(&origin, json!({}), &unverified), &[], None);
+    assert_eq!(asked_for(&proxy, "blog.example"), "1 of nobody");
+    assert_eq!(asked_for(&proxy, "blog.example"), "2 of nobody");
+    (0..260).for_each(|number| drop(asked_for(&proxy, &format!("n{number}.example"))));
+    assert_eq!(asked_for(&proxy, "n259.example"), "2 of n259.example");
+    assert_eq!(asked_for(&proxy, "blog.example"), "1 of nobody");
 }
 
 #[test]
@@ -287,10 +287,10 @@ fn a_grpc_call_offers_only_http2_unless_the_target_refuses_that() {
         rule.retry.attempts = 1;
         // The origin speaks no HTTP/2, whatever it agrees to.
         rule.timeouts.request = PATIENCE / 10;
-        let bed = bed(rule, &here, None);
-        assert_eq!(status(&bed.get()), 200);
+        let proxy = proxy(rule, &here, None);
+        assert_eq!(status(&proxy.get()), 200);
         with_runtime(async {
-            let client = connect(&bed, &h2::client::Builder::new()).await;
+            let client = connect(&proxy, &h2::client::Builder::new()).await;
             !ask(&client, call("/s/M")).await.unwrap().headers().contains_key("asked")
         })
     };
@@ -301,18 +301,18 @@ fn a_grpc_call_offers_only_http2_unless_the_target_refuses_that() {
     assert!(!call_at(config));
 }
 
-/// The head of the first health check of the bed's rules.
-fn probed(bed: Bed, believed: &[PathBuf], origin: &Origin) -> String {
+/// The head of the first health check of the proxy's rules.
+fn probed(proxy: TestProxy, believed: &[PathBuf], origin: &Origin) -> String {
     let (_serving, last_served) = watch::channel(());
     let prober = Prober {
-        routes: Arc::new(Mutex::new(bed.state)),
+        routes: Arc::new(Mutex::new(proxy.state)),
         policy: Arc::new(AddressPolicy {
             loopback: Network::everywhere(),
             ..AddressPolicy::default()
         }),
         distance: None,
         target_tls: Arc::new(TargetTls::new(believed, None).unwrap()),
-        clock: bed.clock,
+        clock: proxy.clock,
         relaying: Relaying::default(),
     };
     prober.start(last_served).unwrap();
@@ -325,7 +325,7 @@ fn a_health_check_asks_for_the_name_that_the_target_has() {
     write(directory.path(), "here.pem", &["shop.internal"], false);
     let here = [directory.path().join("here.pem")];
     let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
-    let head = probed(bed(origin.known_as("shop.internal"), &here, None), &here, &origin);
+    let head = probed(proxy(origin.known_as("shop.internal"), &here, None), &here, &origin);
     assert_eq!(field(&head, "host"), Some("shop.internal"), "{head}");
 }
 
@@ -341,21 +341,22 @@ fn a_target_that_is_kept_to_http1_is_not_offered_http2() {
     if let Action::Forward(targets) = &mut kept_to_http1.action {
         targets[0].http1_only = true;
     }
-    let mut bed = bed(kept_to_http1.clone(), &here, None);
-    let ask =
-        |bed: &Bed| bed.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
+    let mut proxy = proxy(kept_to_http1.clone(), &here, None);
+    let ask = |proxy: &TestProxy| {
+        proxy.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n")
+    };
     for asked in 1..=3 {
-        let answer = ask(&bed);
+        let answer = ask(&proxy);
         let asked = format!("{asked} of shop.internal");
         assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "one connection: {answer}");
         origin.heads.recv_timeout(PATIENCE).unwrap();
     }
-    bed.put("one", any);
-    assert_eq!(status(&ask(&bed)), 502, "another rule does not share its connections");
-    bed.put("one", kept_to_http1);
-    assert_eq!(status(&ask(&bed)), 200);
+    proxy.put("one", any);
+    assert_eq!(status(&ask(&proxy)), 502, "another rule does not share its connections");
+    proxy.put("one", kept_to_http1);
+    assert_eq!(status(&ask(&proxy)), 200);
     origin.heads.recv_timeout(PATIENCE).unwrap();
-    probed(bed, &here, &origin);
+    probed(proxy, &here, &origin);
 }
 
 /// A target of one connection, which does this once a head is there; and the files to believe.
@@ -387,8 +388,8 @@ fn a_connection_to_a_target_ends_with_a_word() {
         // An end without a word is an error to rustls.
         stream.read(&mut [0])
     });
-    let bed = bed(origin.rule("localhost"), &here, None);
-    assert_eq!(status(&bed.get()), 200);
+    let proxy = proxy(origin.rule("localhost"), &here, None);
+    assert_eq!(status(&proxy.get()), 200);
     assert_eq!(target.join().unwrap().unwrap(), 0, "RFC 9112 9.8");
 }
 
@@ -399,9 +400,9 @@ fn a_tunnel_to_a_target_that_its_client_gives_up_ends_without_a_word() {
         stream.write_all(agreement(head).as_bytes()).unwrap();
         stream.read(&mut [0]).map_err(|error| error.kind())
     });
-    let bed = bed(origin.rule("localhost"), &here, None);
+    let proxy = proxy(origin.rule("localhost"), &here, None);
     with_runtime(async {
-        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         while !sender.is_extended_connect_protocol_enabled() {
             tokio::task::yield_now().await;
@@ -423,22 +424,22 @@ fn a_target_that_asks_who_this_node_is_gets_an_answer() {
     let here = [at("here.pem")];
     let node = at("node.pem");
     let origin = Origin::start(serving(&here[0], Some(&node), &[]));
-    assert_eq!(status(&bed(origin.rule("localhost"), &here, Some(&node)).get()), 200);
-    let answer = bed(origin.rule("localhost"), &here, None).get();
+    assert_eq!(status(&proxy(origin.rule("localhost"), &here, Some(&node)).get()), 200);
+    let answer = proxy(origin.rule("localhost"), &here, None).get();
     assert_eq!(status(&answer), 502, "{answer}");
 }
 
 #[test]
 fn a_target_that_speaks_no_tls_is_a_502() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let bed = Bed::start(forward_by(Scheme::Https, &[listener.local_addr().unwrap()]));
+    let proxy = TestProxy::start(forward_by(Scheme::Https, &[listener.local_addr().unwrap()]));
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
             let _ = stream.read(&mut [0; 1024]);
         }
     });
-    let answer = bed.get();
+    let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
     assert!(answer.contains("error=tls_protocol_error"), "RFC 9209 2.3.15: {answer}");
 }
@@ -450,8 +451,8 @@ fn a_websocket_takes_http1_where_the_target_could_do_more() {
     let here = [directory.path().join("here.pem")];
     // It would speak HTTP/2 with everybody who offers it, and could not.
     let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
-    let bed = bed(origin.rule("localhost"), &here, None);
-    let mut client = bed.client();
+    let proxy = proxy(origin.rule("localhost"), &here, None);
+    let mut client = proxy.client();
     let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     client.write_all(ask.as_bytes()).unwrap();
     let head = read_until(&mut BufReader::new(&mut client).by_ref(), "hello").unwrap();
@@ -465,8 +466,8 @@ fn a_login_of_a_connection_takes_http1_where_the_target_could_do_more() {
     let here = [directory.path().join("here.pem")];
     // It would speak HTTP/2 with everybody who offers it, and could not.
     let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
-    let bed = bed(origin.rule("localhost"), &here, None);
-    let mut client = bed.client();
+    let proxy = proxy(origin.rule("localhost"), &here, None);
+    let mut client = proxy.client();
     for number in ["1", "2"] {
         let ask = b"GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM abc\r\n\r\n";
         client.write_all(ask).unwrap();
@@ -481,16 +482,16 @@ fn a_target_that_speaks_http2_only_is_not_blamed_for_a_websocket() {
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
     let origin = Origin::start(serving(&here[0], None, &["h2"]));
-    let bed = bed(origin.rule("localhost"), &here, None);
+    let proxy = proxy(origin.rule("localhost"), &here, None);
     let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     for _ in 0..6 {
-        let mut client = bed.client();
+        let mut client = proxy.client();
         client.write_all(ask.as_bytes()).unwrap();
         let answer = read_until(&mut client, "\r\n\r\n").unwrap();
         assert_eq!(status(&answer), 502, "{answer}");
         assert!(answer.contains("error=tls_alert_received"), "RFC 9209 2.3.17: {answer}");
     }
-    let rows = bed.state.latency_rows(bed.clock.now());
+    let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0), "RFC 9110 7.8: {rows:?}");
 }
 
@@ -503,14 +504,14 @@ fn files_that_change_count_for_the_next_connection() {
     let origin = Origin::start(serving(&at("here.pem"), None, &["http/1.1"]));
     let target_tls = Arc::new(TargetTls::new(&[at("believed.pem")], None).unwrap());
     let setup = Setup { target_tls: target_tls.clone(), ..Setup::default() };
-    let bed = Bed::set_up(origin.rule("localhost"), setup);
-    assert_eq!(status(&bed.get()), 502);
+    let proxy = TestProxy::set_up(origin.rule("localhost"), setup);
+    assert_eq!(status(&proxy.get()), 502);
     assert!(!target_tls.reload().unwrap(), "nothing has changed");
     std::fs::copy(at("here.pem"), at("believed.pem")).unwrap();
     assert!(target_tls.reload().unwrap());
     std::fs::write(at("believed.pem"), "nobody").unwrap();
     assert!(target_tls.reload().unwrap_err().to_string().contains("believed.pem"));
-    eventually("the target is asked again", || status(&bed.get()) == 200);
+    eventually("the target is asked again", || status(&proxy.get()) == 200);
 }
 
 #[test]
@@ -518,7 +519,7 @@ fn http2_is_agreed_on_with_targets() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::targets::fine;
-    use crate::tests::bed::with_runtime as run;
+    use crate::tests::test_proxy::with_runtime as run;
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -556,14 +557,14 @@ fn http2_is_agreed_on_with_targets() {
     if let Action::Forward(targets) = &mut rule.action {
         targets[0].address.host = "localhost".to_string();
     }
-    let bed = bed(rule, &here, None);
-    let mut client = bed.client();
+    let proxy = proxy(rule, &here, None);
+    let mut client = proxy.client();
     let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     client.write_all(ask.as_bytes()).unwrap();
     let declined = read_until(&mut client, "\r\n\r\nno").unwrap();
     assert_eq!(status(&declined), 403, "over a connection that nobody else wants");
     for _ in 0..3 {
-        let answer = bed.raw("GET /x HTTP/1.0\r\n\r\n");
+        let answer = proxy.raw("GET /x HTTP/1.0\r\n\r\n");
         assert_eq!(status(&answer), 200, "{answer}");
         let uri = seen.recv_timeout(PATIENCE).unwrap();
         assert_eq!(uri, format!("https://localhost:{}/x", address.port()), "RFC 9113 8.3.1");
@@ -579,7 +580,7 @@ fn the_trust_of_one_rule_does_not_extend_to_the_connections_of_another() {
     });
     let ca = |path| Some(TargetTrust::Authorities(std::fs::read_to_string(path).unwrap().into()));
     let origin = Origin::start(serving(&own, None, &["http/1.1"]));
-    let mut bed = bed(origin.known_as("shop.internal"), &[], None);
+    let mut proxy = proxy(origin.known_as("shop.internal"), &[], None);
     for (name, trust, expected) in [
         ("shop.internal", Some(TargetTrust::Any), 200),
         ("shop.internal", None, 502),
@@ -590,8 +591,9 @@ fn the_trust_of_one_rule_does_not_extend_to_the_connections_of_another() {
     ] {
         let mut rule = Rule { hosts: Vec::new(), ..origin.known_as(name) };
         rule.filters.extend(trust.clone().map(|trust| Filter::Other(Arc::new(trust))));
-        bed.put("one", rule);
-        let answer = bed.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
+        proxy.put("one", rule);
+        let answer =
+            proxy.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
         assert_eq!(status(&answer), expected, "{name} {trust:?}");
     }
 }

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use tradewind_routing::evidence::ComparisonResult;
 
 use super::*;
-use crate::tests::bed::eventually;
 use crate::tests::link::drop_packets;
+use crate::tests::test_proxy::eventually;
 use crate::upstream::endpoint::Learned;
 use crate::upstream::path::NetworkPath;
 use crate::upstream::remote::Remote;

@@ -40,7 +40,7 @@ fn a_handshake_names_the_current_authorities_of_its_host_or_none_if_they_are_too
         client.client_auth_cert_resolver = visitor.clone();
         let client = Arc::new(client);
         let mut names_beside = |host: &str, ca: &str| {
-            shop.bed.put("other", trusting(host, ca));
+            shop.proxy.put("other", trusting(host, ca));
             assert_eq!(status_of(&mut shop.connect(&client, API), API, "/"), 403);
             visitor.0.lock().unwrap().take()
         };
@@ -66,7 +66,7 @@ fn a_client_that_has_chosen_for_the_authorities_of_another_host_is_told_to_recon
     for (of_other_host, issuer, expected) in
         [(&b, None, 421), (&b, Some(&b), 421), (&b, Some(&a), 200), (&a, Some(&b), 403)]
     {
-        shop.bed.put("other", trusting(WWW, &of_other_host.pem()));
+        shop.proxy.put("other", trusting(WWW, &of_other_host.pem()));
         let client = shop.client(issuer.map(|ca| issue(ca, |_| ())).as_ref());
         assert_eq!(status_of(&mut shop.connect(&client, WWW), API, "/"), expected);
     }

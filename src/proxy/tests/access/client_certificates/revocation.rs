@@ -5,7 +5,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::tests::bed::eventually;
+use crate::tests::test_proxy::eventually;
 
 /// Opens a WebSocket or a response without an end, and returns all bytes that follow the head.
 fn endless(head: &str, stream: &mut TcpStream) -> bool {
@@ -57,11 +57,11 @@ fn only_the_websockets_of_refused_certificates_end() {
     let closed = json!({ "access": { "deny": [{ "path": { "prefix": "/" } }] } });
     for (serial, mut stolen) in [("2", first), ("3", second)] {
         assert!(answers(&mut stolen));
-        shop.bed.put("api", site(&json!([filter(&[serial]), closed])));
+        shop.proxy.put("api", site(&json!([filter(&[serial]), closed])));
         eventually("the WebSocket ends", || !answers(&mut stolen));
         assert!(answers(&mut kept), "other filters do not apply to open tunnels");
     }
-    assert!(shop.bed.shown().contains("tradewind_terminations_total{reason=\"revoked\"} 2"));
+    assert!(shop.proxy.shown().contains("tradewind_terminations_total{reason=\"revoked\"} 2"));
 }
 
 #[test]
@@ -75,7 +75,8 @@ fn a_refused_stream_ends_and_the_others_of_its_connection_go_on() {
     let mut config = (*shop.client(Some(&issue(&company, |_| ())))).clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
     with_runtime(async {
-        let socket = tokio::net::TcpStream::connect(shop.bed.proxy.addresses()[0]).await.unwrap();
+        let socket =
+            tokio::net::TcpStream::connect(shop.proxy.handle.addresses()[0]).await.unwrap();
         let stream = TlsConnector::from(Arc::new(config)).connect(API.try_into().unwrap(), socket);
         let (client, connection) = h2::client::handshake(stream.await.unwrap()).await.unwrap();
         tokio::spawn(connection);
@@ -88,7 +89,7 @@ fn a_refused_stream_ends_and_the_others_of_its_connection_go_on() {
         };
         let (mut public, mut upload) = open("/news").await;
         let (protected, _upload) = open("/orders").await;
-        shop.bed.put("api", site(&filters(&authority("next"))));
+        shop.proxy.put("api", site(&filters(&authority("next"))));
         assert!(timeout(PATIENCE, http2::whole(protected)).await.unwrap().unwrap_err().is_reset());
         upload.send_data("!".into(), false).unwrap();
         while !timeout(PATIENCE, public.data()).await.unwrap().unwrap().unwrap().contains(&b'!') {}

@@ -9,53 +9,54 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, Setup, block_on, field, ok, status};
 use crate::tests::downstream::http2;
+use crate::tests::test_proxy::{Origin, Setup, TestProxy, block_on, field, ok, status};
 
 /// The header with the password `secret` of the user `anna`.
 pub(crate) const ANNA: &str = "authorization: Basic YW5uYTpzZWNyZXQ=\r\n";
 
 /// The rule `one` takes every host but `login`, which is that of the auth service. Clients on
 /// loopback are trusted proxies.
-pub(crate) struct AuthBed {
-    pub(crate) bed: Bed,
+pub(crate) struct AuthProxy {
+    pub(crate) inner: TestProxy,
     pub(crate) target: Origin,
     pub(crate) service: Origin,
 }
 
-impl AuthBed {
-    pub(crate) fn start(filters: &[Value]) -> AuthBed {
-        AuthBed::with_target(filters, Origin::start(ok))
+impl AuthProxy {
+    pub(crate) fn start(filters: &[Value]) -> AuthProxy {
+        AuthProxy::with_target(filters, Origin::start(ok))
     }
 
-    pub(crate) fn with_target(filters: &[Value], target: Origin) -> AuthBed {
+    pub(crate) fn with_target(filters: &[Value], target: Origin) -> AuthProxy {
         let service = Origin::start(decide);
         let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
         let setup = Setup { trusted_proxies, ..Setup::default() };
-        let mut bed = Bed::set_up(protected(filters, &format!("http://{}", target.address)), setup);
+        let mut proxy =
+            TestProxy::set_up(protected(filters, &format!("http://{}", target.address)), setup);
         let targets = json!([{ "url": format!("http://{}", service.address) }]);
         let login = rule(&json!({ "match": { "hosts": ["login"] }, "targets": targets }));
-        assert!(bed.put("login", login).is_empty());
-        AuthBed { bed, target, service }
+        assert!(proxy.put("login", login).is_empty());
+        AuthProxy { inner: proxy, target, service }
     }
 
     /// Replaces the filters of the rule.
     pub(crate) fn set_filters(&mut self, filters: &[Value]) {
         let rule = protected(filters, &format!("http://{}", self.target.address));
-        assert!(self.bed.put("one", rule).is_empty());
+        assert!(self.inner.put("one", rule).is_empty());
     }
 
     /// Gives the host `shop` a site with these filters.
     pub(crate) fn set_site(&mut self, filters: &[Value]) {
         let site = json!({ "match": { "hosts": ["shop"] }, "site": {}, "filters": filters });
-        assert!(self.bed.put("site", rule(&site)).is_empty());
+        assert!(self.inner.put("site", rule(&site)).is_empty());
     }
 
     /// The status of a request such as `GET /` to the host `shop`, with these header lines.
     pub(crate) fn status(&self, request: &str, headers: &str) -> u16 {
         let head =
             format!("{request} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{headers}\r\n");
-        status(&self.bed.raw(&head))
+        status(&self.inner.raw(&head))
     }
 
     /// The `grpc-status` in the response head of a call without credentials.
@@ -63,7 +64,7 @@ impl AuthBed {
         let call = Request::post(format!("http://shop{path}"));
         let call = call.header("content-type", "application/grpc").body(()).unwrap();
         block_on(async {
-            let client = http2::connect(&self.bed, &h2::client::Builder::new()).await;
+            let client = http2::connect(&self.inner, &h2::client::Builder::new()).await;
             let (response, _) = client.ready().await.unwrap().send_request(call, true).unwrap();
             response.await.unwrap().headers()["grpc-status"].to_str().unwrap().to_owned()
         })
@@ -87,7 +88,7 @@ pub(crate) fn basic_auth(mut settings: Value) -> Value {
     json!({ "basicAuth": settings })
 }
 
-/// A `forwardAuth` filter for the service of the bed, with further settings.
+/// A `forwardAuth` filter for the service of the proxy, with further settings.
 pub(crate) fn forward_auth(mut settings: Value) -> Value {
     settings["rule"] = json!("login");
     settings["path"] = json!("/check");

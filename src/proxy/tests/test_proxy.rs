@@ -38,8 +38,8 @@ use crate::upstream::tls::TargetTls;
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A proxy with one rule, `one`, and its counters.
-pub(super) struct Bed {
-    pub(super) proxy: ProxyHandle,
+pub(super) struct TestProxy {
+    pub(super) handle: ProxyHandle,
     pub(super) state: RoutesState,
     pub(super) metrics: Arc<RequestMetrics>,
     pub(super) clock: Clock,
@@ -47,7 +47,7 @@ pub(super) struct Bed {
     pub(super) records: Arc<Mutex<Receiver<RequestRecord>>>,
 }
 
-/// What a bed may have besides its rule.
+/// What a proxy may have besides its rule.
 pub(super) struct Setup {
     /// Traffic threads, unless `http3` says how many.
     pub(super) threads: usize,
@@ -57,9 +57,9 @@ pub(super) struct Setup {
     pub(super) distance: Option<Distance>,
     pub(super) access_log: Option<Arc<AccessLog>>,
     pub(super) tracer: Option<Arc<Tracer>>,
-    /// Makes it a bed behind TLS.
+    /// Makes it a proxy behind TLS.
     pub(super) certificates: Option<Arc<Certificates>>,
-    /// Makes it a bed in clear text again, with `--redirect-https`.
+    /// Makes it a proxy in clear text again, with `--redirect-https`.
     pub(super) redirect_port: Option<u16>,
     /// Serves HTTP/3 beside TLS.
     pub(super) http3: Option<Http3Setup>,
@@ -73,7 +73,7 @@ pub(super) struct Setup {
     pub(super) limiter: Arc<RateLimiter>,
 }
 
-/// HTTP/3 with so many threads, maybe in place of another bed.
+/// HTTP/3 with so many threads, maybe in place of another proxy.
 pub(super) struct Http3Setup {
     pub(super) threads: usize,
     pub(super) before: Option<(SocketAddr, InheritedSockets)>,
@@ -137,28 +137,28 @@ impl Default for Setup {
     }
 }
 
-impl Bed {
-    pub(super) fn start(rule: Rule) -> Bed {
-        Bed::set_up(rule, Setup::default())
+impl TestProxy {
+    pub(super) fn start(rule: Rule) -> TestProxy {
+        TestProxy::set_up(rule, Setup::default())
     }
 
     /// With a rule that allows only short pauses.
-    pub(super) fn impatient(mut rule: Rule, bounds: Bounds) -> Bed {
+    pub(super) fn impatient(mut rule: Rule, bounds: Bounds) -> TestProxy {
         rule.timeouts.idle = Duration::from_secs(2);
-        Bed::within(rule, bounds)
+        TestProxy::within(rule, bounds)
     }
 
-    pub(super) fn within(rule: Rule, bounds: Bounds) -> Bed {
-        Bed::set_up(rule, Setup { bounds, ..Setup::default() })
+    pub(super) fn within(rule: Rule, bounds: Bounds) -> TestProxy {
+        TestProxy::set_up(rule, Setup { bounds, ..Setup::default() })
     }
 
     /// Every target is this far away, one way.
-    pub(super) fn far(rule: Rule, distance: Duration) -> Bed {
+    pub(super) fn far(rule: Rule, distance: Duration) -> TestProxy {
         let distance: Distance = Arc::new(move |_: &TargetAddress| distance);
-        Bed::set_up(rule, Setup { distance: Some(distance), ..Setup::default() })
+        TestProxy::set_up(rule, Setup { distance: Some(distance), ..Setup::default() })
     }
 
-    pub(super) fn set_up(rule: Rule, setup: Setup) -> Bed {
+    pub(super) fn set_up(rule: Rule, setup: Setup) -> TestProxy {
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         state.set_region(&setup.relaying.region);
@@ -178,7 +178,7 @@ impl Bed {
             relaying.listen.clone_from(&addresses);
         }
         let (records, ended) = channel();
-        let proxy = ProxyHandle::start(ProxyConfig {
+        let handle = ProxyHandle::start(ProxyConfig {
             records,
             node: "edge".to_string(),
             sockets,
@@ -210,9 +210,10 @@ impl Bed {
             relaying,
         })
         .unwrap();
-        let mut bed = Bed { proxy, state, metrics, clock, records: Arc::new(Mutex::new(ended)) };
-        assert!(bed.put("one", rule).is_empty());
-        bed
+        let mut proxy =
+            TestProxy { handle, state, metrics, clock, records: Arc::new(Mutex::new(ended)) };
+        assert!(proxy.put("one", rule).is_empty());
+        proxy
     }
 
     /// Puts a rule in force; returns what was rejected.
@@ -230,13 +231,13 @@ impl Bed {
 
     /// Lets what runs come to its end; nobody hurries it.
     pub(super) async fn drain(self, patience: Duration) {
-        self.proxy.drain(DrainCause::Shutdown, patience, CancellationToken::new()).await;
+        self.handle.drain(DrainCause::Shutdown, patience, CancellationToken::new()).await;
     }
 
     /// Drains on another thread as after a hand-over. Returns once the listener is closed.
     pub(super) fn hand_over(self) -> std::thread::JoinHandle<()> {
-        let address = self.proxy.addresses()[0];
-        let drain = self.proxy.drain(DrainCause::HandOver, PATIENCE * 3, CancellationToken::new());
+        let address = self.handle.addresses()[0];
+        let drain = self.handle.drain(DrainCause::HandOver, PATIENCE * 3, CancellationToken::new());
         let draining = std::thread::spawn(move || block_on(drain));
         eventually("the listener is closed", || TcpStream::connect(address).is_err());
         draining
@@ -247,9 +248,9 @@ impl Bed {
     }
 
     pub(super) fn client_at(&self, port: &str) -> TcpStream {
-        let named = self.proxy.named_ports().iter().find(|it| it.name == port);
+        let named = self.handle.named_ports().iter().find(|it| it.name == port);
         let stream =
-            TcpStream::connect(named.map_or(self.proxy.addresses()[0], |it| it.address)).unwrap();
+            TcpStream::connect(named.map_or(self.handle.addresses()[0], |it| it.address)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream
     }
@@ -266,7 +267,7 @@ impl Bed {
         let socket =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 1, client], 0)).into()).unwrap();
-        socket.connect(&self.proxy.addresses()[0].into()).unwrap();
+        socket.connect(&self.handle.addresses()[0].into()).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         (&socket).write_all(bytes.as_bytes()).unwrap();
         read_all(&mut &socket)
