@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rule_ids_follow_the_grammar() {
+    fn rule_id_parser_accepts_only_valid_ids() {
         for good in ["a", "shop-api", "a.b_c-d", "0", &"x".repeat(128)] {
             assert!(RuleId::parse(good).is_some(), "{good}");
         }
@@ -186,14 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_exact_json_numbers() {
+    fn version_must_be_positive_json_safe_integer() {
         assert!(Version::new(0).is_none());
         assert!(Version::new(1 << 53).is_none());
         assert_eq!(Version::MAX.next(), None);
     }
 
     #[test]
-    fn peer_addresses_are_literals() {
+    fn peer_address_requires_http_ip_and_port() {
         assert!(PeerAddr::parse("http://10.0.0.2:7500").is_some());
         assert!(PeerAddr::parse("http://[::1]:7500/").is_some());
         for bad in ["http://peer:7500", "https://10.0.0.2:7500", "http://10.0.0.2", "10.0.0.2:1"] {

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_outlives_a_panic_of_its_holder() {
+    fn poisoned_mutex_can_still_be_locked() {
         let mutex = Mutex::new(7);
         let failed = std::panic::catch_unwind(|| {
             let _held = mutex.locked();

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn private_addresses_are_told_from_those_of_the_internet() {
+    fn distinguishes_private_from_public_addresses() {
         let private = |text: &str| is_private(text.parse().unwrap());
         for text in ["10.1.2.3", "192.168.0.1", "127.0.0.1", "169.254.1.1", "::ffff:172.16.0.1"] {
             assert!(private(text), "{text}");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_has_the_addresses_of_its_networks() {
+    fn network_set_lookup_matches_linear_scan() {
         let networks = [
             "10.0.0.0/16",
             "10.0.0.0/8",
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_is_shown_by_its_first_address() {
+    fn network_displays_in_canonical_cidr_form() {
         for (text, shown) in [
             ("10.1.2.3/8", "10.0.0.0/8"),
             ("192.0.2.7", "192.0.2.7"),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_in_the_networks_that_begin_like_it() {
+    fn network_contains_only_addresses_with_matching_prefix() {
         let within = |network: &str, address: &str| {
             Network::parse(network).unwrap().contains(address.parse().unwrap())
         };

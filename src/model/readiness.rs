@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_region_has_one_drain_rule_id_in_any_case() {
+    fn drain_rule_id_normalises_region_name() {
         for (region, id) in [("SIN", "tradewind.drain.sin"), ("eu/w1", "tradewind.drain.eu--w1")] {
             assert_eq!(drain_rule_id(region).unwrap().as_str(), id);
             assert!(is_drain_rule_id(id));

@@ -305,7 +305,7 @@ mod tests {
     const DAY: u64 = 86_400_000;
 
     #[test]
-    fn certificates_of_all_lengths_leave_time_for_their_renewal() {
+    fn certificate_renewal_time_scales_with_lifetime() {
         for (life, renewed, late) in [(90, 60, 75), (45, 30, 37), (6, 3, 4)] {
             let certificate = FleetCertificate {
                 name: "shop.example.com".to_owned(),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_covers_exactly_one_label() {
+    fn wildcard_certificate_covers_exactly_one_label() {
         assert!(covers("a.example", "a.example") && covers("*.example", "a.example"));
         assert!(covers("*.example", "*.example"));
         assert!(!covers("*.example", "a.b.example") && !covers("*.example", "example"));
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_those_of_certificates_for_every_name() {
+    fn any_hostname_maps_to_certificate_record_id() {
         let long = "a.".repeat(126);
         let ids = ["shop.example.com", "*.example.com", &long].map(name_id);
         assert!(ids.iter().all(|id| id.kind() == RecordKind::Certificate));

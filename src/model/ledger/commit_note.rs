@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_cut_between_characters() {
+    fn long_commit_message_is_truncated_at_char_boundary() {
         let note = CommitNote::new(" anna@laptop\n", &"ü".repeat(limits::COMMIT_MESSAGE_BYTES));
         assert_eq!(note.author(), "anna@laptop");
         assert!(note.message().ends_with("ü…"), "{}", note.message());

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn order_does_not_matter_and_removal_undoes() {
+    fn fingerprint_depends_only_on_current_elements() {
         let mut one = Lattice::empty();
         let mut other = Lattice::empty();
         for name in ["a", "b", "c"] {

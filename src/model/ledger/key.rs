@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_holds_for_its_domain_and_bytes_only() {
+    fn signature_verification_fails_for_wrong_domain_or_message() {
         let key = PrivateKey::from_seed([7; 32]);
         let signature = key.sign(Domain::Head, b"statement");
         assert!(key.public().verifies(Domain::Head, b"statement", &signature));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_key_is_not_shown() {
+    fn private_key_is_redacted_in_debug_output() {
         let key = PrivateKey::from_seed([0xab; 32]);
         assert!(!format!("{key:?}").contains("abab"));
     }

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kind_of_a_record_follows_from_its_id() {
+    fn record_kind_is_derived_from_id() {
         let id = |text: &str| RuleId::parse(text);
         for (id, kind) in [
             (id("shop"), RecordKind::Rule),

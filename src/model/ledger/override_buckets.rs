@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_lists_only_its_bucket() {
+    fn override_diff_lists_only_changed_bucket() {
         let mut old = OverrideSet::default();
         (0..500).for_each(|number| put(&mut old, number, 1));
         let buckets = OverrideBuckets::of(&old, OverrideBuckets::count_for(500));
@@ -85,7 +85,7 @@ mod tests {
 
     /// Nodes of different releases must agree on this.
     #[test]
-    fn the_bucket_is_the_fnv_hash_of_the_id_modulo_the_count() {
+    fn override_bucket_uses_fnv_hash_of_rule_id() {
         assert_eq!(bucket(&samples::id("foobar"), 251), Some(0xbf9c_f968 % 251));
     }
 }

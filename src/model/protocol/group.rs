@@ -173,7 +173,7 @@ mod tests {
     use crate::record_kind::RecordKind;
 
     #[test]
-    fn the_longest_name_of_a_group_gives_a_valid_name_of_a_node() {
+    fn longest_group_name_yields_valid_node_name() {
         for wrong in ["", "-a", "a-", "Edge", "a.b", &"a".repeat(MAX_NAME_LENGTH + 1)] {
             assert_eq!(GroupName::parse(wrong), None, "{wrong}");
         }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_of_a_group_is_read_as_written_and_allows_no_rule() {
+    fn group_membership_round_trips_through_rule_prefix() {
         let membership = GroupMembership {
             name: GroupName::parse("edge-fra").unwrap(),
             token_issued: WallTime(5),

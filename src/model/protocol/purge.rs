@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_covers_only_its_hosts_rules_and_scope() {
+    fn purge_matches_by_host_rule_and_scope() {
         let tags = ["product-7".to_owned()];
         let (rule, host) = ("shop-web", "eu.shop.example");
         let subject = PurgeSubject { rule, host, path: "/img/a", query: Some("v=1"), tags: &tags };
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_only_advance_and_their_hash_follows() {
+    fn purge_log_positions_never_move_backwards() {
         let mut positions: PurgePositions = [(LogId(1), 4), (LogId(2), 1)].into_iter().collect();
         let before = positions.clone();
         positions.advance(LogId(1), 3);

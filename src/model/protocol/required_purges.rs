@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_may_be_ahead_in_a_listed_log_but_not_behind() {
+    fn parent_cache_must_not_lag_behind_required_purges() {
         let node = applied(10);
         let required = RequiredPurges::of(&node);
         assert!(required.is_met_by(&node.positions));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_are_not_listed_must_be_equal_if_the_node_has_any() {
+    fn unlisted_purge_logs_must_match_when_list_overflows() {
         let node = applied(9);
         for (log, number) in [(9, 4), (9, 0), (9, 6), (10, 1)] {
             assert!(!RequiredPurges::of(&node).is_met_by(&with(&node, log, number)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_read_as_it_is_written_and_has_a_limit() {
+    fn required_purges_round_trip_through_string() {
         assert_eq!(RequiredPurges::of(&applied(1)).to_string(), "0 0000000000000001=5");
         for logs in [0, 1, 8, 100] {
             let required = RequiredPurges::of(&applied(logs));

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fleet_of_up_to_4000_nodes_keeps_its_budget() {
+    fn summary_rate_stays_within_budget_up_to_4000_nodes() {
         for nodes in 0..=4_000 {
             let budget = SummaryBudget::among(nodes);
             let summaries = nodes / budget.interval.as_secs() as usize;

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_counts_each_client_once() {
+    fn client_set_deduplicates_addresses_of_same_client() {
         let set = |texts: &[&str]| {
             let mut set = ClientSet::default();
             texts.iter().for_each(|text| set.merge(ClientSet::of(text.parse().unwrap())));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_has_the_share_of_refused_clients_whoever_sends_most_requests() {
+    fn client_sample_is_not_skewed_by_request_volume() {
         for (refused, expected) in [(50, 0..=3), (2_500, 10..=22), (4_500, 24..=32)] {
             let mut nodes = [ClientSample::default(); 2];
             for client in 0..5_000 {

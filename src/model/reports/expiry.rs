@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lives_for_a_short_time_is_not_always_about_to_end() {
+    fn expiry_warning_starts_later_for_short_lived_certificates() {
         const DAY: u64 = 86_400_000;
         let ending = |life: u64, left: u64| {
             is_ending(WallTime(0), WallTime(life * DAY), WallTime((life - left) * DAY))

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_latency_is_in_the_bucket_whose_bounds_enclose_it() {
+    fn latency_falls_within_its_bucket_bounds() {
         for micros in (0..100_000u64).chain([1 << 25, (1 << 26) - 1, 1 << 26, 1 << 40, u64::MAX]) {
             let latency = Duration::from_micros(micros);
             let bucket = Latencies::bucket(latency);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_within_their_buckets() {
+    fn latency_quantiles_stay_within_bucket_bounds() {
         let mut latencies = Latencies::default();
         assert_eq!(latencies.quantile(0.5), None);
         latencies.add(Latencies::bucket(Duration::from_millis(10)), 98);

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_has_words_and_no_ids() {
+    fn path_pattern_replaces_ids_with_wildcards() {
         for (path, expected) in [
             ("/", "/"),
             ("/api/v2/check-out/more", "/api/v2/check-out"),

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_fault_is_reported_and_working_relays_have_none() {
+    fn reports_most_severe_relay_fault() {
         let (up, down, draining) = (relay(true, false), relay(false, false), relay(true, true));
         for (relays, is_refused, expected) in [
             (vec![], false, Some(RelayFault::NoRelay)),

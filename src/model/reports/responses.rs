@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_response_counts_once() {
+    fn each_response_is_counted_in_one_category() {
         let seen = of(&[
             (200, 5, false, 1),
             (200, 0, true, 2),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_small_by_the_measure_of_what_is_usual() {
+    fn detects_unusually_small_responses_against_baseline() {
         let empty = of(&[(200, 0, true, 10)]);
         let [words, page] = [500, 40_000].map(|bytes| of(&[(200, bytes, true, 10)]));
         let login = of(&[(200, 3_000, true, 10)]);

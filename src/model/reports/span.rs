@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_is_read_as_the_specification_says() {
+    fn traceparent_parsing_follows_w3c_spec() {
         let example = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         let context = TraceContext::parse(example.as_bytes()).unwrap();
         assert!(context.is_sampled && context.parent == 0xb7ad_6b71_6920_3331);

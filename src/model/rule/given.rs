@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_more_specific_place_counts_also_with_the_default() {
+    fn explicit_default_in_rule_overrides_site_setting() {
         let request = |seconds| GivenTimeouts {
             request: Some(Duration::from_secs(seconds)),
             ..GivenTimeouts::default()

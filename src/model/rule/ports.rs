@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_reads_back_as_it_is_written() {
+    fn named_port_round_trips_through_string() {
         for text in ["ssh=0.0.0.0:2222", "a-1=[::1]:8443/tls", "spare=10.0.0.5:20000-20063/http"] {
             assert_eq!(NamedPort::parse(text).unwrap().to_string(), text);
         }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_exactly_the_names_of_its_ports() {
+    fn port_range_expands_to_numbered_port_names() {
         let range = NamedPort::parse("spare=[::]:65534-65535/tls").unwrap();
         let singles = Vec::from_iter(range.singles().map(|it| it.to_string()));
         assert_eq!(singles, ["spare-0=[::]:65534/tls", "spare-1=[::]:65535/tls"]);

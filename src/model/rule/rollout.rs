@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_never_leaves_a_scope_that_grows() {
+    fn widening_rollout_scope_never_removes_nodes() {
         let mut scope = Scope::default();
         let region = |number: usize| if number.is_multiple_of(3) { "fra" } else { "iad" };
         let mut before: Vec<bool> = vec![false; 200];
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn stages_are_read_as_they_are_shown() {
+    fn rollout_stage_round_trips_through_string() {
         for text in ["node", "10%", "100%", "regions", "eu-central-1"] {
             assert_eq!(Stage::parse(text).unwrap().to_string(), text);
         }

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_as_editors_write_it() {
+    fn decodes_utf8_and_utf16_with_optional_bom() {
         let text = "id: caf\u{e9} \u{1f980}\n";
         let marked = format!("{BYTE_ORDER_MARK}{text}");
         let words = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_were_joined_keep_no_marks() {
+    fn strips_boms_from_concatenated_files() {
         let joined = format!(
             "{BYTE_ORDER_MARK}id: a\n---\n{BYTE_ORDER_MARK}id: b\nbody: \"{BYTE_ORDER_MARK}\"\n"
         );
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_editors_and_systems_are_known_by_their_names() {
+    fn detects_temporary_files_by_name() {
         for name in [".#a.yaml", "a.yaml~", ".a.yaml.swp", "#a.yaml#", "._a.yaml", ".DS_Store"] {
             assert!(is_temporary(name), "{name}");
         }

@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_one_has_the_singular() {
+    fn plural_uses_singular_only_for_one() {
         let texts = [0_u32, 1, 2].map(|count| plural(count, "node"));
         assert_eq!(texts, ["0 nodes", "1 node", "2 nodes"]);
     }

@@ -79,7 +79,7 @@ fn assert_same(one: &OverrideSet, other: &OverrideSet) {
 }
 
 #[test]
-fn an_override_holds_as_it_was_signed() {
+fn signed_override_passes_verification() {
     assert!(certified().holds());
     assert!(Override { certificate: None, ..certified() }.holds());
     let trust = Trust::configured(vec![key(1).public()]);
@@ -88,7 +88,7 @@ fn an_override_holds_as_it_was_signed() {
 }
 
 #[test]
-fn an_override_altered_in_any_field_does_not_hold() {
+fn tampered_override_fails_verification() {
     let good = certified();
     let mut signature = good.signature;
     signature.0[5] ^= 1;
@@ -112,7 +112,7 @@ fn an_override_altered_in_any_field_does_not_hold() {
 }
 
 #[test]
-fn a_certificate_is_for_its_author_and_fleet_only() {
+fn override_with_mismatched_certificate_fails_verification() {
     let good = certified();
     let of = |cluster, author: u8, keyed: u8| {
         AuthorCertificate::sign(cluster, node(author), key(keyed).public(), &key(1))
@@ -124,7 +124,7 @@ fn a_certificate_is_for_its_author_and_fleet_only() {
 }
 
 #[test]
-fn a_certificate_altered_or_by_a_stranger_is_not_accepted() {
+fn tampered_or_untrusted_author_certificate_is_rejected() {
     let trust = Trust::configured(vec![key(1).public()]);
     let good = certified().certificate.unwrap();
     let mut signature = good.signature;
@@ -145,7 +145,7 @@ fn a_certificate_altered_or_by_a_stranger_is_not_accepted() {
 }
 
 #[test]
-fn the_higher_version_wins_then_the_lesser_node() {
+fn override_merge_prefers_higher_version_then_lower_node_id() {
     let mut set = OverrideSet::default();
     let at = |at, author| Arc::new(unsigned(1, at, author, Some("x")));
     assert_eq!(set.merge(at(3, 5)), Merged::Won(None));
@@ -161,7 +161,7 @@ fn the_higher_version_wins_then_the_lesser_node() {
 }
 
 #[test]
-fn marks_go_round() {
+fn override_listing_wraps_around() {
     let set = set_of(&[1, 2, 3].map(|rule| Arc::new(unsigned(rule, 2, 1, None))));
     let ids = |from: u8, most| {
         set.marks(&id(from), most).iter().map(|mark| mark.id.clone()).collect::<Vec<_>>()
@@ -172,7 +172,7 @@ fn marks_go_round() {
 }
 
 #[test]
-fn an_override_is_void_beside_a_ledger_that_overtook_it() {
+fn override_is_ignored_when_stale_or_too_far_ahead() {
     let ledger = ledger(&[(1, 5, Some("x")), (2, 7, None)]);
     let void = |rule, at| unsigned(rule, at, 1, None).void_beside(Some(&ledger));
     assert_eq!(void(1, 4), Some(Void::Overtaken));
@@ -190,7 +190,7 @@ fn an_override_is_void_beside_a_ledger_that_overtook_it() {
 }
 
 #[test]
-fn an_override_is_too_far_only_above_both_its_rule_and_the_top() {
+fn override_version_limit_accounts_for_compacted_rules() {
     let plain = ledger(&[(1, 5, Some("x"))]);
     let mut delta = plain.replacement();
     delta.to = crate::ledger::head::Head { top: 5000, ..delta.to.head }.sign(&key(1));
@@ -213,7 +213,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn merging_is_commutative(
+    fn override_merge_is_commutative(
         overrides in proptest::collection::vec(any_override(), 0..12),
         seed in any::<u64>(),
     ) {
@@ -228,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn merging_is_associative_and_idempotent(
+    fn override_merge_is_associative_and_idempotent(
         parts in proptest::array::uniform3(proptest::collection::vec(any_override(), 0..6)),
     ) {
         let [a, b, c] = parts.map(|part| set_of(&part));
@@ -245,7 +245,7 @@ proptest! {
     }
 
     #[test]
-    fn a_version_never_falls_by_merging(
+    fn override_merge_never_lowers_version(
         overrides in proptest::collection::vec(any_override(), 0..12),
     ) {
         let mut set = OverrideSet::default();

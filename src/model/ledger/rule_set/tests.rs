@@ -63,7 +63,7 @@ fn served(set: &RuleSet, rule: &str) -> Option<(u64, String)> {
 }
 
 #[test]
-fn the_file_is_below_everything_else() {
+fn ledger_takes_precedence_over_rules_file() {
     let set = rule_set();
     assert_eq!(served(&set, "both"), Some((3, "ledger".into())));
     assert_eq!(served(&set, "gone"), None);
@@ -73,7 +73,7 @@ fn the_file_is_below_everything_else() {
 }
 
 #[test]
-fn the_higher_version_is_in_force_and_the_ledger_wins_ties() {
+fn override_needs_higher_version_to_replace_ledger_rule() {
     for (at, shown, origin) in [
         (2, "ledger", Origin::Ledger),
         (3, "ledger", Origin::Ledger),
@@ -89,7 +89,7 @@ fn the_higher_version_is_in_force_and_the_ledger_wins_ties() {
 }
 
 #[test]
-fn an_override_retires_and_brings_back() {
+fn override_can_delete_or_restore_rule() {
     let mut set = rule_set();
     set.overrides.merge(override_of("both", 4, Body::Retired));
     set.overrides.merge(override_of("gone", 5, Body::Live(data("back"))));
@@ -102,7 +102,7 @@ fn an_override_retires_and_brings_back() {
 }
 
 #[test]
-fn an_overlay_wins_here_and_changes_no_version() {
+fn overlay_takes_precedence_without_changing_rule_version() {
     let mut set = rule_set();
     for name in ["both", "gone", "alone"] {
         let overlay = Overlay { data: data("overlay"), until: Moment::START };
@@ -117,7 +117,7 @@ fn an_overlay_wins_here_and_changes_no_version() {
 }
 
 #[test]
-fn the_tag_changes_with_whatever_is_in_force() {
+fn rule_set_tag_changes_with_active_rules() {
     let set = rule_set();
     let mut tags = vec![set.tag(), RuleSet::default().tag()];
     let mut overridden = set.clone();

@@ -19,7 +19,7 @@ fn trust() -> Trust {
 }
 
 #[test]
-fn each_key_counts_in_its_own_epochs() {
+fn signing_key_is_valid_only_for_its_epochs() {
     let mut trust = trust();
     assert!(trust.follow(&link(1, 2, 1, 3)));
     assert!(trust.follow(&link(2, 3, 2, 5)));
@@ -32,7 +32,7 @@ fn each_key_counts_in_its_own_epochs() {
 }
 
 #[test]
-fn a_link_that_does_not_follow_is_not_followed() {
+fn invalid_key_rotations_are_rejected() {
     let mut trust = trust();
     assert!(!trust.follow(&link(9, 2, 1, 3)), "by a stranger");
     assert!(!trust.follow(&KeyLink { new: key(9).public(), ..link(1, 2, 1, 3) }), "altered");
@@ -46,7 +46,7 @@ fn a_link_that_does_not_follow_is_not_followed() {
 }
 
 #[test]
-fn who_begins_with_a_later_key_follows_the_next_rotation() {
+fn node_starting_with_newer_key_follows_next_rotation() {
     let mut trust = Trust::configured(vec![key(2).public()]);
     assert!(!trust.follow(&link(1, 2, 1, 3)), "it needs no link to its first key");
     assert!(trust.follow(&link(2, 3, 2, 5)));
@@ -56,7 +56,7 @@ fn who_begins_with_a_later_key_follows_the_next_rotation() {
 }
 
 #[test]
-fn a_stronger_source_replaces_a_weaker_one_and_never_the_reverse() {
+fn only_stronger_trust_source_can_replace_key() {
     let mut trust = Trust::configured(Vec::new());
     assert!(trust.learn(key(1).public(), TrustSource::Provisional));
     assert!(!trust.learn(key(2).public(), TrustSource::Provisional));
@@ -76,7 +76,7 @@ fn after_two_rotations() -> Trust {
 }
 
 #[test]
-fn a_restart_keeps_the_rotations_whichever_of_their_keys_is_configured() {
+fn key_rotations_survive_restart() {
     for configured in 1..=3 {
         let trust = after_two_rotations().with_configured(vec![key(configured).public()]);
         assert_eq!(trust.newest(), Some(key(3).public()), "with key {configured}");
@@ -89,7 +89,7 @@ fn a_restart_keeps_the_rotations_whichever_of_their_keys_is_configured() {
 }
 
 #[test]
-fn a_restart_with_other_configured_keys_forgets_the_stored_ones() {
+fn restart_with_different_configured_keys_discards_stored_keys() {
     let other = after_two_rotations().with_configured(vec![key(8).public()]);
     assert_eq!(other.keys(), [key(8).public()]);
     let nobody = after_two_rotations().with_configured(Vec::new());
@@ -112,7 +112,7 @@ fn branches(signers: &[u8]) -> Vec<Branch> {
 }
 
 #[test]
-fn a_node_that_begins_with_a_later_key_accepts_the_history_before_it() {
+fn node_starting_with_newer_key_accepts_earlier_history() {
     let late = Trust::configured(vec![key(3).public()]);
     assert!(late.accepts_branches(&branches(&[1, 2, 2, 3, 3])));
     assert!(!late.accepts_branches(&branches(&[1, 2])), "its own key signed none");
@@ -123,7 +123,7 @@ fn a_node_that_begins_with_a_later_key_accepts_the_history_before_it() {
 }
 
 #[test]
-fn a_node_that_knows_all_keys_accepts_no_branch_point_of_a_stranger() {
+fn branch_point_signed_by_untrusted_key_is_rejected() {
     assert!(!trust().accepts_branches(&branches(&[9, 1])));
     let all = after_two_rotations().with_configured(vec![key(3).public()]);
     assert!(all.accepts_branches(&branches(&[1, 2, 2, 3])));

@@ -161,7 +161,7 @@ fn assert_all_refused(mine: &Ledger, delta: &Delta, trust: &Trust) -> usize {
 
 #[test]
 #[ignore = "slow"]
-fn every_altered_delta_is_refused_and_leaves_the_ledger_as_it_was() {
+fn ledger_rejects_tampered_deltas() {
     let history = History::eventful();
     let last = history.last();
     let middle = &history.ledgers[20];
@@ -178,7 +178,7 @@ fn every_altered_delta_is_refused_and_leaves_the_ledger_as_it_was() {
 }
 
 #[test]
-fn an_altered_basis_changes_nothing_about_the_result() {
+fn tampered_delta_basis_cannot_corrupt_ledger() {
     let history = History::eventful();
     let last = history.last();
     for mine in history.ledgers.iter().step_by(4).filter(|l| l.position() < last.position()) {
@@ -196,7 +196,7 @@ fn an_altered_basis_changes_nothing_about_the_result() {
 }
 
 #[test]
-fn what_was_taken_already_is_not_taken_again() {
+fn ledger_rejects_replayed_deltas() {
     let history = History::eventful();
     let last = history.last();
     for older in &history.ledgers {
@@ -208,7 +208,7 @@ fn what_was_taken_already_is_not_taken_again() {
 }
 
 #[test]
-fn a_delta_of_another_fleet_is_refused() {
+fn ledger_rejects_delta_from_another_fleet() {
     let history = History::eventful();
     let stranger = key(9);
     let genesis = Ledger::genesis(stranger.public().cluster(), |head| head.sign(&stranger));
@@ -225,7 +225,7 @@ fn a_delta_of_another_fleet_is_refused() {
 }
 
 #[test]
-fn a_gap_needs_a_replacement() {
+fn revision_gap_requires_full_ledger_replacement() {
     let mut history = History::new();
     for round in 0..6 {
         history.commit(9, &[(round, Some("x"), 0)]);
@@ -236,7 +236,7 @@ fn a_gap_needs_a_replacement() {
 }
 
 #[test]
-fn a_forger_cannot_make_anybody_ask_for_a_replacement() {
+fn forged_delta_cannot_trigger_ledger_replacement() {
     let mut history = History::new();
     history.commit(9, &[(1, Some("x"), 0)]);
     let mine = history.last().clone();
@@ -257,7 +257,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn records_of_other_deltas_never_mix_in(
+    fn mixing_records_from_two_deltas_cannot_corrupt_ledger(
         picks in any::<[proptest::sample::Index; 3]>(),
         takes in any::<u64>(),
     ) {

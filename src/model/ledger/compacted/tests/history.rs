@@ -62,7 +62,7 @@ proptest! {
 
     #[test]
     #[ignore = "slow"]
-    fn apply_and_changes_since_agree_for_every_pair_of_revisions(
+    fn delta_between_any_two_revisions_reproduces_newer_ledger(
         steps in proptest::collection::vec(step(), 1..16),
         kept in 0usize..5,
     ) {
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn a_delta_applies_to_whoever_stands_between_its_ends(
+    fn delta_applies_to_any_intermediate_revision(
         steps in proptest::collection::vec(step(), 3..14),
         kept in 0usize..5,
         cut in any::<[proptest::sample::Index; 3]>(),
@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_arrives_in_whatever_order_nothing_falls_or_returns(
+    fn out_of_order_deltas_never_roll_back_rules(
         steps in proptest::collection::vec(step(), 3..14),
         kept in 0usize..4,
         arrivals in proptest::collection::vec(any::<[proptest::sample::Index; 2]>(), 1..40),
@@ -134,7 +134,7 @@ proptest! {
 }
 
 #[test]
-fn an_eventful_history_has_what_the_claims_are_about() {
+fn history_fixture_covers_epochs_deletions_and_compaction() {
     let history = History::eventful();
     let last = history.last();
     assert_eq!(last.head().epoch, Epoch(3));
@@ -144,7 +144,7 @@ fn an_eventful_history_has_what_the_claims_are_about() {
 }
 
 #[test]
-fn the_fingerprint_of_a_known_ledger_never_changes() {
+fn ledger_fingerprint_matches_known_values() {
     // Every replica has to compute the same: another value here is another protocol.
     let mut history = History::new();
     assert_eq!(history.last().head().fingerprint.to_string(), EMPTY);
@@ -154,7 +154,7 @@ fn the_fingerprint_of_a_known_ledger_never_changes() {
 }
 
 #[test]
-fn an_adopted_version_is_kept_and_later_ones_go_on_from_it() {
+fn rule_versions_continue_from_adopted_override() {
     let mut history = History::new();
     history.commit(3, &[(1, Some("first"), 0)]);
     // Written by hand, 40 versions ahead, while no orchestrator was there.
@@ -169,7 +169,7 @@ fn an_adopted_version_is_kept_and_later_ones_go_on_from_it() {
 }
 
 #[test]
-fn a_commit_that_does_not_rise_is_refused() {
+fn commit_rejects_non_increasing_rule_version() {
     let mut history = History::new();
     history.commit(0, &[(1, Some("x"), 4)]);
     history.commit(0, &[(1, None, 0)]);
@@ -189,7 +189,7 @@ fn a_commit_that_does_not_rise_is_refused() {
 }
 
 #[test]
-fn who_is_below_the_floor_or_off_the_history_gets_a_replacement() {
+fn stale_or_diverged_follower_gets_full_ledger() {
     let history = History::eventful();
     let last = history.last();
     let floor = last.head().floor;
@@ -206,7 +206,7 @@ fn who_is_below_the_floor_or_off_the_history_gets_a_replacement() {
 }
 
 #[test]
-fn what_lay_beyond_a_branch_point_is_orphaned_by_a_replacement_only() {
+fn discarding_diverged_commits_requires_full_ledger_replacement() {
     let mut kept = History::new();
     kept.commit(9, &[(1, Some("shared"), 0)]);
     let mut lost = History { ledgers: kept.ledgers.clone(), ..History::new() };
@@ -223,7 +223,7 @@ fn what_lay_beyond_a_branch_point_is_orphaned_by_a_replacement_only() {
 }
 
 #[test]
-fn one_fork_never_turns_into_the_other_within_an_epoch() {
+fn ledger_rejects_conflicting_fork_until_next_epoch() {
     let mut one = History::new();
     one.commit(9, &[(1, Some("shared"), 0)]);
     let mut other = History { ledgers: one.ledgers.clone(), ..History::new() };

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_rule_dropped_and_written_anew_between_two_heads_moves_the_top() {
+fn delta_handles_rule_recreated_after_compaction() {
     let mut history = History::new();
     history.commit(1, &[(1, Some("a"), 8)]);
     history.commit(1, &[(1, None, 0)]);
@@ -22,7 +22,7 @@ fn a_rule_dropped_and_written_anew_between_two_heads_moves_the_top() {
 }
 
 #[test]
-fn a_commit_that_retires_everything_leaves_its_followers_a_delta() {
+fn deleting_all_rules_still_yields_incremental_delta() {
     let mut history = History::new();
     let all: Vec<_> = (0..20u8).map(|at| (at, Some("x"), 0)).collect();
     history.commit(4, &all);
@@ -37,7 +37,7 @@ fn a_commit_that_retires_everything_leaves_its_followers_a_delta() {
 }
 
 #[test]
-fn positions_that_no_history_has_get_a_replacement() {
+fn unknown_ledger_position_never_gets_incremental_delta() {
     let mut history = History::eventful();
     let numbers = [0, 1, 2, 12, 13, 14, 1 << 53, u64::MAX - 1, u64::MAX];
     for _ in 0..2 {
@@ -58,7 +58,7 @@ fn positions_that_no_history_has_get_a_replacement() {
 }
 
 #[test]
-fn an_epoch_that_left_earlier_is_not_on_the_history() {
+fn follower_on_abandoned_epoch_gets_full_ledger() {
     // Epoch 2 left at revision 2 and was lost; epoch 3 left epoch 1 later, at revision 4.
     let mut lost = History::new();
     lost.commit(9, &[(1, Some("a"), 0)]);
@@ -83,7 +83,7 @@ fn an_epoch_that_left_earlier_is_not_on_the_history() {
 }
 
 #[test]
-fn a_version_has_one_body_even_in_a_replacement() {
+fn ledger_replacement_rejects_same_version_with_different_body() {
     let mut one = History::new();
     one.commit(9, &[(1, Some("shared"), 0)]);
     let mut other = History::new();
@@ -95,7 +95,7 @@ fn a_version_has_one_body_even_in_a_replacement() {
 }
 
 #[test]
-fn branch_points_beyond_the_limit_are_forgotten_from_the_oldest_on() {
+fn ledger_drops_oldest_branch_points_over_limit() {
     let mut history = History::new();
     history.commit(9, &[(1, Some("x"), 0)]);
     let before = history.last().clone();
@@ -119,7 +119,7 @@ fn branch_points_beyond_the_limit_are_forgotten_from_the_oldest_on() {
 }
 
 #[test]
-fn a_replacement_keeps_all_its_branch_points() {
+fn ledger_replacement_with_missing_branch_point_is_rejected() {
     let history = History::eventful();
     let whole = history.last().replacement();
     for at in 0..whole.branches.len() {

@@ -24,7 +24,7 @@ fn not_shared(one: &Ledger, other: &Ledger) -> usize {
 }
 
 #[test]
-fn one_change_among_ten_thousand_rules_costs_one_change() {
+fn updating_large_ledger_rehashes_only_changed_rule() {
     let mut history = large(10_000);
     let before = history.last().clone();
     let start = mixed::so_far();
@@ -47,7 +47,7 @@ fn one_change_among_ten_thousand_rules_costs_one_change() {
 }
 
 #[test]
-fn many_commits_to_one_rule_are_one_record_for_who_is_behind() {
+fn delta_coalesces_repeated_commits_to_same_rule() {
     let mut history = large(1000);
     let before = history.last().clone();
     for round in 0..50 {
@@ -61,7 +61,7 @@ fn many_commits_to_one_rule_are_one_record_for_who_is_behind() {
 }
 
 #[test]
-fn dropping_costs_what_is_dropped() {
+fn compaction_rehashes_only_dropped_records() {
     let mut history = large(1000);
     for at in 0..5 {
         history.commit(100, &[(at, None, 0)]);
