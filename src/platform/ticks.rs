@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn tasks_that_start_apart_wake_together_and_keep_their_periods() {
+    async fn periodic_tasks_wake_on_aligned_ticks() {
         let mut tasks = tokio::task::JoinSet::new();
         for (start, period) in [(10, 250), (170, 250), (333, 500), (901, 1_000), (40, 3_000)] {
             tasks.spawn(async move {

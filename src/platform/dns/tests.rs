@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>>>>;
 
-struct Fixture {
+struct MockResolver {
     lookups: Arc<Lookups>,
     /// The names of the queries, as they begin.
     queries: UnboundedReceiver<String>,
@@ -26,8 +26,8 @@ struct Fixture {
     give_up: mpsc::Sender<()>,
 }
 
-impl Fixture {
-    fn new(max_threads: usize) -> Fixture {
+impl MockResolver {
+    fn new(max_threads: usize) -> MockResolver {
         let (begins, queries) = unbounded_channel();
         let (give_up, given_up) = mpsc::channel();
         let given_up = Mutex::new(given_up);
@@ -40,7 +40,7 @@ impl Fixture {
             }
             ResolverAnswer { addresses: Ok(vec![address()]), duration: Duration::ZERO }
         };
-        Fixture { lookups: Lookups::new(query, max_threads), queries, give_up }
+        MockResolver { lookups: Lookups::new(query, max_threads), queries, give_up }
     }
 
     /// Begins the lookup of a name that is not answered at once.
@@ -68,69 +68,69 @@ fn address() -> SocketAddr {
 }
 
 #[tokio::test]
-async fn names_without_an_answer_delay_no_other_name() {
-    let mut fixture = Fixture::new(150);
+async fn stalled_dns_lookups_do_not_block_other_names() {
+    let mut resolver = MockResolver::new(150);
     let mut silent = Vec::new();
     for number in 0..40 {
-        silent.push(fixture.begin(&format!("silent{number}")).await);
-        fixture.next_query().await;
+        silent.push(resolver.begin(&format!("silent{number}")).await);
+        resolver.next_query().await;
     }
-    fixture.resolves("healthy").await;
+    resolver.resolves("healthy").await;
 }
 
 #[tokio::test]
-async fn all_tasks_that_wait_for_a_name_share_one_query() {
-    let mut fixture = Fixture::new(150);
-    let impatient = fixture.begin("silent").await;
-    assert_eq!(fixture.next_query().await, "silent");
+async fn concurrent_dns_lookups_share_one_query() {
+    let mut resolver = MockResolver::new(150);
+    let impatient = resolver.begin("silent").await;
+    assert_eq!(resolver.next_query().await, "silent");
     drop(impatient);
-    let waiting = [fixture.begin("silent").await, fixture.begin("silent").await];
-    fixture.give_up.send(()).unwrap();
+    let waiting = [resolver.begin("silent").await, resolver.begin("silent").await];
+    resolver.give_up.send(()).unwrap();
     for lookup in waiting {
         let error = timeout(TIMEOUT, lookup).await.unwrap().unwrap_err();
         assert_eq!((error.kind(), &*error.to_string()), (io::ErrorKind::TimedOut, "no answer"));
     }
     // Answers are not kept.
-    fixture.resolves("healthy").await;
-    fixture.resolves("healthy").await;
+    resolver.resolves("healthy").await;
+    resolver.resolves("healthy").await;
 }
 
 #[tokio::test]
-async fn threads_are_bounded_and_names_that_were_answered_keep_their_share() {
-    let mut fixture = Fixture::new(3);
-    fixture.resolves("healthy").await;
-    let first = fixture.begin("silent1").await;
-    assert_eq!(fixture.next_query().await, "silent1");
-    drop(fixture.begin("abandoned").await);
-    let new = fixture.begin("new").await;
-    fixture.resolves("healthy").await;
+async fn dns_pool_reserves_threads_for_healthy_names() {
+    let mut resolver = MockResolver::new(3);
+    resolver.resolves("healthy").await;
+    let first = resolver.begin("silent1").await;
+    assert_eq!(resolver.next_query().await, "silent1");
+    drop(resolver.begin("abandoned").await);
+    let new = resolver.begin("new").await;
+    resolver.resolves("healthy").await;
 
-    fixture.give_up.send(()).unwrap();
+    resolver.give_up.send(()).unwrap();
     assert!(timeout(TIMEOUT, first).await.unwrap().is_err());
     assert!(timeout(TIMEOUT, new).await.unwrap().is_ok(), "it has waited for the thread");
-    assert_eq!(fixture.next_query().await, "new", "nobody waits for the name before it");
+    assert_eq!(resolver.next_query().await, "new", "nobody waits for the name before it");
 
     // A name that is known to be slow takes no thread of the others.
-    let _again = fixture.begin("silent1").await;
-    assert_eq!(fixture.next_query().await, "silent1");
-    fixture.resolves("abandoned").await;
-    fixture.resolves("healthy").await;
+    let _again = resolver.begin("silent1").await;
+    assert_eq!(resolver.next_query().await, "silent1");
+    resolver.resolves("abandoned").await;
+    resolver.resolves("healthy").await;
 }
 
 #[tokio::test]
-async fn the_number_of_waiting_names_is_bounded() {
-    let mut fixture = Fixture::new(3);
-    let _first = fixture.begin("silent").await;
-    fixture.next_query().await;
+async fn dns_lookup_fails_when_too_many_are_pending() {
+    let mut resolver = MockResolver::new(3);
+    let _first = resolver.begin("silent").await;
+    resolver.next_query().await;
     for number in 1..MAX_NAMES {
-        drop(fixture.begin(&format!("silent{number}")).await);
+        drop(resolver.begin(&format!("silent{number}")).await);
     }
-    let error = fixture.lookups.look_up("one-more").await.unwrap_err();
+    let error = resolver.lookups.look_up("one-more").await.unwrap_err();
     assert!(error.to_string().contains("too many DNS lookups"), "{error}");
 }
 
 #[tokio::test]
-async fn the_system_resolves_names_and_literals_with_their_port() {
+async fn system_resolver_handles_hostnames_and_ip_literals() {
     let found = system::look_up("localhost", 81).await.unwrap();
     assert!(!found.is_empty());
     assert!(found.iter().all(|address| address.ip().is_loopback() && address.port() == 81));

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_well_formed_proxy_is_used() {
+    fn invalid_https_proxy_url_is_ignored() {
         for url in [
             "http://p:3128",
             "p:3128",
@@ -281,14 +281,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_variable_does_not_hide_its_name_in_lower_case() {
+    fn empty_proxy_variable_falls_back_to_lowercase_name() {
         let proxy = ("https_proxy", "http://p:3128");
         assert!(is_proxied(&[("HTTPS_PROXY", ""), proxy]));
         assert!(!is_proxied(&[proxy, ("NO_PROXY", ""), ("no_proxy", "issuer.example")]));
     }
 
     #[test]
-    fn an_exemption_may_have_a_port() {
+    fn no_proxy_list_supports_ports_and_wildcard() {
         let proxy = ("HTTPS_PROXY", "http://p:3128");
         assert!(!is_proxied(&[proxy, ("NO_PROXY", "a, issuer.example:443")]));
         assert!(is_proxied(&[proxy, ("NO_PROXY", "other.example:443")]));

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_without_a_password_gets_an_empty_one() {
+    fn url_credentials_become_basic_auth_header() {
         for (user, sent) in [("key", "key:"), ("key:", "key:"), ("anna:a%40b", "anna:a@b")] {
             let url = ServiceUrl::parse(&format!("https://{user}@chat.example/a"), "").unwrap();
             assert_eq!(url.authorization, Some(format!("Basic {}", STANDARD.encode(sent))));

@@ -170,7 +170,7 @@ async fn follow(dialer: HttpDialer, url: &str) -> Result<Response<String>, Strin
 }
 
 #[tokio::test]
-async fn a_server_is_accepted_only_with_its_private_ca_and_its_name() {
+async fn https_client_verifies_server_ca_and_hostname() {
     let ca = PrivateCa::new();
     let server = serve(Some(&ca)).await;
     let head = get(ca.dialer(server), "https://shop.test/a?b").await.unwrap().into_body();
@@ -189,14 +189,14 @@ async fn a_server_is_accepted_only_with_its_private_ca_and_its_name() {
 }
 
 #[test]
-fn a_ca_file_without_a_certificate_is_refused() {
+fn empty_ca_file_is_rejected() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let why = HttpDialer::external(Some(file.path())).unwrap_err().to_string();
     assert_eq!(why, format!("{} contains no certificate", file.path().display()));
 }
 
 #[tokio::test]
-async fn the_timeout_includes_the_handshake_the_head_and_a_fetched_body() {
+async fn client_timeout_covers_handshake_headers_and_body() {
     let server = serve(None).await;
     let options = HttpClientOptions::new(Duration::from_millis(100));
     let client = HttpClient::new(PrivateCa::new().dialer(server), options);
@@ -211,7 +211,7 @@ async fn the_timeout_includes_the_handshake_the_head_and_a_fetched_body() {
 }
 
 #[tokio::test]
-async fn a_fetched_body_is_limited_and_a_streamed_one_is_left_to_the_caller() {
+async fn body_size_limit_applies_only_to_buffered_responses() {
     let server = serve(None).await;
     let client = HttpClient::new(HttpDialer::default(), HttpClientOptions::new(TIMEOUT));
     let why = client.fetch(request(&format!("http://{server}/")), 10).await.unwrap_err();
@@ -220,7 +220,7 @@ async fn a_fetched_body_is_limited_and_a_streamed_one_is_left_to_the_caller() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_only_where_the_caller_chooses_it() {
+async fn client_follows_same_origin_redirects_when_enabled() {
     let (server, other) = (serve(None).await, serve(None).await);
     let url = format!("http://{server}/to//new");
     assert_eq!(get(HttpDialer::default(), &url).await.unwrap().status(), 302);
@@ -244,7 +244,7 @@ async fn redirects_are_followed_only_where_the_caller_chooses_it() {
 }
 
 #[tokio::test]
-async fn a_redirect_neither_leaves_tls_nor_passes_the_address_filter() {
+async fn redirect_cannot_downgrade_tls_or_bypass_address_filter() {
     let ca = PrivateCa::new();
     let (secure, plain) = (serve(Some(&ca)).await, serve(None).await);
     let dialer = HttpDialer::external(Some(&ca.file)).unwrap();
@@ -260,7 +260,7 @@ async fn a_redirect_neither_leaves_tls_nor_passes_the_address_filter() {
 }
 
 #[tokio::test]
-async fn the_proxy_is_used_only_for_https_to_other_machines_outside_no_proxy() {
+async fn https_proxy_skips_loopback_plain_http_and_excluded_hosts() {
     let ca = PrivateCa::new();
     let (server, plain) = (serve(Some(&ca)).await, serve(None).await);
     let (proxy, heads) = proxy(server).await;
@@ -291,7 +291,7 @@ async fn the_proxy_is_used_only_for_https_to_other_machines_outside_no_proxy() {
 }
 
 #[tokio::test]
-async fn a_unix_socket_is_reached_and_named_in_errors() {
+async fn http_client_connects_over_unix_socket() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("api.sock");
     let dialer =
@@ -305,7 +305,7 @@ async fn a_unix_socket_is_reached_and_named_in_errors() {
 }
 
 #[tokio::test]
-async fn a_chosen_proxy_applies_to_loopback_and_a_server_name_replaces_the_host() {
+async fn explicit_proxy_tunnels_loopback_request_with_sni_override() {
     let ca = PrivateCa::new();
     let server = serve(Some(&ca)).await;
     let (http, heads) = proxy(server).await;

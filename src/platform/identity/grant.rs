@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_counts_in_its_cluster_until_it_expires_and_unchanged() {
+    fn expired_or_forged_access_token_is_rejected() {
         let key = PrivateKey::from_seed([7; 32]);
         let cluster = key.public().cluster();
         let identity = Identity {

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_valid_in_its_cluster_and_networks_until_it_expires_or_is_revoked() {
+    fn group_token_check_enforces_expiry_network_and_revocation() {
         let token = GroupToken::parse(&token().sign(&key())).unwrap();
         assert_eq!(token, self::token());
         let keys = [key().public()];
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_revoked_with_its_group_but_not_with_the_tokens_alone() {
+    fn node_certificate_is_revoked_with_group_not_its_tokens() {
         let identity = token().identity(b"key", WallTime(ISSUED + 50));
         let identity = Identity::parse(&identity.uri()).unwrap();
         assert_eq!(identity.group(), Some(token().group));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_write_only_what_the_token_names() {
+    fn group_token_limits_node_writes_to_listed_prefixes() {
         let may_write = |writes: &[&str], id: &str| {
             let writes = writes.iter().map(ToString::to_string).collect();
             let identity = GroupToken { writes, ..token() }.identity(b"key", WallTime(0));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_no_access_token_and_earlier_releases_read_an_expired_one_of_no_cluster() {
+    fn group_token_cannot_be_used_as_access_token() {
         let text = token().sign(&key());
         let checked = Grant::check(&text, (token().cluster, &[key().public()]), WallTime(0));
         assert_eq!((Grant::parse(&text), checked), (None, Err(BadToken::ForJoining)));

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_matches_a_pattern_if_they_have_a_host_in_common() {
+    fn detects_overlap_between_host_regex_and_host_pattern() {
         for (expression, pattern, expected) in [
             ("bank[.]example", "bank.example", true),
             ("bank[.]example", "bank.example.org", false),

@@ -251,13 +251,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revoking_a_person_revokes_no_orchestrator() {
+    fn revoking_user_does_not_revoke_orchestrator() {
         assert!(revocation(Role::Reader, "orchestrator").is_some());
         assert_eq!(revocation(Role::Orchestrator, "orchestrator"), None);
     }
 
     #[test]
-    fn an_identity_is_read_as_it_was_written() {
+    fn identity_round_trips_through_uri() {
         let identity = |name: &str, region: &str, writes: &[&str]| Identity {
             cluster: ClusterId([0xab; 32]),
             role: Role::Writer,

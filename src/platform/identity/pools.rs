@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_a_name_or_ends_with_a_star() {
+    fn pool_pattern_allows_only_trailing_wildcard() {
         assert!(["*", "prod/*", "prod/shop", "prod/shop-*"].into_iter().all(is_pool_pattern));
         assert!(!["", "prod/", "*/shop", "prod/**", "Prod/*"].into_iter().any(is_pool_pattern));
     }

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_opens_with_its_key_and_for_its_purpose_only() {
+    fn unsealing_secret_requires_matching_key_and_purpose() {
         let cluster = PrivateKey::from_seed([7; 32]);
         let [first, second] =
             [0, 1].map(|generation| SealingKey::for_certificates(&cluster, generation));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_the_keys_that_it_needs() {
+    fn key_ring_persists_only_needed_keys() {
         let home = tempfile::tempdir().unwrap();
         let cluster = PrivateKey::from_seed([7; 32]);
         let keys = [0, 1].map(|generation| SealingKey::for_certificates(&cluster, generation));

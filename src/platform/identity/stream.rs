@@ -250,7 +250,7 @@ mod tests {
 
     // The clock stands still while a blocking task runs, so the time limit cannot end the test.
     #[tokio::test(start_paused = true)]
-    async fn a_refused_client_can_write_until_it_has_read_the_alert() {
+    async fn closing_after_tls_alert_does_not_reset_client() {
         use std::io::{Read, Write};
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

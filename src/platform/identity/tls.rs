@@ -344,7 +344,7 @@ mod tests {
 
     /// Old and new certificates count for who has heard of the rotation, the new one also for others.
     #[test]
-    fn an_authority_is_replaced_with_the_cluster_key() {
+    fn rotating_cluster_key_replaces_ca() {
         let home = tempfile::tempdir().unwrap();
         let [old, new] = [7, 8].map(|seed| PrivateKey::from_seed([seed; 32]));
         let cluster = old.public().cluster();
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_valid_in_its_cluster_until_it_expires() {
+    fn peer_certificate_verification_checks_fleet_and_expiry() {
         let home = tempfile::tempdir().unwrap();
         let key = PrivateKey::from_seed([7; 32]);
         let cluster = key.public().cluster();

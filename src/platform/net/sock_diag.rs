@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn a_peer_that_reads_nothing_answers_the_probes_of_its_window() {
+    fn sock_diag_reports_zero_window_when_peer_stops_reading() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
         let _client = TcpStream::connect(local).unwrap();
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn the_kernel_counts_the_received_bytes() {
+    fn sock_diag_reports_received_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
         let mut client = TcpStream::connect(local).unwrap();
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn the_kernel_knows_the_round_trip_after_the_handshake() {
+    fn sock_diag_reports_rtt_after_handshake() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let peer = listener.local_addr().unwrap();
         let client = std::net::TcpStream::connect(peer).unwrap();

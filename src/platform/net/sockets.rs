@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn every_inherited_socket_is_served_by_a_thread() {
+    fn every_inherited_socket_is_assigned_to_thread() {
         for (before, after) in [(1, 3), (3, 1), (2, 2), (3, 2)] {
             let old = Sockets::open(&[any()], before, &mut InheritedSockets::default()).unwrap();
             let address = old.addresses[0];
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_use_is_not_shared_with_another_process() {
+    fn bind_fails_when_address_is_in_use() {
         let first = Sockets::open(&[any()], 2, &mut InheritedSockets::default()).unwrap();
         let address = first.addresses[0];
         let open = || Sockets::open(&[address], 2, &mut InheritedSockets::default());
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn accepted_connections_do_not_delay_small_writes() {
+    fn accepted_connections_inherit_nodelay_and_keepalive() {
         let sockets = Sockets::open(&[any()], 1, &mut InheritedSockets::default()).unwrap();
         let _client = std::net::TcpStream::connect(sockets.addresses[0]).unwrap();
         sockets.rows[0][0].set_nonblocking(false).unwrap();
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alive_probes_are_enabled() {
+    fn enabling_tcp_keepalive_sets_probe_options() {
         let listener = TcpListener::bind(any()).unwrap();
         let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         assert!(!probes(&client).0);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_free_port_is_the_same_for_all_threads() {
+    fn listener_threads_share_same_ephemeral_port() {
         let sockets = Sockets::open(&[any()], 3, &mut InheritedSockets::default()).unwrap();
         let ports: Vec<u16> =
             sockets.rows.iter().flatten().map(|s| s.local_addr().unwrap().port()).collect();

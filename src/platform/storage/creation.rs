@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_creation_that_is_cut_short_leaves_no_database() {
+    fn interrupted_database_creation_leaves_no_partial_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         let left = directory.path().join("store.new-1");
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_a_faster_process_stays() {
+    fn database_creation_does_not_overwrite_concurrently_created_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         let made = create(&path, |begun| {

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_change_of_a_file_is_stored_once_the_disk_works() {
+    fn deferred_write_stores_latest_content_after_disk_recovers() {
         let home = tempfile::tempdir().unwrap();
         let data = home.path().join("unmounted");
         let [kept, removed, first] = ["kept", "removed", "first"].map(|name| data.join(name));

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_cut_off_hides_neither_earlier_nor_later_ones() {
+    fn journal_recovers_from_truncated_record() {
         let [one, two, three] = ["one", "two", "three"].map(|text| text.as_bytes().to_vec());
         for missing in 1..HEADER_BYTES as usize + two.len() {
             let directory = tempfile::tempdir().unwrap();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_stays_near_its_limit() {
+    fn journal_file_size_stays_bounded() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         let (mut journal, _) = open(&path, 100);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rewrite_writes_each_record_before_it_takes_the_next() {
+    fn journal_rewrite_streams_records_without_buffering() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         fs::write(&path, "damaged").unwrap();

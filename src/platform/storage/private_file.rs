@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_lose_their_permissions_and_the_content_stays() {
+    fn make_private_restricts_permissions_and_preserves_content() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules");
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_leaves_its_neighbours() {
+    fn atomic_replace_leaves_other_files_untouched() {
         let directory = tempfile::tempdir().unwrap();
         let [token, other] = ["anna.token", "anna.new"].map(|name| directory.path().join(name));
         fs::write(&other, "notes").unwrap();

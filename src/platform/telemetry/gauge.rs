@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_value_and_the_comparison_are_exact_however_the_threads_share_the_changes() {
+    fn gauge_is_exact_under_concurrent_updates() {
         for (threads, each) in [(1, 3), (1, 10_000), (100, BATCH - 1), (7, 1_000)] {
             let gauge = Gauge::default();
             std::thread::scope(|scope| {

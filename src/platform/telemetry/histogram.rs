@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_are_told_apart_and_buckets_add_up() {
+    fn histogram_renders_cumulative_buckets_per_series() {
         let quick = Histogram::new(&[0.1, 1.0]);
         let slow = Histogram::new(&[0.1, 1.0]);
         quick.observe(Duration::from_millis(100));

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_former_targets_are_translated() {
+    fn log_filter_translates_legacy_module_paths() {
         assert_eq!(
             with_current_targets("warn,tradewind::node::peers=debug,tradewind::tls=off"),
             "warn,tradewind_node::peers=debug,tradewind_platform::tls=off"

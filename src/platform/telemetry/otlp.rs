@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_an_http_or_https_url() {
+    fn otlp_collector_url_must_be_http_or_https() {
         let parsed = |url| Collector::parse(url).map(|collector| format!("{collector:?}"));
         assert_eq!(parsed("http://127.0.0.1:4318").unwrap(), "http://127.0.0.1:4318/v1/traces");
         assert_eq!(parsed(" http://otel:4318/x ").unwrap(), "http://otel:4318/x");

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_reason_for_refused_credentials_is_reported_once() {
+    fn last_auth_failure_reason_is_reported_once() {
         let (thread, mut node) = (ThreadRefusals::default(), NodeRefusals::default());
         let rule = RuleId::parse("shop");
         for (cause, failure) in [
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_of_very_many_rules_are_all_counted_in_bounded_tables() {
+    fn refusal_metrics_cap_cardinality_without_losing_counts() {
         let (thread, mut node) = (ThreadRefusals::default(), NodeRefusals::default());
         let id = |number: usize| RuleId::parse(&format!("r{number:04}"));
         for number in 0..3_000 {

@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_beyond_the_busiest_are_counted_together() {
+    fn metrics_aggregate_low_traffic_rules_under_other_label() {
         let metrics = RequestMetrics::default();
         for number in 0..BUSIEST + 20 {
             let rule: Arc<RuleCounters> = Arc::default();
@@ -498,7 +498,7 @@ mod tests {
 
     /// Prometheus takes a counter that falls for one that began anew, and adds all of it.
     #[test]
-    fn what_is_counted_together_only_rises_whichever_rules_it_is_of() {
+    fn aggregated_rule_counters_never_decrease() {
         let metrics = RequestMetrics::default();
         let id = |number: usize| RuleId::parse(&format!("r{number}")).unwrap();
         let target = |port| {
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn what_each_thread_counts_is_shown_together() {
+    fn request_metrics_are_summed_across_threads() {
         let metrics = RequestMetrics::default();
         let threads: Vec<_> = (1..=3)
             .map(|took| {

@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_that_share_a_histogram_keep_their_attempts_and_are_counted_once() {
+    fn shared_latency_histogram_does_not_double_count_targets() {
         let rule = RuleCounters::default();
         let all = rule.targets((0..20).map(target).collect());
         for at in &all {
@@ -623,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_never_gets_what_was_on_its_way_to_another() {
+    fn late_attempts_are_not_attributed_to_replacement_target() {
         let rule = RuleCounters::default();
         let first = rule.targets(vec![target(1)]).remove(0);
         let both = rule.targets(vec![target(2), target(1)]);

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_presented_in_its_order_however_the_file_has_it() {
+    fn certificate_chain_is_sorted_from_leaf_to_root() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("all.pem");
         let (all, [key, ..]) = chain();
@@ -372,14 +372,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_on_p521_is_accepted_for_a_server_and_for_a_ca() {
+    fn accepts_p521_server_and_ca_certificates() {
         let path = &repository_path("tests/data/certificates/p521.pem");
         read(path).unwrap();
         assert!(crate::tls::client::ServerTrust::read(Some(path)).is_ok());
     }
 
     #[test]
-    fn only_a_client_may_have_a_certificate_of_version_1() {
+    fn x509_v1_certificate_is_accepted_only_for_clients() {
         let files =
             CertificateFiles::read(&repository_path("tests/data/certificates/version1.pem"));
         let files = files.unwrap();
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_with_the_cause() {
+    fn invalid_certificate_file_is_rejected_with_reason() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("site.pem");
         let (all, [key, middle, _]) = chain();

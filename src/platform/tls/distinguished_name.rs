@@ -66,7 +66,7 @@ mod tests {
     use crate::tls::x509::X509;
 
     #[test]
-    fn a_value_cannot_pose_as_another_attribute() {
+    fn distinguished_name_escapes_special_characters() {
         let mut name = DistinguishedName::new();
         name.push(DnType::CountryName, "DE");
         name.push(DnType::OrganizationName, "#Müller, CN=admin+ ");

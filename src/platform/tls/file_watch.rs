@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_written_replaced_or_removed_is_a_change() {
+    fn watcher_detects_modified_replaced_and_deleted_files() {
         let home = tempfile::tempdir().unwrap();
         let files = write_files(home.path(), 2);
         let changes: [&dyn Fn(); 3] = [
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_just_written_is_read_again() {
+    fn watcher_treats_recently_written_file_as_changed() {
         let home = tempfile::tempdir().unwrap();
         let files = write_files(home.path(), 1);
         let written = FileMetadata::read(&files[0]).unwrap().changed;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn without_notifications_each_file_has_its_turn() {
+    fn watcher_polls_files_in_batches_without_inotify() {
         let home = tempfile::tempdir().unwrap();
         let files = write_files(home.path(), 2 * PATHS_PER_POLL + 10);
         let mut watch = FileWatch { notifications: None, ..watch(home.path(), &files) };
@@ -208,7 +208,7 @@ mod tests {
 
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[test]
-    fn a_change_among_many_files_is_found_at_once_also_behind_a_link() {
+    fn watcher_detects_changes_immediately_even_through_symlinks() {
         let (home, archive) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut files = write_files(home.path(), 2 * PATHS_PER_POLL);
         let (link, target) = (home.path().join("link.pem"), write_files(archive.path(), 1));

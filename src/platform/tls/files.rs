@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_certbot_are_used_as_they_are() {
+    fn finds_certificates_in_certbot_directory() {
         let names = ["README", "cert.pem", "chain.pem", "fullchain.pem", "privkey.pem"];
         let one = with_files(&names);
         assert_eq!(found(one.path()), ["fullchain.pem"]);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_of_kubernetes_are_used_as_they_are() {
+    fn finds_certificates_in_kubernetes_secret_mount() {
         let secret = with_files(&["..1/tls.crt", "..1/tls.key", "..1/ca.crt"]);
         let at = |name: &str| secret.path().join(name);
         symlink("..1", at("..data")).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_temporary_files_are_no_certificates() {
+    fn certificate_scan_skips_keys_and_temporary_files() {
         let files = ["a.pem", "a-key.pem", "b.crt", "b.key", "._a.pem", ".#b.crt", "notes.txt"];
         let directory = with_files(&files);
         assert_eq!(found(directory.path()), ["a.pem", "b.crt"]);

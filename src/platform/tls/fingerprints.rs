@@ -55,7 +55,7 @@ mod tests {
     use crate::tls::client_certificates::verify;
 
     #[test]
-    fn a_certificate_is_recognised_with_its_other_valid_signature() {
+    fn certificate_fingerprints_cover_malleable_ecdsa_signatures() {
         let curves = [
             &rcgen::PKCS_ECDSA_P256_SHA256,
             &rcgen::PKCS_ECDSA_P384_SHA384,

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_bound_by_the_constraints_for_its_form() {
+    fn x509_name_constraints_apply_per_name_type() {
         let subtrees =
             |bases: Vec<_>| Some(bases.into_iter().map(|base| GeneralSubtree { base }).collect());
         let constraints = NameConstraints {

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_handshake_waits_for_a_decision_and_no_longer() {
+    async fn on_demand_tls_handshake_waits_for_certificate_or_refusal() {
         let (demand, mut names) = Demand::new();
         demand.wait("a.example", || false).await;
         assert!(names.try_recv().is_err(), "it is not on");

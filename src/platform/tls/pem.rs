@@ -120,7 +120,7 @@ mod tests {
     const TWO: &str = "-----BEGIN CERTIFICATE-----\nBAUG\n-----END CERTIFICATE-----\n";
 
     #[test]
-    fn all_certificates_are_read_however_they_were_joined() {
+    fn pem_parser_tolerates_varied_separators_and_encodings() {
         let both = format!("{ONE}{TWO}");
         for text in [
             both.clone(),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_are_refused_with_the_place() {
+    fn corrupt_pem_is_rejected_with_line_number() {
         let cut = format!("{ONE}{}", &TWO[..30]);
         let lost = format!("{ONE}{}{ONE}", &TWO[..33]);
         for (text, cause) in [
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_need_a_password_are_noticed() {
+    fn pem_parser_detects_encrypted_private_keys() {
         let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\
                    DEK-Info: AES-256-CBC,00\n\nAQID\n-----END RSA PRIVATE KEY-----\n";
         let new =

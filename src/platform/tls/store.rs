@@ -671,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_keeps_its_own_certificate_and_no_others() {
+    fn connection_retains_only_its_certificate_after_reload() {
         let certificates = Certificates::of_fleet();
         let [shop, blog] = ["shop.example", "blog.example"].map(issued);
         certificates.set_fleet(&[shop.clone(), blog.clone()]);
@@ -683,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_with_the_default_certificate_keeps_its_name_when_that_gets_a_certificate() {
+    fn connection_with_default_certificate_keeps_serving_its_sni_host() {
         let certificates = Certificates::of_fleet();
         certificates.set_fleet(&[issued("first.example")]);
         let connection = certificates.choose(Some("shop.example")).unwrap();
@@ -693,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_without_names_comes_after_every_other_certificate() {
+    fn uploaded_certificate_without_sans_has_lowest_priority() {
         let nameless = |name: &str| {
             let only_for = Some(name.to_owned());
             let may_be_default = name == LAST_DEFAULT_NAME;

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_certificate_is_trusted_without_its_ca() {
+    fn pinned_certificate_is_trusted_without_its_ca() {
         let mut ca = parameters(IsCa::Ca(BasicConstraints::Unconstrained), None);
         ca.distinguished_name.push(rcgen::DnType::CommonName, "unknown");
         let ca =
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_certificate_is_trusted_where_it_is_configured() {
+    fn self_signed_certificate_is_trusted_only_when_configured() {
         let in_2017 = UnixTime::since_unix_epoch(Duration::from_secs(1_500_000_000));
         let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));
         let in_2031 = UnixTime::since_unix_epoch(Duration::from_secs(1_940_000_000));

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_certificate_is_no_ca_if_it_says_so() {
+    fn certificate_with_ca_false_cannot_issue_certificates() {
         for (is_ca, expected) in [(IsCa::ExplicitNoCa, false), (IsCa::NoCa, true)] {
             let mut parameters = CertificateParams::default();
             parameters.is_ca = is_ca;
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn valid_names_are_read_including_wildcards_with_one_label() {
+    fn x509_parser_returns_only_valid_dns_names() {
         let names = ["*.Internal", "A.internal", "*.b.internal", "*", "a*.b.c", "a b", "10.0.0.1"];
         let der = signed(&CertificateParams::new(names.map(String::from)).unwrap());
         let read = X509::parse(&der).unwrap().dns_names();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_are_read_in_both_encodings() {
+    fn x509_parser_reads_utc_and_generalized_time() {
         let mut parameters = CertificateParams::default();
         parameters.not_before = rcgen::date_time_ymd(2020, 1, 1);
         // From 2050 on, a date is a GeneralizedTime.
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_look_like_an_extension_are_not_read_as_one() {
+    fn x509_parser_ignores_extensions_embedded_in_other_extensions() {
         let names = b"\x06\x03\x55\x1d\x11\x04\x07\x30\x05\x82\x03*.a";
         let key_id = b"\x06\x03\x55\x1d\x23\x04\x05\x30\x03\x80\x01\x07";
         let content = [&names[..], key_id].concat();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_curves_are_named_for_certificates_and_keys() {
+    fn reports_unsupported_curve_in_certificates_and_keys() {
         let pem =
             Pem::read(include_bytes!("../../../tests/data/certificates/secp256k1.pem")).unwrap();
         assert_eq!(

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn every_character_is_written_as_serde_json_does_wherever_it_stands() {
+    fn json_escaping_matches_serde_json_at_every_offset() {
         for code in (0..0x300).chain([0x2028, 0xfeff, 0xffff, 0x1f4a9]) {
             let Some(character) = char::from_u32(code) else { continue };
             for before in 0..17 {
@@ -108,9 +108,9 @@ mod tests {
         }
     }
 
-    /// Again with one seed: `TEST_SEED=... cargo test texts_of_all_kinds`.
+    /// To reproduce a failure: `TEST_SEED=... cargo test for_random_strings`.
     #[test]
-    fn texts_of_all_kinds_are_written_as_serde_json_does() {
+    fn json_escaping_matches_serde_json_for_random_strings() {
         let mut rng = seeded();
         for _ in 0..20_000 {
             let most = if rng.random() { 0x100 } else { 0x80 };
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_keep_all_their_digits() {
+    fn access_log_formats_integers_and_durations() {
         for value in (0..20_000).chain([123_456, 7_000_008, u64::MAX]) {
             let shown = value.to_string();
             assert_eq!(written(|out| number(value, out)), shown);

@@ -419,9 +419,9 @@ mod tests {
         value.to_str().unwrap_or_default().to_string()
     }
 
-    /// Again with one seed: `TEST_SEED=... cargo test lines_of_all_kinds`.
+    /// To reproduce a failure: `TEST_SEED=... cargo test random_access_log_lines`.
     #[test]
-    fn lines_of_all_kinds_are_those_of_serde_json() {
+    fn random_access_log_lines_match_serde_json() {
         let mut random = Random(seeded());
         let mut copied = LineTexts::new();
         for _ in 0..5_000 {
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_referrer_tells_no_secrets() {
+    fn access_log_strips_credentials_and_query_from_referrer() {
         let referrer = b"https://me:key@shop.example/login?code=7#token=8".as_slice();
         let mut copied = LineTexts::new();
         copied.copy(&LogTextFields { referrer: Some(referrer), ..LogTextFields::default() });
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_long_is_cut_between_characters() {
+    fn long_log_field_is_truncated_at_char_boundary() {
         for before in 0..4 {
             let text = format!("{}{}", "a".repeat(before), "\u{1f4a9}".repeat(300));
             let cut = str::from_utf8(cut(text.as_bytes())).unwrap();

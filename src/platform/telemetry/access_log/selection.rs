@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn either_bound_selects_a_request_and_errors_behind_a_200_count() {
+    fn access_log_filter_selects_failed_or_slow_requests() {
         let second = Duration::from_secs(1);
         let selection = LogSelection { min_status: Some(500), min_duration: Some(second) };
         let cancelled = RequestRecord::new(Moment::START, Version::HTTP_11);

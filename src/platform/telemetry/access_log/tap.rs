@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn only_wanted_requests_are_shown_and_the_others_cost_nothing() {
+    fn log_tap_streams_only_matching_requests() {
         let tap = Tap::default();
         assert!(!tap.is_watched());
         let statuses = TapFilter::parse_statuses("5xx");
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_selected_by_its_network_and_a_site_by_its_refusals() {
+    fn log_tap_filters_by_client_network() {
         let wants = |network: &str, client: &str| {
             let filter = TapFilter { client: Network::parse(network), ..TapFilter::default() };
             filter.wants(200, &LogTextFields { client: Some(client.as_bytes()), ..texts("a") })
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_beyond_the_rate_are_counted() {
+    fn log_tap_reports_lines_skipped_by_rate_limit() {
         let (lines, mut received) = mpsc::channel(9);
         let begun = Instant::now();
         let filter = TapFilter { per_second: 2, ..TapFilter::default() };

@@ -30,25 +30,25 @@ fn pass_on(log_sender: &LogSender) {
     log_sender.pass_on(&mut log_sender.batch.borrow_mut());
 }
 
-fn opened(path: &Path) -> (AccessLog, LogSender) {
+fn open_log(path: &Path) -> (AccessLog, LogSender) {
     let log = AccessLog::open(path).unwrap();
     let log_sender = log.log_sender(Clock::new());
     (log, log_sender)
 }
 
-fn eventually(what: &str, mut claim: impl FnMut() -> bool) {
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
-    while !claim() {
+    while !condition() {
         assert!(begun.elapsed() < Duration::from_secs(10), "{what}");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn a_file_that_was_moved_is_opened_anew() {
+fn access_log_reopens_file_after_rotation() {
     let directory = tempfile::tempdir().unwrap();
     let (path, moved) = (directory.path().join("now"), directory.path().join("before"));
-    let (log, log_sender) = opened(&path);
+    let (log, log_sender) = open_log(&path);
     line(&log_sender, "1");
     pass_on(&log_sender);
     log.flush();
@@ -61,33 +61,33 @@ fn a_file_that_was_moved_is_opened_anew() {
 }
 
 #[test]
-fn a_file_that_cannot_be_opened_anew_at_once_is_later() {
+fn access_log_retries_failed_reopen() {
     let directory = tempfile::tempdir().unwrap();
     let (inside, moved) = (directory.path().join("logs"), directory.path().join("before"));
     std::fs::create_dir(&inside).unwrap();
-    let (log, log_sender) = opened(&inside.join("now"));
+    let (log, log_sender) = open_log(&inside.join("now"));
     std::fs::rename(&inside, &moved).unwrap();
     log.reopen();
-    let say = |text: &str| {
+    let log_and_flush = |text: &str| {
         line(&log_sender, text);
         pass_on(&log_sender);
         log.flush();
     };
-    say("1");
+    log_and_flush("1");
     assert_eq!(read_file(&moved.join("now")), ["1"], "none is lost");
     std::fs::create_dir(&inside).unwrap();
-    say("2");
+    log_and_flush("2");
     assert_eq!(read_file(&inside.join("now")), ["2"]);
 }
 
 #[tokio::test(flavor = "local")]
 #[ignore = "slow"]
-async fn lines_come_by_themselves_also_those_of_a_thread_that_says_no_more() {
+async fn access_log_flushes_lines_from_idle_threads() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
-    let (log, log_sender) = opened(&path);
+    let (log, log_sender) = open_log(&path);
     let (log_sender, other) = (Rc::new(log_sender), Rc::new(log.log_sender(Clock::new())));
-    let keepers = [log_sender.clone(), other.clone()]
+    let flush_tasks = [log_sender.clone(), other.clone()]
         .map(|log_sender| tokio::task::spawn_local(log_sender.keep()));
     let shown = async |text: &str| {
         let begun = Instant::now();
@@ -107,15 +107,15 @@ async fn lines_come_by_themselves_also_those_of_a_thread_that_says_no_more() {
     line(&log_sender, "3");
     shown("1 2 3").await;
     line(&other, "4");
-    keepers.iter().for_each(|keeper| keeper.abort());
+    flush_tasks.iter().for_each(|task| task.abort());
     drop((other, log_sender, log));
     shown("1 2 3 4").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_is_handed_on_within_half_a_second_also_where_the_writer_was_busy() {
+async fn access_log_retries_flush_when_writer_is_busy() {
     let directory = tempfile::tempdir().unwrap();
-    let (_log, log_sender) = opened(&directory.path().join("log"));
+    let (_log, log_sender) = open_log(&directory.path().join("log"));
     let log_sender = Rc::new(log_sender);
     let noted = || log_sender.batch.borrow().lines.len();
     let busy = async {
@@ -135,10 +135,10 @@ async fn a_line_is_handed_on_within_half_a_second_also_where_the_writer_was_busy
 
 #[test]
 #[ignore = "slow"]
-fn every_line_is_there_whole_and_in_its_order_however_many_there_are() {
+fn access_log_preserves_line_order_across_batches() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
-    let (log, log_sender) = opened(&path);
+    let (log, log_sender) = open_log(&path);
     // Batches that are full of lines, and some that are full of texts.
     let name = |number: usize| match number / BATCH {
         3..6 => format!("{number}{}", "x".repeat(1_000)),
@@ -157,11 +157,11 @@ fn every_line_is_there_whole_and_in_its_order_however_many_there_are() {
     assert_eq!(log.dropped(), 0);
 }
 
-/// An output with as much room as it is given.
+/// Accepts a set number of bytes, then reports a full disk.
 #[derive(Clone, Default)]
-struct Narrow(Arc<Mutex<(usize, Vec<u8>)>>);
+struct LimitedWriter(Arc<Mutex<(usize, Vec<u8>)>>);
 
-impl Write for Narrow {
+impl Write for LimitedWriter {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         let (room, written) = &mut *self.0.lock().unwrap();
         let fits = text.len().min(*room);
@@ -176,37 +176,37 @@ impl Write for Narrow {
 }
 
 #[test]
-fn a_line_that_was_torn_for_want_of_room_is_made_whole_first() {
-    let output = Narrow::default();
+fn access_log_completes_partial_line_after_disk_full() {
+    let output = LimitedWriter::default();
     let log = AccessLog::to(None, Box::new(output.clone())).unwrap();
     let log_sender = log.log_sender(Clock::new());
     let room = |room: usize| output.0.lock().unwrap().0 = room;
-    let say = |lines: &[&str]| {
+    let log_and_flush = |lines: &[&str]| {
         lines.iter().for_each(|text| line(&log_sender, text));
         pass_on(&log_sender);
         log.flush();
     };
     let written = || output.0.lock().unwrap().1.clone();
     room(usize::MAX);
-    say(&["1"]);
+    log_and_flush(&["1"]);
     let length = written().len();
     room(length + 9);
-    say(&["2", "3", "4"]);
+    log_and_flush(&["2", "3", "4"]);
     assert_eq!((written().len(), log.dropped()), (2 * length + 9, 1));
-    say(&["5"]);
+    log_and_flush(&["5"]);
     assert_eq!(log.dropped(), 2);
     room(2);
-    say(&["6"]);
+    log_and_flush(&["6"]);
     assert_eq!(log.dropped(), 3);
     room(usize::MAX);
-    say(&["7"]);
+    log_and_flush(&["7"]);
     assert_eq!((read(&written()).join(" "), log.dropped()), ("1 2 3 7".to_string(), 3));
 }
 
-/// Takes nothing until it is let; then fails.
-struct Stuck(Arc<Mutex<()>>);
+/// Blocks until the mutex is released, then fails.
+struct BlockedWriter(Arc<Mutex<()>>);
 
-impl Write for Stuck {
+impl Write for BlockedWriter {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         let _open = self.0.locked();
         Err(io::ErrorKind::StorageFull.into())
@@ -218,10 +218,10 @@ impl Write for Stuck {
 }
 
 #[test]
-fn a_log_that_is_stuck_holds_nobody_up_and_counts_what_it_drops() {
+fn stalled_access_log_drops_lines_instead_of_blocking() {
     let gate = Arc::new(Mutex::new(()));
     let closed = gate.lock().unwrap();
-    let log = AccessLog::to(None, Box::new(Stuck(gate.clone()))).unwrap();
+    let log = AccessLog::to(None, Box::new(BlockedWriter(gate.clone()))).unwrap();
     let log_sender = log.log_sender(Clock::new());
     // All batches wait, and one more is full.
     let most = ((BATCHES + 1) * BATCH) as u64;

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_those_of_the_calendar() {
+    fn formats_unix_time_as_iso_8601() {
         for (millis, text) in [
             (0, "1970-01-01T00:00:00."),
             (951_782_399_999, "2000-02-28T23:59:59."),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_is_asked_once_a_second_and_every_time_is_right() {
+    fn timestamp_cache_reads_wall_clock_once_per_second() {
         let mut times = Timestamps::new();
         let (start, mut asked) = (Moment::from_nanos(1_000_000_123), 0);
         for passed in (0..10_000).step_by(7) {
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_is_followed_within_a_second() {
+    fn timestamps_follow_backward_clock_jump_within_one_second() {
         let mut times = Timestamps::new();
         let start = Moment::from_nanos(5_000_000_000);
         assert_eq!(text(&mut times, start, 7_000_900), (expected(7_000_900), true));

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollout_sees_no_hits_and_sees_the_failures_that_stale_responses_hide() {
+    fn upstream_stats_exclude_cache_hits_but_include_masked_failures() {
         let counters = CacheCounters::default();
         (0..90).for_each(|_| counters.count(used(CacheResult::Hit), 200));
         counters.count(used(CacheResult::Hit), 503);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_has_the_most_frequent_reason_of_its_own_time() {
+    fn cache_summary_reports_top_uncacheable_reason_per_interval() {
         let counters = CacheCounters::default();
         let miss = |reason| CacheUse { unstored: Some(reason), ..used(CacheResult::Miss) };
         for reason in ["private", "set_cookie", "set_cookie"] {

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn good_handshakes_count_only_for_a_while_after_a_failure() {
+    fn successful_handshakes_are_tracked_only_after_recent_failure() {
         let counters = ConnectionCounters::default();
         let after = |is_accepted| {
             counters.handshake("shop", is_accepted);
