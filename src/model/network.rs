@@ -170,10 +170,12 @@ mod tests {
             "2001:db8::2",
             "2001:db9::",
         ];
+
         for subset in 0..1 << networks.len() {
             let chosen = networks.iter().enumerate().filter(|(at, _)| subset >> at & 1 == 1);
             let chosen: Vec<Network> = chosen.map(|(_, it)| Network::parse(it).unwrap()).collect();
             let set = NetworkSet::new(&chosen);
+
             for address in addresses.map(|text| text.parse().unwrap()) {
                 let expected = chosen.iter().any(|network| network.contains(address));
                 assert_eq!(set.contains(address), expected, "{address} in {chosen:?}");
@@ -214,6 +216,10 @@ mod tests {
             assert!(within(network, inside), "{inside} in {network}");
             assert!(!within(network, outside), "{outside} in {network}");
         }
+    }
+
+    #[test]
+    fn invalid_cidr_is_rejected() {
         for odd in ["10.0.0.0/33", "10.0.0/8", "::/129", "", "/8", "10.0.0.0/-1"] {
             assert_eq!(Network::parse(odd), None, "{odd}");
         }

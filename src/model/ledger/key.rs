@@ -213,6 +213,11 @@ mod tests {
         assert!(key.public().verifies(Domain::Head, b"statement", &signature));
         assert!(!key.public().verifies(Domain::Beacon, b"statement", &signature));
         assert!(!key.public().verifies(Domain::Head, b"statemenT", &signature));
+    }
+
+    #[test]
+    fn public_key_round_trips_through_string() {
+        let key = PrivateKey::from_seed([7; 32]);
         assert_eq!(PublicKey::parse(&key.public().to_string()), Some(key.public()));
     }
 

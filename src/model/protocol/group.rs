@@ -173,17 +173,30 @@ mod tests {
     use crate::record_kind::RecordKind;
 
     #[test]
-    fn longest_group_name_yields_valid_node_name() {
+    fn invalid_group_names_are_rejected() {
         for wrong in ["", "-a", "a-", "Edge", "a.b", &"a".repeat(MAX_NAME_LENGTH + 1)] {
             assert_eq!(GroupName::parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn longest_group_name_yields_valid_node_name() {
         let group = GroupName::parse(&"a".repeat(MAX_NAME_LENGTH)).unwrap();
         let node = NodeId::parse(&group.node_name(b"key")).unwrap();
         assert_eq!(GroupName::suggested_by(&node), Some(group.clone()));
         assert_ne!(group.node_name(b"key"), group.node_name(b"another key"));
+    }
+
+    #[test]
+    fn group_revocation_ids_are_valid_for_longest_name() {
+        let group = GroupName::parse(&"a".repeat(MAX_NAME_LENGTH)).unwrap();
         for record in [group.revocation(), group.revocation_of_tokens()] {
             assert_eq!(record.unwrap().kind(), RecordKind::Revocation);
         }
+    }
+
+    #[test]
+    fn ordinary_node_name_implies_no_group() {
         for ordinary in ["fra1", "edge-fra-1", "edge-production"] {
             assert_eq!(GroupName::suggested_by(&NodeId::parse(ordinary).unwrap()), None);
         }

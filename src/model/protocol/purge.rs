@@ -224,6 +224,7 @@ mod tests {
             path: path.to_owned(),
             query: query.map(str::to_owned),
         };
+
         for (scope, expected) in [
             (url("/img/a", None), true),
             (url("/img/a", Some("v=1")), true),
@@ -238,6 +239,7 @@ mod tests {
         ] {
             assert_eq!(purge(scope.clone()).covers(&subject), expected, "{scope:?}");
         }
+
         let all = purge(PurgeScope::All);
         assert!(!all.covers(&PurgeSubject { rule: "bank", ..subject }));
         assert!(!all.covers(&PurgeSubject { host: "shop.example", ..subject }));
@@ -248,12 +250,18 @@ mod tests {
     fn purge_log_positions_never_move_backwards() {
         let mut positions: PurgePositions = [(LogId(1), 4), (LogId(2), 1)].into_iter().collect();
         let before = positions.clone();
+
         positions.advance(LogId(1), 3);
         assert_eq!(positions, before);
+
         positions.advance(LogId(1), 5);
         assert!(positions.includes(&before) && !before.includes(&positions));
         assert_ne!(positions.hash(), before.hash());
         assert_eq!(positions.hash_without(&[LogId(1)]), before.hash_without(&[LogId(1)]));
+    }
+
+    #[test]
+    fn purge_log_id_round_trips_through_string() {
         assert_eq!(LogId::parse(&LogId(7).to_string()), Some(LogId(7)));
     }
 }

@@ -118,6 +118,10 @@ mod tests {
             let required = RequiredPurges::of(&applied(logs));
             assert_eq!(RequiredPurges::parse(&required.to_string()), Some(required));
         }
+    }
+
+    #[test]
+    fn malformed_or_oversized_required_purges_are_rejected() {
         let too_long = format!("{} 0000000000000009=5", RequiredPurges::of(&applied(8)));
         for text in ["", "x", "0 ", "0 1=5", "0 0000000000000001=", too_long.as_str()] {
             assert_eq!(RequiredPurges::parse(text), None, "{text}");

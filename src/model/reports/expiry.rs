@@ -47,9 +47,16 @@ mod tests {
         let ending = |life: u64, left: u64| {
             is_ending(WallTime(0), WallTime(life * DAY), WallTime((life - left) * DAY))
         };
-        assert!(!ending(90, 30) && !ending(90, 15) && ending(90, 13), "a usual certificate");
-        assert!(!ending(6, 2) && ending(6, 1), "one of some days");
-        assert!(!ending(365, 20) && ending(365, 13));
+
+        assert!(!ending(90, 30));
+        assert!(!ending(90, 15));
+        assert!(ending(90, 13));
+
+        assert!(!ending(365, 20));
+        assert!(ending(365, 13));
+
+        assert!(!ending(6, 2));
+        assert!(ending(6, 1));
         assert!(ending(1, 0));
     }
 }

@@ -107,6 +107,11 @@ mod tests {
         assert_eq!(context.to_string(), example);
         let later = format!("cc{}-more", &example[2..]);
         assert_eq!(TraceContext::parse(later.as_bytes()), Some(context));
+    }
+
+    #[test]
+    fn malformed_traceparent_is_rejected() {
+        let example = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         for wrong in [
             "",
             "00",

@@ -214,6 +214,10 @@ mod tests {
         for text in ["ssh=0.0.0.0:2222", "a-1=[::1]:8443/tls", "spare=10.0.0.5:20000-20063/http"] {
             assert_eq!(NamedPort::parse(text).unwrap().to_string(), text);
         }
+    }
+
+    #[test]
+    fn invalid_named_ports_are_rejected() {
         let too_long = format!("{}=[::]:1-20", "a".repeat(61));
         let invalid =
             ["[::]:1", "=[::]:1", "80=[::]:80", "Ssh=[::]:1", "default=[::]:1", "a=[::]:1/tcp"];

@@ -177,17 +177,23 @@ mod tests {
             |scope| scope.share = u64::MAX / 4,
             |scope| scope.regions.push("FRA".to_owned()),
         ];
+
         for step in grow {
             step(&mut scope);
             let now: Vec<bool> = (0..200)
                 .map(|number| scope.includes("r1", &node(number), region(number)))
                 .collect();
+
             assert!(before.iter().zip(&now).all(|(before, now)| now >= before));
             assert!(
                 now.iter().filter(|now| **now).count() > before.iter().filter(|is| **is).count()
             );
             before = now;
         }
+    }
+
+    #[test]
+    fn node_order_differs_between_rollouts() {
         assert!((1..200).any(|number| place("r1", &node(number)) != place("r2", &node(number))));
     }
 

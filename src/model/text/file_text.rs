@@ -72,6 +72,7 @@ mod tests {
         let words = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
         let little = |text| words(text).into_iter().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         let big = |text| words(text).into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+
         for bytes in [
             text.as_bytes().to_vec(),
             marked.as_bytes().to_vec(),
@@ -82,6 +83,7 @@ mod tests {
         ] {
             assert_eq!(decode(bytes).unwrap(), text);
         }
+
         let odd = little(&marked)[..9].to_vec();
         assert!(decode(odd).unwrap_err().contains("UTF-16"));
         let latin = decode(b"id: a\nb: caf\xe9\n".to_vec()).unwrap_err();

@@ -112,10 +112,12 @@ proptest! {
         let history = history(&steps, kept);
         let mut mine = history.ledgers[0].clone();
         let mut highest: BTreeMap<RuleId, Version> = BTreeMap::new();
+
         for (round, [from, to]) in arrivals.iter().enumerate() {
             let from = &history.ledgers[from.index(history.ledgers.len())];
             let to = &history.ledgers[to.index(history.ledgers.len())];
             let Changes::Delta(delta) = to.changes_since(Some(from.position())) else { continue };
+
             if let Ok(next) = mine.apply(&delta, &history.trust) {
                 assert_same(&next, to);
                 assert_never_falls(&mine, &next);
@@ -124,6 +126,7 @@ proptest! {
             if restarts >> (round % 64) & 1 == 1 {
                 mine = Ledger::from_replace(&mine.replacement(), &history.trust).unwrap();
             }
+
             for record in mine.records() {
                 let version = highest.entry(record.id.clone()).or_insert(record.version);
                 prop_assert!(record.version >= *version, "{} fell", record.id);
@@ -157,10 +160,11 @@ fn ledger_fingerprint_matches_known_values() {
 fn rule_versions_continue_from_adopted_override() {
     let mut history = History::new();
     history.commit(3, &[(1, Some("first"), 0)]);
-    // Written by hand, 40 versions ahead, while no orchestrator was there.
+    // An override, 40 versions ahead, written while the orchestrator was down.
     history.commit(3, &[(1, Some("by hand"), 40)]);
     assert_eq!(history.last().record(&id(1)).unwrap().version, version(42));
     assert_eq!(history.last().next_version(&id(1)), Some(version(43)));
+
     history.commit(0, &[(1, None, 0)]);
     history.commit(0, &[(2, Some("other"), 0)]);
     assert_eq!(history.last().record(&id(1)), None);
@@ -176,15 +180,19 @@ fn commit_rejects_non_increasing_rule_version() {
     history.commit(0, &[(2, Some("y"), 0)]);
     let last = history.last();
     assert_eq!((last.record(&id(1)), last.head().top), (None, 6));
+
     let write = |id: RuleId, at: u64| Change { id, version: version(at), body: live("z") };
     let commit = |changes: &[Change]| last.commit(changes, WallTime(1), |h| h.sign(&history.key));
     let held = last.record(&id(2)).unwrap().version.get();
+
     for change in [write(id(1), 6), write(id(2), held), write(id(3), 6)] {
         let refusal = Refusal::Contradiction(change.id.clone(), change.version);
         assert_eq!(commit(&[change]).unwrap_err(), refusal);
     }
+
     let twice = [write(id(1), 8), write(id(1), 9)];
     assert_eq!(commit(&twice).unwrap_err(), Refusal::Malformed);
+
     assert!(commit(&[write(id(1), 7), write(id(2), held + 1)]).is_ok());
 }
 
@@ -214,9 +222,11 @@ fn discarding_diverged_commits_requires_full_ledger_replacement() {
     kept.open_epoch();
     kept.commit(9, &[(2, Some("after"), 0)]);
     let orphan = lost.last();
+
     let delta = delta_of(kept.last().changes_since(Some(kept.ledgers[1].position())));
     assert!(!delta.is_replace());
     assert_eq!(orphan.apply(&delta, &kept.trust).unwrap_err(), Refusal::NeedsReplace);
+
     let delta = delta_of(kept.last().changes_since(Some(orphan.position())));
     assert!(delta.is_replace());
     assert_same(&orphan.apply(&delta, &kept.trust).unwrap(), kept.last());
@@ -230,12 +240,14 @@ fn ledger_rejects_conflicting_fork_until_next_epoch() {
     one.commit(9, &[(1, Some("mine"), 0)]);
     other.commit(9, &[(1, Some("theirs"), 0)]);
     other.commit(9, &[(2, Some("more"), 0)]);
+
     let delta = delta_of(other.last().changes_since(Some(one.last().position())));
     assert_eq!(one.last().apply(&delta, &one.trust).unwrap_err(), Refusal::WrongFingerprint);
     let replacement = other.last().replacement();
     let refusal = Refusal::Contradiction(id(1), version(2));
     assert_eq!(one.last().apply(&replacement, &one.trust).unwrap_err(), refusal);
-    // A higher epoch ends it, also where both stand at the same revision.
+
+    // A higher epoch resolves the fork, even if both sides are at the same revision.
     let mut ending = History { ledgers: other.ledgers[..3].to_vec(), ..History::new() };
     ending.open_epoch();
     let delta = delta_of(ending.last().changes_since(Some(one.last().position())));

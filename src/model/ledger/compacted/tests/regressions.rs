@@ -10,12 +10,14 @@ fn delta_handles_rule_recreated_after_compaction() {
     history.commit(1, &[(2, Some("b"), 0), (3, Some("c"), 0)]);
     let behind = history.last().clone();
     assert!(behind.record(&id(1)).unwrap().body.is_retired());
-    // The floor passes rule 1, and then it is written anew: who is behind sees no drop.
+
+    // Rule 1 is compacted and then recreated, so a lagging follower never sees it dropped.
     history.commit(1, &[(2, None, 0)]);
     assert_eq!(history.last().record(&id(1)), None);
     history.commit(9, &[(1, Some("again"), 0)]);
     let last = history.last();
     assert!(last.head().top >= 10 && last.head().floor <= behind.head().revision);
+
     let delta = delta_of(last.changes_since(Some(behind.position())));
     assert!(!delta.is_replace());
     assert_same(&behind.apply(&delta, &history.trust).unwrap(), last);
@@ -73,9 +75,11 @@ fn follower_on_abandoned_epoch_gets_full_ledger() {
         |head| head.sign(&kept.key),
     );
     assert!(lost.last().head().revision < third.branches()[0].revision);
+
     let delta = delta_of(third.changes_since(Some(lost.last().position())));
     assert!(delta.is_replace());
-    // And the delta that others take is none for who stands there.
+
+    // The incremental delta for other followers does not apply to the abandoned epoch.
     let others = delta_of(third.changes_since(Some(kept.ledgers[2].position())));
     assert!(!others.is_replace());
     assert_eq!(lost.last().apply(&others, &kept.trust).unwrap_err(), Refusal::NeedsReplace);
