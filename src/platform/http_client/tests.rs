@@ -173,10 +173,13 @@ async fn follow(dialer: HttpDialer, url: &str) -> Result<Response<String>, Strin
 async fn https_client_verifies_server_ca_and_hostname() {
     let ca = PrivateCa::new();
     let server = serve(Some(&ca)).await;
+
     let head = get(ca.dialer(server), "https://shop.test/a?b").await.unwrap().into_body();
     assert!(head.starts_with("GET /a?b HTTP/1.1") && head.contains("host: shop.test\r"), "{head}");
+
     let url = format!("https://{server}/");
     get(HttpDialer::external(Some(&ca.file)).unwrap(), &url).await.unwrap();
+
     for (dialer, url, cause) in [
         (HttpDialer::external(None).unwrap(), &url[..], "UnknownIssuer"),
         (PrivateCa::new().dialer(server), &url, "invalid peer certificate"),
@@ -222,8 +225,10 @@ async fn body_size_limit_applies_only_to_buffered_responses() {
 #[tokio::test]
 async fn client_follows_same_origin_redirects_when_enabled() {
     let (server, other) = (serve(None).await, serve(None).await);
+
     let url = format!("http://{server}/to//new");
     assert_eq!(get(HttpDialer::default(), &url).await.unwrap().status(), 302);
+
     for (path, arrives_at) in [
         ("/to//new".to_owned(), "/new"),
         ("/keys/old".to_owned(), "/keys/new"),
@@ -235,10 +240,12 @@ async fn client_follows_same_origin_redirects_when_enabled() {
         let head = response.unwrap().into_body();
         assert!(head.starts_with(&format!("GET {arrives_at} ")), "{path}: {head}");
     }
+
     for origin in [other.to_string(), format!("localhost:{}", server.port())] {
         let url = format!("http://{server}/to/http://{origin}/new");
         assert_eq!(follow(HttpDialer::default(), &url).await.unwrap().status(), 302, "{origin}");
     }
+
     let why = follow(HttpDialer::default(), &format!("http://{server}/loop")).await.unwrap_err();
     assert_eq!(why, "it redirects more than 5 times");
 }
@@ -247,11 +254,13 @@ async fn client_follows_same_origin_redirects_when_enabled() {
 async fn redirect_cannot_downgrade_tls_or_bypass_address_filter() {
     let ca = PrivateCa::new();
     let (secure, plain) = (serve(Some(&ca)).await, serve(None).await);
+
     let dialer = HttpDialer::external(Some(&ca.file)).unwrap();
     let down = follow(dialer.clone(), &format!("https://{secure}/to/http://{plain}/")).await;
     assert_eq!(down.unwrap().status(), 302);
     let up = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await;
     assert_eq!(up.unwrap().status(), 200);
+
     let destination = DialDestination::Filtered(Arc::new(OnlyPort(plain.port())));
     let dialer = HttpDialer { destination, ..HttpDialer::external(Some(&ca.file)).unwrap() };
     get(dialer.clone(), &format!("http://{plain}/")).await.unwrap();
@@ -260,11 +269,12 @@ async fn redirect_cannot_downgrade_tls_or_bypass_address_filter() {
 }
 
 #[tokio::test]
-async fn https_proxy_skips_loopback_plain_http_and_excluded_hosts() {
+async fn https_proxy_applies_only_to_non_exempt_remote_hosts() {
     let ca = PrivateCa::new();
     let (server, plain) = (serve(Some(&ca)).await, serve(None).await);
     let (proxy, heads) = proxy(server).await;
     let https_proxy = format!("http://ann:pw@{proxy}");
+
     for (dialer, url) in [
         (ca.dialer(server), "https://shop.test/"),
         (with_proxy(ca.dialer(server), &https_proxy, "a.example, shop.test"), "https://shop.test/"),
@@ -276,13 +286,23 @@ async fn https_proxy_skips_loopback_plain_http_and_excluded_hosts() {
         get(dialer, url).await.unwrap();
         assert!(heads.lock().unwrap().is_empty(), "{url}");
     }
+
     // A direct connection would reach the server without TLS, and fail.
     let dialer = with_proxy(ca.dialer(plain), &https_proxy, "blog.test");
     let head = get(dialer, "https://shop.test/").await.unwrap().into_body();
     assert!(!head.to_lowercase().contains("proxy-authorization"), "{head}");
     assert!(heads.lock().unwrap()[0].starts_with("CONNECT shop.test:443 "));
+}
+
+#[tokio::test]
+async fn proxy_auth_error_does_not_leak_password() {
+    let ca = PrivateCa::new();
+    let server = serve(Some(&ca)).await;
+    let (proxy, _) = proxy(server).await;
     let dialer = with_proxy(ca.dialer(server), &format!("http://ann:wrong@{proxy}"), "");
+
     let why = get(dialer, "https://shop.test/").await.unwrap_err();
+
     assert!(
         why.starts_with("the proxy http://127.0.0.1") && why.contains("authorization"),
         "{why}"
@@ -309,6 +329,7 @@ async fn explicit_proxy_tunnels_loopback_request_with_sni_override() {
     let ca = PrivateCa::new();
     let server = serve(Some(&ca)).await;
     let (http, heads) = proxy(server).await;
+
     for url in [format!("http://ann:pw@{http}"), format!("socks5://{}", socks_proxy(server).await)]
     {
         let dialer =
@@ -319,11 +340,13 @@ async fn explicit_proxy_tunnels_loopback_request_with_sni_override() {
         get(HttpDialer { server_name, ..dialer }, "https://localhost:1/").await.unwrap();
     }
     assert!(heads.lock().unwrap()[0].starts_with("CONNECT localhost:1 "));
-    assert!(
-        ["https://a", "socks4://a", "ftp://a"]
-            .iter()
-            .all(|it| DialDestination::proxy(it).is_none())
-    );
+}
+
+#[test]
+fn unsupported_proxy_schemes_are_rejected() {
+    for url in ["https://a", "socks4://a", "ftp://a"] {
+        assert!(DialDestination::proxy(url).is_none(), "{url}");
+    }
 }
 
 /// A SOCKS5 proxy (RFC 1928) that expects a host name, and connects every tunnel to `server`.

@@ -289,9 +289,13 @@ pub const PREFIX: &str = "tw1-";
 mod tests {
     use super::*;
 
-    #[test]
-    fn expired_or_forged_access_token_is_rejected() {
-        let key = PrivateKey::from_seed([7; 32]);
+    fn key() -> PrivateKey {
+        PrivateKey::from_seed([7; 32])
+    }
+
+    /// A grant for a writer, which expires at time 1,000.
+    fn writer_grant() -> Grant {
+        let key = key();
         let cluster = key.public().cluster();
         let identity = Identity {
             cluster,
@@ -317,25 +321,67 @@ mod tests {
             key: key.public(),
             signing,
         };
-        let grant = grant.with_signing_key([3; 32], &key);
+        grant.with_signing_key([3; 32], &key)
+    }
+
+    fn check(token: &str, now: u64) -> Result<Grant, BadToken> {
+        let key = key().public();
+        Grant::check(token, (key.cluster(), &[key]), WallTime(now))
+    }
+
+    #[test]
+    fn grant_with_signing_key_has_valid_writer_certificate() {
+        let grant = writer_grant();
+
         let writer = grant.writer().unwrap();
+
         assert!(writer.certificate.holds() && writer.certificate.name == "anna");
-        let token = grant.sign(&key);
+    }
+
+    #[test]
+    fn token_identity_omits_issuers_for_backward_compatibility() {
+        let token = writer_grant().sign(&key());
+
         let (message, _) = GrantMessage::open(&token).unwrap();
+
         assert!(!message.identity.contains("lead"), "earlier releases would refuse the token");
-        let check =
-            |token: &str, now| Grant::check(token, (cluster, &[key.public()]), WallTime(now));
-        assert_eq!(check(&token, 999), Ok(grant.clone()));
+    }
+
+    #[test]
+    fn access_token_is_valid_until_it_expires() {
+        let grant = writer_grant();
+        let token = grant.sign(&key());
+
+        assert_eq!(check(&token, 999), Ok(grant));
         assert_eq!(check(&token, 1_000), Err(BadToken::Expired));
+    }
+
+    #[test]
+    fn tampered_access_token_is_rejected() {
+        let token = writer_grant().sign(&key());
+
         for at in [5, token.len() / 2, token.len() - 2] {
             let other = if &token[at..=at] == "A" { "B" } else { "A" };
             let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
             assert_eq!(check(&changed, 999), Err(BadToken::Malformed), "at {at}");
         }
+    }
+
+    #[test]
+    fn access_token_signed_with_wrong_key_is_rejected() {
+        let grant = writer_grant();
         let forger = PrivateKey::from_seed([8; 32]);
         let forged = Grant { key: forger.public(), ..grant.clone() }.sign(&forger);
+
         assert_eq!(check(&forged, 999), Err(BadToken::OtherCluster));
         assert_eq!(check(&grant.sign(&forger), 999), Err(BadToken::Malformed));
+    }
+
+    #[test]
+    fn grant_debug_output_does_not_leak_token() {
+        let grant = writer_grant();
+        let token = grant.sign(&key());
+
         assert!(!format!("{grant:?}").contains(&token[4..20]));
     }
 }

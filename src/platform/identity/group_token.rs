@@ -277,14 +277,17 @@ mod tests {
             token.check((token.cluster, &keys), ledger(record, at), caller, WallTime(now))
         };
         let refused = |bad| Err(GroupRefusal::Token(bad));
+
         assert_eq!(check("", 0, "::ffff:10.1.255.1", EXPIRES - 1), Ok(()));
         assert_eq!(check("", 0, "10.1.0.1", EXPIRES), refused(BadToken::Expired));
         assert!(matches!(check("", 0, "10.2.0.1", 0), Err(GroupRefusal::Address(_))));
+
         for record in ["tradewind.revoked.group.edge", "tradewind.revoked.group-tokens.edge"] {
             assert_eq!(check(record, ISSUED, "10.1.0.1", 0), refused(BadToken::Revoked));
             assert_eq!(check(record, ISSUED - 1, "10.1.0.1", 0), Ok(()), "made afterwards");
         }
         assert_eq!(check("tradewind.revoked.node.edge", ISSUED, "10.1.0.1", 0), Ok(()));
+
         let forger = PrivateKey::from_seed([8; 32]);
         assert_eq!(GroupToken::parse(&token.sign(&forger)), None);
         let mut forged = token.clone();

@@ -118,7 +118,7 @@ mod tests {
             (r"\p{L}+\b[.]bank[.]example", "*.shop.example", false),
             ("www[.].+", "*.shop.example", true),
             ("www[.].+", "shop.example", false),
-            // This one has a million states, and the next one is no expression.
+            // Expressions that are too complex (a million states) or invalid count as overlapping.
             (".*a.{20}[.]bank[.]example", "*.shop.example", true),
             ("(", "shop.example", true),
         ] {
@@ -126,6 +126,7 @@ mod tests {
                 Some(suffix) => HostPattern::Suffix(suffix.into()),
                 None => HostPattern::Exact(pattern.into()),
             }];
+
             assert_eq!(matches_any(expression, &patterns), expected, "{expression} and {pattern}");
         }
     }

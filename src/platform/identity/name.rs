@@ -256,9 +256,8 @@ mod tests {
         assert_eq!(revocation(Role::Orchestrator, "orchestrator"), None);
     }
 
-    #[test]
-    fn identity_round_trips_through_uri() {
-        let identity = |name: &str, region: &str, writes: &[&str]| Identity {
+    fn identity(name: &str, region: &str, writes: &[&str]) -> Identity {
+        Identity {
             cluster: ClusterId([0xab; 32]),
             role: Role::Writer,
             name: name.to_owned(),
@@ -267,11 +266,19 @@ mod tests {
             hosts: vec!["*.shop.example".to_owned()],
             issued: WallTime(7),
             issuers: vec![TokenIssuer { name: "lead".to_owned(), issued: WallTime(3) }],
-        };
+        }
+    }
+
+    #[test]
+    fn identity_round_trips_through_uri() {
         for one in [identity("anna", "", &[]), identity("a/b?c=d&é", "eu west", &["shop-", "a=b&"])]
         {
             assert_eq!(Identity::parse(&one.uri()), Some(one.clone()), "{}", one.uri());
         }
+    }
+
+    #[test]
+    fn malformed_identity_uri_is_rejected() {
         let uri = identity("anna", "", &["shop-"]).uri();
         for wrong in [
             uri.replace("tradewind", "http"),
@@ -282,6 +289,10 @@ mod tests {
         ] {
             assert_eq!(Identity::parse(&wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn rule_prefixes_restrict_write_permission() {
         assert!(identity("a", "", &["shop-"]).may_write("shop-api"));
         assert!(!identity("a", "", &["shop-"]).may_write("shop"));
         assert!(identity("a", "", &[]).may_write("shop"));

@@ -342,7 +342,7 @@ mod tests {
     use super::super::authority::{ClusterCa, Voucher, begin_renewal};
     use super::*;
 
-    /// Old and new certificates count for who has heard of the rotation, the new one also for others.
+    /// Peers that know both keys accept both certificates. All peers accept the new certificate.
     #[test]
     fn rotating_cluster_key_replaces_ca() {
         let home = tempfile::tempdir().unwrap();
@@ -355,17 +355,24 @@ mod tests {
         };
         let first = Voucher { cluster, key: &old, links: &[], vouched: None };
         let before = certificate(first);
+
         begin_renewal(home.path(), cluster, &old).unwrap();
-        assert!(peer(&certificate(first), &[old.public()]).is_some(), "it was cut short");
+        assert!(
+            peer(&certificate(first), &[old.public()]).is_some(),
+            "after an interrupted rotation"
+        );
+
         let vouched = begin_renewal(home.path(), cluster, &old).unwrap();
         let links = [KeyLink::sign(&old, new.public(), (cluster, 1, Epoch(9)))];
         let after = certificate(Voucher { cluster, key: &new, links: &links, vouched });
+
         let by =
             |own: &ClusterCredentials, keys: &[PublicKey]| peer(own, keys).map(|peer| peer.key);
         assert_eq!(by(&after, &[old.public()]), Some(new.public()), "by the link");
         assert_eq!(by(&after, &[new.public()]), Some(new.public()));
         assert_eq!(by(&before, &[old.public(), new.public()]), Some(old.public()));
         assert_eq!(by(&before, &[new.public()]), None, "the old key was retired");
+
         let tls = ControlTls::new(vec![old.public()], Some(before)).unwrap();
         assert!(tls.is_certified_by(&old.public()) && !tls.is_certified_by(&new.public()));
     }
@@ -403,14 +410,17 @@ mod tests {
         };
         let now = UnixTime::now().as_secs();
         let peer = |valid: u64, keys: &[PublicKey]| peer_at(valid, keys, now + 2);
+
         let late = peer_at(60, &[key.public()], now - 86_400).unwrap();
         assert_eq!(
             (&late.identity, late.expired),
             (&identity, None),
             "with a clock that is behind"
         );
+
         assert!(peer_at(60, &[other], now - 86_400).is_err());
         assert!(peer(60, &[other]).is_err(), "of another fleet");
+
         let (fresh, old) = (peer(60, &[key.public()]).unwrap(), peer(0, &[key.public()]).unwrap());
         assert_eq!((&fresh.identity, fresh.expired), (&identity, None));
         assert_eq!(old.expired, Some(old.expires));

@@ -263,7 +263,9 @@ mod tests {
             drop(old);
             let other = Sockets::open(&[any()], 1, &mut InheritedSockets::default()).unwrap();
             inherited.extend(InheritedSockets::new(other.duplicates().unwrap()));
+
             let new = Sockets::open(&[address], after, &mut inherited).unwrap();
+
             assert_eq!(new.addresses, [address]);
             assert_eq!(new.rows.len(), after);
             assert!(new.rows.iter().all(|row| !row.is_empty()), "{before} -> {after}");
@@ -277,14 +279,17 @@ mod tests {
         let first = Sockets::open(&[any()], 2, &mut InheritedSockets::default()).unwrap();
         let address = first.addresses[0];
         let open = || Sockets::open(&[address], 2, &mut InheritedSockets::default());
+
         let error = open().err().expect("both would get half of the connections");
         assert_eq!(error.reason.kind(), io::ErrorKind::AddrInUse);
         assert!(error.to_string().contains("--listen"), "{error}");
+
         let client = std::net::TcpStream::connect(address).unwrap();
         first.rows.iter().flatten().for_each(|socket| drop(socket.accept()));
         drop(first);
         let again = open().expect("after a restart, whatever connections are left");
         drop((again, client));
+
         let port = SocketAddr::from(([0, 0, 0, 0], address.port()));
         let both = [address, port];
         assert!(

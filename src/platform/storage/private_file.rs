@@ -85,22 +85,32 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules");
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
+
         make_private(&path);
         assert_eq!((mode(), fs::read(&path).unwrap().len()), (0o600, 0));
+
         fs::write(&path, "rules").unwrap();
         for before in [0o644, 0o660, 0o604] {
             fs::set_permissions(&path, Permissions::from_mode(before)).unwrap();
             make_private(&path);
             assert_eq!((mode(), fs::read_to_string(&path).unwrap()), (0o600, "rules".to_owned()));
         }
+
         make_private(&directory.path().join("missing/rules"));
+    }
+
+    #[test]
+    fn permissions_are_corrected_only_for_secret_files() {
+        let directory = tempfile::tempdir().unwrap();
         let keys =
             ["cluster.key", "operator.token", "notes"].map(|name| directory.path().join(name));
         for path in &keys {
             fs::write(path, "secret").unwrap();
             fs::set_permissions(path, Permissions::from_mode(0o644)).unwrap();
         }
+
         correct_all(directory.path(), &[".key", ".token"]);
+
         let modes = keys.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
         assert_eq!(modes, [0o600, 0o600, 0o644]);
     }

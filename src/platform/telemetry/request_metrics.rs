@@ -484,8 +484,10 @@ mod tests {
                 rule.attempt(&counted_at[0], AttemptEnd::Success);
             }
         }
+
         let mut shown = String::new();
         metrics.write(&mut shown);
+
         let lines = |start: &str| shown.lines().filter(|line| line.starts_with(start)).count();
         assert_eq!(lines("tradewind_requests_total{"), BUSIEST + 1);
         assert_eq!(lines("tradewind_upstream_attempts_total{"), BUSIEST + 1);
@@ -496,7 +498,7 @@ mod tests {
         assert!(shown.contains(other), "{shown}");
     }
 
-    /// Prometheus takes a counter that falls for one that began anew, and adds all of it.
+    /// Prometheus treats a decrease as a counter reset, and would add the whole value again.
     #[test]
     fn aggregated_rule_counters_never_decrease() {
         let metrics = RequestMetrics::default();
@@ -527,16 +529,19 @@ mod tests {
             [of("tradewind_requests_total"), of("tradewind_upstream_attempts_total")]
         };
         assert_eq!(other(), [1, 1]);
+
         ask(0, 20);
-        assert_eq!(other(), [21, 21], "it has series of its own from now on, another one none");
+        assert_eq!(other(), [21, 21], "rule 0 replaces rule 1 among the busiest");
         ask(1, 1);
         assert_eq!(other(), [22, 22]);
+
         rules[1].targets(vec![target(2)]);
         assert_eq!(other(), [22, 22], "with another target");
+
         metrics.forget(&id(1));
-        assert_eq!(other(), [22, 22], "a rule that is gone");
+        assert_eq!(other(), [22, 22], "after removing an aggregated rule");
         metrics.forget(&id(2));
-        assert_eq!(other(), [22, 22], "one that was not among them");
+        assert_eq!(other(), [22, 22], "after removing a rule with its own series");
     }
 
     #[test]

@@ -357,13 +357,15 @@ mod tests {
         let (all, [key, ..]) = chain();
         let expected: Vec<CertificateDer<'_>> =
             all.iter().flat_map(|text| Pem::read(text.as_bytes()).unwrap().certificates).collect();
+
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let [first, second, third] = order.map(|index| all[index].trim_end());
             // Joined without a line break, and with one certificate twice.
             std::fs::write(&path, format!("{first}{second}{third}{first}{key}")).unwrap();
             assert_eq!(read(&path).unwrap().cert, expected, "{order:?}");
         }
-        // As certbot has them, where only the certificate is named.
+
+        // Certbot's layout, with only the certificate's path configured.
         let at = |name: &str| directory.path().join(name);
         std::fs::write(at("cert.pem"), &all[0]).unwrap();
         std::fs::write(at("chain.pem"), &all[1]).unwrap();
@@ -395,6 +397,7 @@ mod tests {
         let [other, ..] = chain().1;
         let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
         let unsupported = include_str!("../../../tests/data/certificates/secp256k1.pem");
+
         for (text, cause) in [
             (format!("{}{other}", all[0]), "does not match the private key in"),
             (format!("{}{}{middle}", all[0], all[1]), "does not match the private key in"),
@@ -408,8 +411,9 @@ mod tests {
             let failure = read(&path).unwrap_err();
             assert!(failure.contains(cause), "{failure}");
         }
+
         std::fs::write(&path, format!("{}{other}", all[0])).unwrap();
         std::fs::write(path.with_extension("key"), key).unwrap();
-        read(&path).expect("the key beside it comes first");
+        read(&path).expect("a separate key file takes precedence");
     }
 }

@@ -201,9 +201,15 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let files = write_files(home.path(), 2 * PATHS_PER_POLL + 10);
         let mut watch = FileWatch { notifications: None, ..watch(home.path(), &files) };
-        assert_eq!([(); 3].map(|()| watch.poll()), [false; 3]);
+        for batch in 1..=3 {
+            assert!(!watch.poll(), "batch {batch} is unchanged");
+        }
+
         std::fs::write(files.last().unwrap(), "longer").unwrap();
-        assert_eq!([(); 3].map(|()| watch.poll()), [false, false, true]);
+
+        assert!(!watch.poll(), "the first batch is unchanged");
+        assert!(!watch.poll(), "the second batch is unchanged");
+        assert!(watch.poll(), "the third batch contains the changed file");
     }
 
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]

@@ -110,6 +110,7 @@ mod tests {
             ]),
             excluded_subtrees: subtrees(vec![DNSName("bank.partner.example"), URI("a.example")]),
         };
+
         for (name, expected) in [
             ("partner.example", true),
             ("A.Partner.example", true),

@@ -712,10 +712,12 @@ mod tests {
             all.iter().position(|it| Arc::ptr_eq(it, &chosen)).unwrap()
         };
         let names = [Some("a.shop.example"), Some("blog.example"), None];
+
         certificates.set_fleet(&all[..2]);
         assert_eq!(names.map(chosen), [0, 1, 1]);
         assert!(certificates.choose(names[0]).unwrap().serves("a.shop.example"));
         assert!(!certificates.covers("a.shop.example"), "one may still be ordered");
+
         certificates.set_fleet(&all);
         assert_eq!(names.map(chosen), [2, 2, 2]);
     }

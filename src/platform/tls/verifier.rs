@@ -179,6 +179,7 @@ mod tests {
                 .verify_server_cert(certificate, &[], &name.try_into().unwrap(), &[], now)
                 .is_ok()
         };
+
         assert!(verify(&own, "api", 1_750_000_000));
         assert!(!verify(&own, "web", 1_750_000_000), "another name");
         assert!(!verify(&own, "api", 1_940_000_000), "expired");
@@ -191,6 +192,7 @@ mod tests {
         let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));
         let in_2031 = UnixTime::since_unix_epoch(Duration::from_secs(1_940_000_000));
         let all = [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa, IsCa::NoCa];
+
         for (is_ca, name) in
             all.into_iter().flat_map(|it| [(it, Some("shop.internal")), (it, None)])
         {
@@ -203,6 +205,7 @@ mod tests {
                 let name = ServerName::try_from(name).unwrap();
                 verifier.verify_server_cert(certificate, &[], &name, &[], now).is_ok()
             };
+
             assert!(verify(&own, "shop.internal", in_2025));
             assert_eq!(verify(&own, "blog.internal", in_2025), name.is_none(), "another name");
             assert!(!verify(&own, "shop.internal", in_2017), "not valid yet");

@@ -205,8 +205,10 @@ mod tests {
     fn x509_parser_returns_only_valid_dns_names() {
         let names = ["*.Internal", "A.internal", "*.b.internal", "*", "a*.b.c", "a b", "10.0.0.1"];
         let der = signed(&CertificateParams::new(names.map(String::from)).unwrap());
+
         let read = X509::parse(&der).unwrap().dns_names();
         assert_eq!(read, ["*.internal", "a.internal", "*.b.internal"]);
+
         assert!((0..der.len()).all(|end| X509::parse(&der[..end]).is_err()));
     }
 

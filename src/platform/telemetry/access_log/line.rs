@@ -424,6 +424,7 @@ mod tests {
     fn random_access_log_lines_match_serde_json() {
         let mut random = Random(seeded());
         let mut copied = LineTexts::new();
+
         for _ in 0..5_000 {
             let record = random.record();
             let plain = |random: &mut Random| random.maybe(|random| random.text("aGET-:/.1[]'!"));
@@ -443,11 +444,13 @@ mod tests {
                 target: target.as_deref(),
                 ..LogTextFields::default()
             };
+
             copied.copy(&texts);
             copied.add_route(texts.rule, texts.target);
             let (mut line, mut left) = (Vec::new(), copied.bytes.as_slice());
             let time = b"2026-01-02T03:04:05.678Z";
             write(time, &record, &LogTextFields::take(copied.lengths, &mut left), &mut line);
+
             let reference = Reference {
                 time: str::from_utf8(time).unwrap(),
                 client: texts.client.map(read),

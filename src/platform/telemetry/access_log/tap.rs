@@ -143,16 +143,21 @@ mod tests {
     }
 
     #[test]
+    fn status_filter_parses_codes_and_classes() {
+        assert_eq!(TapFilter::parse_statuses("5xx"), Some((500, 599)));
+        assert_eq!(TapFilter::parse_statuses("404"), Some((404, 404)));
+        assert!(["", "x", "xxx", "5x", "5000", "-44"].map(TapFilter::parse_statuses) == [None; 6]);
+    }
+
+    #[test]
     fn log_tap_streams_only_matching_requests() {
         let tap = Tap::default();
         assert!(!tap.is_watched());
         let statuses = TapFilter::parse_statuses("5xx");
-        assert_eq!(statuses, Some((500, 599)));
-        assert_eq!(TapFilter::parse_statuses("404"), Some((404, 404)));
-        assert!(["", "x", "xxx", "5x", "5000", "-44"].map(TapFilter::parse_statuses) == [None; 6]);
         let host = Some("Shop.example".to_owned());
         let mut lines =
             tap.watch(TapFilter { host, statuses, per_second: 9, ..TapFilter::default() });
+
         for (status, host) in [
             (200, "shop.example"),
             (503, "blog.example"),
@@ -161,12 +166,14 @@ mod tests {
         ] {
             tap.offer(status, &texts(host), format!("{status} {host}\n").as_bytes());
         }
+
         assert_eq!(lines.try_recv().unwrap(), "503 shop.example:8080");
         assert_eq!(lines.try_recv().unwrap(), "500 shop.example");
         assert!(lines.try_recv().is_err());
+
         drop(lines);
         tap.offer(500, &texts("shop.example"), b"x\n");
-        assert!(!tap.is_watched(), "the next request looks away again");
+        assert!(!tap.is_watched(), "the next request removes the closed watcher");
     }
 
     #[test]
@@ -180,7 +187,10 @@ mod tests {
         assert!(wants("203.0.113.0/24", "::ffff:203.0.113.70"));
         assert!(wants("2001:DB8::/32", "2001:db8::1"));
         assert!(!wants("0.0.0.0/0", "unknown"));
+    }
 
+    #[test]
+    fn log_tap_rule_filter_matches_requests_refused_by_site() {
         let site = TapFilter { rule: Some("office".to_owned()), ..TapFilter::default() };
         assert!(site.wants(403, &LogTextFields { refused_by: Some(b"office"), ..texts("a") }));
         assert!(!site.wants(200, &texts("a")));

@@ -101,11 +101,14 @@ async fn access_log_flushes_lines_from_idle_threads() {
             tokio::task::yield_now().await;
         }
     };
+
     line(&log_sender, "1");
     shown("1").await;
+
     line(&other, "2");
     line(&log_sender, "3");
     shown("1 2 3").await;
+
     line(&other, "4");
     flush_tasks.iter().for_each(|task| task.abort());
     drop((other, log_sender, log));
@@ -187,17 +190,21 @@ fn access_log_completes_partial_line_after_disk_full() {
         log.flush();
     };
     let written = || output.0.lock().unwrap().1.clone();
+
     room(usize::MAX);
     log_and_flush(&["1"]);
     let length = written().len();
+
     room(length + 9);
     log_and_flush(&["2", "3", "4"]);
     assert_eq!((written().len(), log.dropped()), (2 * length + 9, 1));
     log_and_flush(&["5"]);
     assert_eq!(log.dropped(), 2);
+
     room(2);
     log_and_flush(&["6"]);
     assert_eq!(log.dropped(), 3);
+
     room(usize::MAX);
     log_and_flush(&["7"]);
     assert_eq!((read(&written()).join(" "), log.dropped()), ("1 2 3 7".to_string(), 3));
