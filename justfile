@@ -123,17 +123,17 @@ relays *arguments: release
 # Random faults between nodes and targets, such as `just drills 1-30` (needs nft, HAProxy and grpcio)
 [group('system tests in network namespaces, as root')]
 drills +seeds: release
-    tests/system/netns/drills.py {{ binary }} "$@"
+    tests/system/netns/drills/run.py {{ binary }} "$@"
 
 # The recipes of docs/guides/bring-clients.md (needs gdnsd, PowerDNS, unbound, BIRD and HAProxy)
 [group('system tests in network namespaces, as root')]
 arrival *parts: release
-    tests/system/netns/arrival.py {{ binary }} "$@"
+    tests/system/netns/arrival/run.py {{ binary }} "$@"
 
 # All features and procedures in one fleet under mixed traffic (needs etcd, pebble, gdnsd and unbound)
 [group('system tests in network namespaces, as root')]
 whole-fleet *arguments: release
-    tests/system/netns/whole_fleet.py {{ binary }} "$@"
+    tests/system/netns/whole_fleet/run.py {{ binary }} "$@"
 
 # A fleet of commit 870e675 is upgraded under load (needs the tools of `whole-fleet`)
 [group('system tests in network namespaces, as root')]

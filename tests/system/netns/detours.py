@@ -5,7 +5,7 @@ Usage: tests/system/netns/detours.py BINARY
 
 The regions fra, iad and sin are network namespaces, and a packet to or from sin takes 20 ms. nginx is the primary
 target in sin, and the standby in fra. Clients in fra send GET and POST requests throughout. What a broken link does to
-the requests is tested by drills.py.
+the requests is tested by drills/run.py.
 
 Needs root, ip, ethtool, nft and nginx.
 """
@@ -14,8 +14,11 @@ import json
 import os
 import sys
 import time
+from pathlib import Path
 
-from network import connected, far_away, machines, until
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
+from netns.network import connected, far_away, machines, until
 
 FRA, IAD, SIN = (f"10.202.0.{number}" for number in range(1, 4))
 RULES = """

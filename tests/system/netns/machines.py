@@ -21,9 +21,11 @@ import shutil
 import sys
 from pathlib import Path
 
-from network import ROOT, connected, documented, machines, until
-from pebble import DIRECTORY, start_pebble
-from servers import Server
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
+from netns.network import ROOT, connected, documented, machines, until
+from netns.pebble import DIRECTORY, start_pebble
+from netns.servers import Server
 
 BINARY = os.path.realpath(sys.argv[1])
 # Of `one`, `two`, and the application's machines in `fra` and `iad`.

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from network import until
+from netns.network import until
 
 DIRECTORY = "https://localhost:14000/dir"
 

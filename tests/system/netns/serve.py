@@ -11,10 +11,13 @@ import os
 import shutil
 import sys
 import time
+from pathlib import Path
 
-from network import ROOT, connected, documented, machines, until
-from pebble import DIRECTORY, start_pebble
-from servers import Server
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
+from netns.network import ROOT, connected, documented, machines, until
+from netns.pebble import DIRECTORY, start_pebble
+from netns.servers import Server
 
 BINARY = os.path.realpath(sys.argv[1])
 ONE, TWO = "10.202.0.1", "10.202.0.2"

@@ -8,7 +8,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from network import Machine
+from netns.network import Machine
 
 OWN_DIRECTORIES = ["etc", "run", "usr/local/bin", "var/lib"]
 # What programs need in /etc to start.

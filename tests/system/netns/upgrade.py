@@ -5,7 +5,7 @@ Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DI
 
 OLD_BINARY is a build of commit 3c704b9. Its fleet has three orchestrators on etcd, six nodes with certificates in
 three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
-rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
+rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet/run.py`.
 
 Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
 """
@@ -13,14 +13,17 @@ Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
 import argparse
 import json
 import random
+import sys
 import time
 from pathlib import Path
 
-from arrival_world import ALL_NODES, NAME, NODES, TARGETS, write
-from network import until
-from whole_fleet_rules import BURST, RATE, pools, ready, routes, site
-from whole_fleet_traffic import Traffic
-from whole_fleet_world import ORCHESTRATORS, TIMEOUT, fleet_of, say
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
+from netns.arrival.world import ALL_NODES, NAME, NODES, TARGETS, write
+from netns.network import until
+from netns.whole_fleet.rules import BURST, RATE, pools, ready, routes, site
+from netns.whole_fleet.traffic import Traffic
+from netns.whole_fleet.world import ORCHESTRATORS, TIMEOUT, fleet_of, say
 
 PURGE_URLS = f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product"
 # The nodes of `sin` are the relays, and the upgrade page says to upgrade relays first.

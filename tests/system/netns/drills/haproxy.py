@@ -1,9 +1,9 @@
 """The world of a harmless drill with a plain HAProxy in place of each node that has clients."""
 
-from drills_clients import HTTP_PORT, TCP_PORT, TLS_PORT
-from drills_plan import ENTRIES, NODES, PORT, REPLICAS
-from drills_replica import DIRECTORY
-from drills_world import World
+from netns.drills.clients import HTTP_PORT, TCP_PORT, TLS_PORT
+from netns.drills.plan import ENTRIES, NODES, PORT, REPLICAS
+from netns.drills.replica import DIRECTORY
+from netns.drills.world import World
 
 # The connect timeout is that of Debian's configuration, and the others are a rule's defaults.
 DEFAULTS = """\

@@ -8,8 +8,15 @@ import random
 import time
 
 import grpc
-from drills_plan import ENTRIES, HOST, NODES, USERS
-from drills_replica import frame, read_frame, read_http, skip_tls_record, tls_greetings
+
+from netns.drills.plan import ENTRIES, HOST, NODES, USERS
+from netns.drills.replica import (
+    frame,
+    read_frame,
+    read_http,
+    skip_tls_record,
+    tls_greetings,
+)
 
 PROMPT_TIME = 2.5
 WARM_UP_TIMEOUT = 30

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One service in two Kubernetes clusters, set up with the commands of docs/guides/several-clusters.md.
 
-Usage: tests/system/netns/clusters.py BINARY
+Usage: tests/system/netns/clusters/run.py BINARY
 
 Two real API servers share one etcd. Each region is a network namespace with a node, a `sync` and pods, and both
 regions use the same pod addresses. A packet between them takes 20 ms. No kubelet runs: the pods are processes, and
@@ -16,8 +16,11 @@ import os
 import signal
 import sys
 import time
+from pathlib import Path
 
-from clusters_world import (
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.clusters.world import (
     CONTROL,
     GATEWAY_GROUP,
     PROGRAMS,
@@ -25,7 +28,7 @@ from clusters_world import (
     far_away,
     start_etcd,
 )
-from network import connected, machines, until
+from netns.network import connected, machines, until
 
 INGRESSES = {
     "shop": {},

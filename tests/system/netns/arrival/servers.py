@@ -1,4 +1,4 @@
-"""The programs that steer the clients of `arrival.py`, with the configurations of the guide.
+"""The programs that steer the clients of `arrival/run.py`, with the configurations of the guide.
 
 Paths are added to those configurations, so that each program keeps its files in its machine's directory.
 """
@@ -8,7 +8,7 @@ import json
 import re
 import shutil
 
-from arrival_world import (
+from netns.arrival.world import (
     ALL_NODES,
     ANYCAST,
     NAME,
@@ -20,7 +20,7 @@ from arrival_world import (
     replaced,
     write,
 )
-from network import until
+from netns.network import until
 
 # It knows one zone, and refuses all other names.
 UNBOUND = f"""

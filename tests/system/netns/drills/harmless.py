@@ -4,10 +4,10 @@ import asyncio
 import collections
 import itertools
 
-from drills_clients import Clients
-from drills_invariants import Record, no_worse
-from drills_plan import ENTRIES, SETTLE_TIME, USERS
-from drills_replica import BROKEN
+from netns.drills.clients import Clients
+from netns.drills.invariants import Record, no_worse
+from netns.drills.plan import ENTRIES, SETTLE_TIME, USERS
+from netns.drills.replica import BROKEN
 
 SLOW_CALL_TIME, LLM_CALL_TIME, POLL_TIME, WIDGET_TIME = 15, 45, 25, 0.3
 # A gap of this length can fail two health checks in a row.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Clients find a near, healthy node with the recipes of docs/guides/bring-clients.md.
 
-Usage: tests/system/netns/arrival.py BINARY [PART...]
+Usage: tests/system/netns/arrival/run.py BINARY [PART...]
 
 Each part starts a fleet of three regions in network namespaces, with the rules, commands and configurations
 of the guide. The client is nearest to `sin`, and its second choice is `fra`. Without arguments all parts run.
@@ -17,8 +17,10 @@ import sys
 import time
 from pathlib import Path
 
-from arrival_clients import Load
-from arrival_servers import (
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.arrival.clients import Load
+from netns.arrival.servers import (
     announcing,
     answer_for,
     gdnsd_states,
@@ -29,7 +31,7 @@ from arrival_servers import (
     start_haproxy,
     start_powerdns,
 )
-from arrival_world import (
+from netns.arrival.world import (
     ALL_NODES,
     ANYCAST,
     NAME,
@@ -40,7 +42,7 @@ from arrival_world import (
     kill,
     world,
 )
-from network import until
+from netns.network import until
 
 FRA, IAD, SIN = NODES["fra"], NODES["iad"], NODES["sin"]
 # All limits are in seconds. The guide's times for DNS, with up to two seconds for rounding and for polling.

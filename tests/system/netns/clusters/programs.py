@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The pods and the clients of clusters.py, which starts them inside the namespace of a region.
+"""The pods and the clients of clusters/run.py, which starts them inside the namespace of a region.
 
     pod ADDRESS NAME    responds with its name at port 9000
     load FILE HOST...   asks the local node until SIGTERM, and writes one JSON line for each request

@@ -1,4 +1,4 @@
-"""The machines of `arrival.py`: three regions, their targets, a name server and a client.
+"""The machines of `arrival/run.py`: three regions, their targets, a name server and a client.
 
 They have the addresses of docs/guides/bring-clients.md, so that its configurations run unchanged. One router
 connects their networks. It has no other route, so no packet leaves the namespaces.
@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-from network import connected, documented, machines, run, until
+from netns.network import connected, documented, machines, run, until
 
 NAME = "shop.example.com"
 ANYCAST = "198.18.0.1"

@@ -15,16 +15,16 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from drills_clients import HTTP_PORT, TCP_PORT, TLS_PORT
-from drills_plan import HUB, NODES, REPLICAS, USERS
-from drills_replica import DIRECTORY, LOCK, Replica
-from network import ID, PATIENCE, connected, machines, run, until
+from netns.drills.clients import HTTP_PORT, TCP_PORT, TLS_PORT
+from netns.drills.plan import HUB, NODES, REPLICAS, USERS
+from netns.drills.replica import DIRECTORY, LOCK, Replica
+from netns.network import ID, PATIENCE, connected, machines, run, until
 
 # Idle connections outlive a drill, so they are limited to tell them from a leak.
 MAX_IDLE_CONNECTIONS = 24
 # A fork is much cheaper than a new interpreter, but this process has threads.
 PROCESSES = multiprocessing.get_context("forkserver")
-PROCESSES.set_forkserver_preload(["drills"])
+PROCESSES.set_forkserver_preload(["netns.drills.run"])
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""The clients of one machine in `whole_fleet.py`: whole_fleet_clients.py DIRECTORY SEED KIND...
+"""The clients of one machine in `whole_fleet/run.py`: clients.py DIRECTORY SEED KIND...
 
 Each kind is a thread that prints a line of JSON for each request. `fault` in that line is null, or says how the
 response was wrong. No Python client repeats a request. DIRECTORY has the CA's certificate in `root.pem`, and
@@ -24,8 +24,10 @@ import time
 import traceback
 from pathlib import Path
 
-from arrival_world import NAME
-from whole_fleet_target import (
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.arrival.world import NAME
+from netns.whole_fleet.target import (
     DOWNLOAD,
     PASSWORDS,
     PROTECTED,

@@ -1,11 +1,11 @@
-"""The rules of `whole_fleet.py` and `upgrade.py`.
+"""The rules of `whole_fleet/run.py` and `upgrade.py`.
 
 One host has three sections with the same pages. `/` has a target in every region, `/media` has one in `fra`, and
 `/stock` has one behind the relays of `sin`. That one is also the auth service.
 """
 
-from arrival_world import NAME, TARGETS
-from whole_fleet_target import SECTIONS
+from netns.arrival.world import NAME, TARGETS
+from netns.whole_fleet.target import SECTIONS
 
 # The rate is in requests per second.
 RATE, BURST = 0.5, 3

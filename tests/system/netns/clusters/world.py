@@ -1,4 +1,4 @@
-"""The Kubernetes clusters of clusters.py: real API servers on one etcd, with endpoints that are written by hand."""
+"""The Kubernetes clusters of clusters/run.py: real API servers on one etcd, with endpoints that are written by hand."""
 
 import json
 import os
@@ -7,11 +7,11 @@ import shutil
 import subprocess
 import sys
 
-from network import ID, ROOT, documented, run, until
+from netns.network import ID, ROOT, documented, run, until
 
 CONTROL = "10.202.0.1"
 GUIDE = "docs/guides/several-clusters.md"
-PROGRAMS = f"{sys.executable} {ROOT}/tests/system/netns/clusters_programs.py"
+PROGRAMS = f"{sys.executable} {ROOT}/tests/system/netns/clusters/programs.py"
 CONTROLLER = "tradewind.dev/controller"
 GATEWAY_GROUP = "gateway.networking.k8s.io"
 ONE_WAY_MS = 20

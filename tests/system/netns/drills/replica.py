@@ -18,7 +18,8 @@ import time
 from pathlib import Path
 
 import grpc
-from drills_plan import HOST, PORT
+
+from netns.drills.plan import HOST, PORT
 
 DIRECTORY = Path("/run/drill")
 SERVICE_TIME = 0.02

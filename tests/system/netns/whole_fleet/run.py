@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One fleet with all features, set up as the manual says, goes through every procedure under mixed traffic.
 
-Usage: tests/system/netns/whole_fleet.py BINARY [--outage SECONDS] [--seed N] [--logs DIRECTORY]
+Usage: tests/system/netns/whole_fleet/run.py BINARY [--outage SECONDS] [--seed N] [--logs DIRECTORY]
 
 The fleet has three regions behind gdnsd, three orchestrators on etcd, nodes from the tokens of groups, pools,
 relays, a certificate from pebble, and a site with authentication, a shared rate limit, compression and a cache
@@ -15,15 +15,18 @@ Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
 import argparse
 import random
 import re
+import sys
 import time
 from pathlib import Path
 
-from arrival_world import ALL_NODES, NAME, NODES, TARGETS, guide, replaced
-from network import documented, until
-from whole_fleet_rules import pools, ready, routes, site
-from whole_fleet_target import SECTIONS
-from whole_fleet_traffic import Traffic
-from whole_fleet_world import (
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.arrival.world import ALL_NODES, NAME, NODES, TARGETS, guide, replaced
+from netns.network import documented, until
+from netns.whole_fleet.rules import pools, ready, routes, site
+from netns.whole_fleet.target import SECTIONS
+from netns.whole_fleet.traffic import Traffic
+from netns.whole_fleet.world import (
     ORCHESTRATORS,
     SPARE,
     TIMEOUT,

@@ -1,4 +1,4 @@
-"""Runs the clients of `whole_fleet.py` and `upgrade.py`, and judges what they have received."""
+"""Runs the clients of `whole_fleet/run.py` and `upgrade.py`, and judges what they have received."""
 
 import collections
 import json
@@ -6,11 +6,11 @@ import sys
 import time
 from pathlib import Path
 
-from arrival_world import ALL_NODES
-from network import until
-from whole_fleet_rules import BURST, RATE
-from whole_fleet_target import SECTIONS
-from whole_fleet_world import CLIENTS, TIMEOUT, replace_file, say
+from netns.arrival.world import ALL_NODES
+from netns.network import until
+from netns.whole_fleet.rules import BURST, RATE
+from netns.whole_fleet.target import SECTIONS
+from netns.whole_fleet.world import CLIENTS, TIMEOUT, replace_file, say
 
 # These follow DNS, and run in every region.
 REGIONAL = ("visitor", "newcomer", "slow", "download", "http2", "websocket")
@@ -27,7 +27,7 @@ class Traffic:
 
     def start(self, region, kinds):
         machine, begun = self.fleet.at[CLIENTS[region]], time.monotonic()
-        program = Path(__file__).resolve().with_name("whole_fleet_clients.py")
+        program = Path(__file__).resolve().with_name("clients.py")
         machine.starts(f"{sys.executable} {program} {self.fleet.shared} {self.seed}-{region} {' '.join(kinds)}")
         process, log = machine.running[-1]
         self.running.append({"region": region, "process": process, "log": Path(log), "offset": 0})

@@ -1,6 +1,6 @@
-"""The machines and servers of `whole_fleet.py` and `upgrade.py`.
+"""The machines and servers of `whole_fleet/run.py` and `upgrade.py`.
 
-They are those of `arrival_world.py`, with an orchestrator, a member of etcd and a client in each region, and
+They are those of `arrival/world.py`, with an orchestrator, a member of etcd and a client in each region, and
 pebble as the CA. Only the nodes of `sin` reach the target of `sin`. No packet leaves the namespaces.
 """
 
@@ -13,8 +13,8 @@ import signal
 import sys
 from pathlib import Path
 
-from arrival_servers import UNBOUND, addresses, start_gdnsd
-from arrival_world import (
+from netns.arrival.servers import UNBOUND, addresses, start_gdnsd
+from netns.arrival.world import (
     ALL_NODES,
     NAME,
     NAME_SERVER,
@@ -25,8 +25,8 @@ from arrival_world import (
     kill,
     write,
 )
-from network import machines, run, until
-from whole_fleet_target import PASSWORDS, PROTECTED, page_of
+from netns.network import machines, run, until
+from netns.whole_fleet.target import PASSWORDS, PROTECTED, page_of
 
 # In seconds. It is long, because some thirty servers may share two busy cores.
 TIMEOUT = 90
@@ -74,7 +74,7 @@ class Fleet(World):
                 Path(f"/etc/netns/{machine.name}/resolv.conf").write_text(f"nameserver {NAME_SERVER}\n")
         for address in NODES["fra"] + NODES["iad"]:
             run("ip", "-n", self.at[address].name, "route", "add", "blackhole", TARGETS["sin"])
-        program = Path(__file__).resolve().with_name("whole_fleet_target.py")
+        program = Path(__file__).resolve().with_name("target.py")
         for address in TARGETS.values():
             self.at[address].starts(f"{sys.executable} {program} {self.shared}")
         for file in ("nodes", "limited-nodes"):

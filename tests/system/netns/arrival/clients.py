@@ -1,4 +1,4 @@
-"""Steady requests for `arrival.py`. As a program, this file is one client in the client's namespace.
+"""Steady requests for `arrival/run.py`. As a program, this file is one client in the client's namespace.
 
 No client repeats a request. Each prints a line for every request: its time, the node's address, the number
 of the connection, and "ok" or the error.
@@ -13,8 +13,10 @@ import time
 from collections import namedtuple
 from pathlib import Path
 
-from arrival_world import NAME
-from network import until
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.arrival.world import NAME
+from netns.network import until
 
 INTERVAL = 0.2
 Request = namedtuple("Request", "time node connection result")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Random drills of the way from a node to its targets.
 
-    tests/system/netns/drills.py target/release/tradewind 1-30 77
+    tests/system/netns/drills/run.py target/release/tradewind 1-30 77
 
 Each seed stands for a rule and two drills. One has a fault and its repair. The other is harmless: it has an unusual healthy
 workload or a passing pause, and is compared with HAProxy. A drill runs real nodes for one to three minutes, and checks
@@ -27,13 +27,13 @@ import threading
 import time
 from pathlib import Path
 
-import drills_diagnosis as diagnosis
-import drills_harmless as harmless
-import drills_invariants as invariants
-from drills_clients import PROMPT_TIME, Clients, eventually
-from drills_haproxy import HaproxyWorld
-from drills_plan import SETTLE_TIME, HarmlessPlan, Plan
-from drills_world import World, world
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
+
+from netns.drills import diagnosis, harmless, invariants
+from netns.drills.clients import PROMPT_TIME, Clients, eventually
+from netns.drills.haproxy import HaproxyWorld
+from netns.drills.plan import SETTLE_TIME, HarmlessPlan, Plan
+from netns.drills.world import World, world
 
 PLANS = {plan.kind: plan for plan in (Plan, HarmlessPlan)}
 WORLDS = {"tradewind": World, "haproxy": HaproxyWorld}
@@ -47,8 +47,8 @@ START_INTERVAL = 1
 STARTING = threading.Lock()
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 ENVIRONMENT = os.environ | {
-    # The fork server of the replicas does not search the directory of this script by itself.
-    "PYTHONPATH": os.path.dirname(__file__),
+    # The fork server of the replicas preloads this module, but does not inherit `sys.path`.
+    "PYTHONPATH": str(Path(__file__).resolve().parents[2]),
     # asyncio allocates 256 KiB for each read, which would otherwise take three system calls.
     "MALLOC_MMAP_THRESHOLD_": "1000000",
     "MALLOC_TRIM_THRESHOLD_": "4000000",

@@ -6,9 +6,9 @@ import dataclasses
 import math
 import time
 
-from drills_clients import PING
-from drills_plan import ENTRIES, RATE, REPLICAS, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
-from drills_world import MAX_IDLE_CONNECTIONS
+from netns.drills.clients import PING
+from netns.drills.plan import ENTRIES, RATE, REPLICAS, SETTLE_TIME, TUNNEL_TIMEOUT, Plan
+from netns.drills.world import MAX_IDLE_CONNECTIONS
 
 PHASES = ("before", "during", "after")
 # For how many seconds the network or a busy machine may hold a request.

@@ -1,4 +1,4 @@
-"""The application behind the fleet of `whole_fleet.py`: whole_fleet_target.py DIRECTORY
+"""The application behind the fleet of `whole_fleet/run.py`: target.py DIRECTORY
 
 It protects nothing itself, believes `Remote-User`, and accepts every spelling of a path that some real server
 accepts. The first line of a body is JSON that names the page, its generation and its user. A page's generation

@@ -1,0 +1,1 @@
+"""The system tests whose machines are network namespaces. They need root."""

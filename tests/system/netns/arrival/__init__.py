@@ -1,0 +1,1 @@
+"""How clients find a nearby, healthy node. Start with `run.py`."""

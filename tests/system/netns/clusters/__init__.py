@@ -1,0 +1,1 @@
+"""One service in two Kubernetes clusters. Start with `run.py`."""

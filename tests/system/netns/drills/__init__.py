@@ -1,0 +1,1 @@
+"""Random faults between nodes and their targets. Start with `run.py`."""

@@ -1,0 +1,1 @@
+"""All features and procedures in one fleet. Start with `run.py`."""
