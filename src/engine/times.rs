@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_time_fits_those_that_it_depends_on() {
+    fn dependent_timeouts_are_ordered_correctly() {
         let (times, pace) = (TIMES, PACE);
         let rising: [(&str, &[Duration]); 19] = [
             (

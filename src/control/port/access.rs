@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_a_name_that_points_here_is_refused() {
+    fn loopback_port_rejects_unknown_host_header() {
         let local = access([127, 0, 0, 1]);
         for host in
             ["127.0.0.1", "127.0.0.1:7401", "10.0.0.1", "[::1]:7401", "LOCALHOST:1", "Fra1:7500"]
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_has_passed_on_is_refused() {
+    fn control_port_rejects_requests_proxied_by_node() {
         let ask = |via: &str| {
             let request = Request::get("/").header(HOST, "localhost").header(VIA, via);
             let request = request.body(()).unwrap();
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_web_page_can_post_nothing() {
+    fn rejects_post_requests_that_web_pages_can_forge() {
         let post = |fields: &[(&str, &str)], body: &'static str| {
             let mut request = Request::post("/v1/drain");
             for (name, value) in fields {
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_opens_only_what_the_page_uses() {
+    fn session_cookie_grants_access_only_to_dashboard_endpoints() {
         let access = access([0, 0, 0, 0]);
         let form =
             Request::post("/login").header(ORIGIN, "https://fleet.example").body(()).unwrap();
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_origins_are_refused() {
+    fn rejects_cross_origin_requests() {
         let check = |origin: &str, host: &str| {
             let request = Request::post("/login").header(ORIGIN, origin).header(HOST, host);
             PortAccess::check_origin(&request.body(()).unwrap()).is_ok()
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_exactly_one_host() {
+    fn rejects_missing_or_conflicting_host_header() {
         let local = access([127, 0, 0, 1]);
         assert_eq!(status(&local, "/", &[]), 400);
         assert_eq!(status(&local, "/", &["localhost", "localhost"]), 400);
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn only_health_checks_over_http_1_0_need_no_host() {
+    fn only_http_1_0_health_checks_may_omit_host() {
         let is_served = |version, path: &str| {
             let request = Request::get(path).version(version).body(()).unwrap();
             access([127, 0, 0, 1]).check_host(&request).is_ok()

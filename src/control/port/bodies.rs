@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bodies_share_the_memory_and_give_it_back() {
+    async fn request_bodies_share_memory_budget() {
         let memory = BodyMemory::new(1, 3 << 10);
         let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
         let first = tokio::spawn({
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_documents_take_turns_and_small_ones_do_not_wait() {
+    async fn large_bodies_queue_while_small_ones_proceed() {
         let memory = BodyMemory::new(4, 1 << 20);
         let first = memory.read(body(SMALL_BODY_BYTES + 1), 1 << 20).await.unwrap();
         memory.read(body(SMALL_BODY_BYTES), 1 << 20).await.unwrap();

@@ -409,7 +409,7 @@ mod tests {
 
     /// Each RPC and each route is in the table, and the table has no other.
     #[test]
-    fn everything_that_is_served_is_in_the_table() {
+    fn permission_table_matches_served_endpoints() {
         let mut served: BTreeSet<String> = BTreeSet::new();
         let ours = FileDescriptorSet::decode(tradewind_proto::v1::DESCRIPTORS).unwrap();
         for file in &ours.file {
@@ -441,7 +441,7 @@ mod tests {
 
     /// `UPDATE_EXPECT=1 cargo test -p tradewind-control caller` rewrites the table.
     #[test]
-    fn the_manual_shows_what_each_role_may_do() {
+    fn documented_permissions_match_code() {
         let callers = [
             ("no credentials", Caller::Nobody),
             ("reader", known(Role::Reader)),
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn only_operators_without_limits_drain_regions() {
+    fn draining_region_requires_unrestricted_operator() {
         let id = "tradewind.drain.sin";
         assert!(known(Role::Operator).may_write(id) && known(Role::Node).may_write(id));
         let limited = with_prefixes(Role::Operator, vec!["tradewind.".to_owned()]);
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_listed_is_for_operators() {
+    fn unlisted_endpoints_require_operator_role() {
         assert_eq!(required(&Method::HEAD, "/v1/configuration/shop"), Right::Read);
         assert_eq!(required(&Method::GET, "/v1/configuration/"), Right::Operate);
         assert_eq!(required(&Method::PUT, "/v1/configuration"), Right::Operate);

@@ -332,18 +332,18 @@ mod tests {
 
     use super::*;
 
-    const QUICK: Duration = Duration::from_millis(200);
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
+    const TIMEOUT: Duration = Duration::from_secs(10);
     const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
-    struct Bed {
+    struct TestServer {
         at: SocketAddr,
         runtime: tokio::runtime::Runtime,
         _ended: watch::Sender<bool>,
     }
 
-    impl Bed {
-        fn start(bounds: PortBounds) -> Bed {
+    impl TestServer {
+        fn start(bounds: PortBounds) -> TestServer {
             let runtime = tokio::runtime::Runtime::new().unwrap();
             let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
             let at = listener.local_addr().unwrap();
@@ -352,21 +352,21 @@ mod tests {
                 .route("/", get(|| async { "here" }))
                 .route("/large", get(|| async { vec![b'x'; 64 << 20] }));
             runtime.spawn(serve(listener, router, bounds, ControlPortTls::default(), over));
-            Bed { at, runtime, _ended: ended }
+            TestServer { at, runtime, _ended: ended }
         }
 
         fn client(&self) -> TcpStream {
             let stream = TcpStream::connect(self.at).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             stream
         }
 
-        fn answers(&self) -> bool {
-            is_answered(&mut self.client())
+        fn responds(&self) -> bool {
+            gets_response(&mut self.client())
         }
     }
 
-    fn is_answered(stream: &mut TcpStream) -> bool {
+    fn gets_response(stream: &mut TcpStream) -> bool {
         let mut answer = [0; 15];
         stream.write_all(GET).is_ok()
             && stream.read_exact(&mut answer).is_ok()
@@ -374,7 +374,7 @@ mod tests {
     }
 
     /// How long until the other side ends the connection, whatever it says before.
-    fn ends(stream: &mut TcpStream) -> Duration {
+    fn time_until_closed(stream: &mut TcpStream) -> Duration {
         let begun = Instant::now();
         let mut rest = Vec::new();
         match stream.read_to_end(&mut rest) {
@@ -385,58 +385,62 @@ mod tests {
     }
 
     #[test]
-    fn connections_without_a_complete_request_are_closed() {
-        let bed = Bed::start(PortBounds { head: QUICK, ..PortBounds::default() });
+    fn closes_connection_without_complete_request() {
+        let server = TestServer::start(PortBounds { head: SHORT_TIMEOUT, ..PortBounds::default() });
         // Nothing; what could be either protocol; half a head; a whole preface.
         let beginnings: [&[u8]; 4] =
             [b"", b"P", b"GET / HTTP/1.1\r\nhost:", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"];
         for beginning in beginnings {
-            let mut client = bed.client();
+            let mut client = server.client();
             client.write_all(beginning).unwrap();
-            let took = ends(&mut client);
-            assert!(took >= QUICK / 2 && took < PATIENCE, "{beginning:?}: {took:?}");
+            let took = time_until_closed(&mut client);
+            assert!(took >= SHORT_TIMEOUT / 2 && took < TIMEOUT, "{beginning:?}: {took:?}");
         }
 
         // Half a preface may be refused at once.
-        let mut client = bed.client();
+        let mut client = server.client();
         client.write_all(b"PRI * HTTP/2.0\r\n").unwrap();
-        assert!(ends(&mut client) < PATIENCE);
+        assert!(time_until_closed(&mut client) < TIMEOUT);
 
-        let mut drip = bed.client();
+        let mut drip = server.client();
         let begun = Instant::now();
         for byte in b"GET / HTTP/1.1\r\nx-slow: ".iter().chain(std::iter::repeat(&b'x')) {
             if drip.write_all(&[*byte]).is_err() {
                 break;
             }
-            assert!(begun.elapsed() < PATIENCE, "a byte now and then holds a connection");
+            assert!(begun.elapsed() < TIMEOUT, "a byte now and then holds a connection");
             std::thread::sleep(Duration::from_millis(10));
         }
-        let mut kept = bed.client();
-        assert!(is_answered(&mut kept));
-        assert!(ends(&mut kept) < PATIENCE, "an idle connection ends too");
+        let mut kept = server.client();
+        assert!(gets_response(&mut kept));
+        assert!(time_until_closed(&mut kept) < TIMEOUT, "an idle connection ends too");
     }
 
     #[test]
-    fn connections_whose_peer_does_not_read_are_closed() {
-        let bounds = PortBounds { stalled: QUICK, connections: 1, ..PortBounds::default() };
-        let bed = Bed::start(bounds);
-        let mut client = bed.client();
+    fn closes_connection_when_client_stops_reading() {
+        let bounds = PortBounds { stalled: SHORT_TIMEOUT, connections: 1, ..PortBounds::default() };
+        let server = TestServer::start(bounds);
+        let mut client = server.client();
         client.write_all(b"GET /large HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         let mut first = [0; 1];
         client.read_exact(&mut first).unwrap();
         let begun = Instant::now();
-        while !bed.answers() {
-            assert!(begun.elapsed() < PATIENCE, "its permit is never returned");
+        while !server.responds() {
+            assert!(begun.elapsed() < TIMEOUT, "its permit is never returned");
         }
     }
 
     #[test]
-    fn no_source_holds_all_connections_and_permits_are_returned() {
+    fn enforces_per_client_and_total_connection_limits() {
         let bounds = PortBounds { connections: 8, per_source: 4, ..PortBounds::default() };
-        let bed = Bed::start(bounds);
-        let mut held: Vec<TcpStream> = (0..4).map(|_| bed.client()).collect();
-        assert!(held.iter_mut().all(is_answered));
-        assert_eq!(ends(&mut bed.client()).as_secs(), 0, "one too many is closed at once");
+        let server = TestServer::start(bounds);
+        let mut held: Vec<TcpStream> = (0..4).map(|_| server.client()).collect();
+        assert!(held.iter_mut().all(gets_response));
+        assert_eq!(
+            time_until_closed(&mut server.client()).as_secs(),
+            0,
+            "one too many is closed at once"
+        );
         let limiter = ConnectionLimiter::new(bounds);
         let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
         let permits: Vec<_> = (0..8).filter_map(|_| limiter.admit(3, at(1)).ok()).collect();
@@ -452,22 +456,22 @@ mod tests {
         assert!(limiter.sources.lock().unwrap().is_empty());
         held.pop();
         let begun = Instant::now();
-        while !bed.answers() {
-            assert!(begun.elapsed() < PATIENCE, "a returned permit is used again");
+        while !server.responds() {
+            assert!(begun.elapsed() < TIMEOUT, "a returned permit is used again");
         }
-        drop(bed.runtime);
+        drop(server.runtime);
     }
 
     #[test]
-    fn a_head_that_never_ends_is_refused() {
-        let bed = Bed::start(PortBounds::default());
-        let mut client = bed.client();
+    fn rejects_oversized_request_headers() {
+        let server = TestServer::start(PortBounds::default());
+        let mut client = server.client();
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n").unwrap();
         let line = [b"x-more: ".as_slice(), &[b'x'; 1_000], b"\r\n"].concat();
         let sent = (0..1_000).take_while(|_| client.write_all(&line).is_ok()).count();
         let mut answer = String::new();
         let _ = client.read_to_string(&mut answer);
         assert!(sent < 1_000 || answer.starts_with("HTTP/1.1 431"), "{sent}: {answer}");
-        assert!(bed.answers());
+        assert!(server.responds());
     }
 }

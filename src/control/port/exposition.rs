@@ -100,12 +100,12 @@ mod tests {
                                 # TYPE d gauge\nd 2\n# EOF\n";
 
     #[test]
-    fn text_becomes_openmetrics() {
+    fn converts_prometheus_text_to_openmetrics() {
         assert_eq!(to_openmetrics(TEXT), OPEN_METRICS);
     }
 
     #[test]
-    fn scrapers_get_what_they_ask_for() {
+    fn metrics_format_follows_accept_header() {
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
                           application/openmetrics-text;version=0.0.1;q=0.5,\
                           text/plain;version=1.0.0;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_take_only_the_hosts_that_their_author_may_have() {
+    fn token_can_write_rules_only_for_permitted_hosts() {
         let ready = "ready: {}, match: { hosts: [a.example], any: [{ path: { exact: /ready } }] }";
         for (hosts, rule, expected) in [
             (&[][..], for_host("bank.example"), false),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_token_needs_a_pool_to_add_to_it_and_to_use_it() {
+    fn restricted_token_needs_permission_to_use_pool() {
         let adding = "pool: { name: prod/shop }, targets: [{ url: 'http://10.0.0.1' }]";
         let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
         for hosts in [&[][..], &[UNCLAIMED], &["shop.example"]] {
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_hosts_neither_replaces_nor_deletes_a_rule_of_other_hosts() {
+    fn token_cannot_replace_or_delete_rules_of_other_hosts() {
         let own = for_host("us.shop.example");
         for (hosts, id, expected) in [
             (&["us.shop.example"][..], "shop-eu", true),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_token_needs_each_named_port() {
+    fn restricted_token_needs_permission_for_each_named_port() {
         let at = |port: &str| {
             format!("match: {{ hosts: [shop.example], ports: [{port}] }}, respond: {{}}")
         };
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_only_pools_writes_only_the_rules_of_these_pools() {
+    fn pool_only_token_can_write_only_its_pools() {
         let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
         let adding = "pool: { name: prod/shop }";
         assert!(!is_refused(&["pool:prod/*"], "shop-a", Some(adding)));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_sites_and_maintenance_of_others_leave_a_team_the_hosts_that_it_has() {
+    fn team_keeps_its_hosts_despite_overlapping_foreign_rules() {
         for (action, named, written, expected) in [
             ("site", "*.example", "eu.shop.example", false),
             ("site", "eu.shop.example", "eu.shop.example", false),
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_token_mirrors_only_to_rules_that_it_may_change() {
+    fn restricted_token_can_mirror_only_to_writable_rules() {
         for (hosts, receiver, expected) in [
             (&[][..], "shop-mail", false),
             (&[], "bank", true),

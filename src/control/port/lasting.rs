@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_ends_with_the_right_to_it_whether_or_not_anything_is_sent() {
+    async fn stream_closes_when_permission_is_revoked() {
         for is_busy in [false, true] {
             let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
             tokio::spawn(async move {

@@ -43,7 +43,7 @@ mod tests {
 
     /// A test of `caller` compares its table with the routers.
     #[test]
-    fn each_port_describes_exactly_its_endpoints_and_which_of_them_need_a_token() {
+    fn openapi_spec_matches_endpoints_and_auth_requirements() {
         for port in [ControlPort::Peer, ControlPort::Orchestrator] {
             let description: Value = serde_json::from_str(&text(port)).unwrap();
             let mut described = BTreeSet::new();

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_on_all_interfaces_has_the_address_of_the_connection() {
+    fn wildcard_listener_advertises_local_address_of_connection() {
         let own = OwnAddress::new(None, at("0.0.0.0:7500"), false);
         assert_eq!(own.at([10, 0, 0, 2].into()), Some(at("10.0.0.2:7500")));
         assert_eq!(own.at("::ffff:10.0.0.2".parse().unwrap()), Some(at("10.0.0.2:7500")));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_configured_is_the_same_for_everybody() {
+    fn configured_address_is_advertised_to_all_peers() {
         let nat = Some(at("203.0.113.1:17500"));
         for own in [
             OwnAddress::new(nat, at("0.0.0.0:7500"), false),

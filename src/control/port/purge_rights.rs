@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_gets_the_name_and_the_limits_of_its_token() {
+    fn purge_inherits_author_and_restrictions_from_token() {
         let own = ["*.shop.example"];
         let purge = limited(Role::Writer, &own, &[]).unwrap();
         assert!(purge.covers_host("eu.shop.example") && !purge.covers_host("bank.example"));

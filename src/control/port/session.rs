@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_is_valid_for_a_while_and_for_its_secret_only() {
+    fn session_cookie_is_bound_to_secret_and_lifetime() {
         let sessions = Sessions::new(b"secret");
         let set = sessions.cookie("anna", NOW, u64::MAX, false);
         let pair = set.split(';').next().unwrap();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_ends_with_the_token() {
+    fn session_cookie_expires_with_token() {
         let sessions = Sessions::new(b"secret");
         let set = sessions.cookie("anna", NOW, NOW + 60, false);
         assert!(set.contains("Max-Age=60;"), "{set}");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_cookie_is_refused() {
+    fn tampered_session_cookie_is_rejected() {
         let sessions = Sessions::new(b"secret");
         let set = sessions.cookie("anna", NOW, u64::MAX, false);
         let (name, value) = set.split(';').next().unwrap().split_once('=').unwrap();

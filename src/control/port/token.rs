@@ -334,7 +334,7 @@ mod tests {
     use crate::port::caller::Right;
 
     #[test]
-    fn only_the_token_is_admitted() {
+    fn accepts_only_exact_bearer_token() {
         let token = PortAuthenticator::new(Some("secret"));
         assert!(token.admits(Some(b"Bearer secret")));
         assert!(token.admits(Some(b"bearer secret")));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_accepted_until_it_is_revoked_or_could_have_been_renewed() {
+    fn node_certificate_is_accepted_until_revoked_or_overdue() {
         let key = samples::key(7);
         let identity = Identity {
             cluster: key.public().cluster(),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_when_the_key_of_its_token_is_no_longer_trusted() {
+    fn session_ends_when_signing_key_is_no_longer_trusted() {
         let key = samples::key(7);
         let identity = Identity {
             cluster: key.public().cluster(),

@@ -104,19 +104,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_waits_for_the_end_of_its_request() {
+    async fn error_response_waits_for_end_of_request_body() {
         let delay = DISCARD_TIMEOUT / 10;
         assert_eq!(post_late("/refuses", delay).await, (StatusCode::FORBIDDEN, delay));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_does_not_wait_long_for_a_slow_client() {
+    async fn error_response_stops_waiting_for_slow_client() {
         let delay = DISCARD_TIMEOUT * 10;
         assert_eq!(post_late("/refuses", delay).await, (StatusCode::FORBIDDEN, DISCARD_TIMEOUT));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handler_reads_a_slow_body_and_responds_without_delay() {
+    async fn handler_reads_slow_body_without_extra_delay() {
         let delay = DISCARD_TIMEOUT * 10;
         assert_eq!(post_late("/reads", delay).await, (StatusCode::OK, delay));
     }

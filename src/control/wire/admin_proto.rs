@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remembered_write_survives_its_bytes() {
+    fn stored_write_result_round_trips() {
         let result = |outcome| IntentResult {
             id: RuleId::parse("shop").unwrap(),
             version: 8,
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_of_an_apply_is_listed_with_its_place() {
+    fn invalid_apply_request_lists_every_bad_field() {
         let put = |id: &str| proto::RuleWrite {
             kind: Some(proto::rule_write::Kind::Put(proto::Rule { id: id.into(), data: None })),
             ..proto::RuleWrite::default()

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_they_were_written() {
+    fn certificate_records_round_trip() {
         for record in samples() {
             assert_eq!(decode(&encode(&record)), Ok(Some(record)));
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_earlier_releases_keep_their_challenge() {
+    fn old_certificate_records_keep_their_acme_challenge() {
         for (name, expected) in [("a.example", Challenge::Http), ("*.a.example", Challenge::Dns)] {
             let stored = proto::ManagedName { name: name.to_owned(), ..Default::default() };
             assert_eq!(
@@ -166,7 +166,7 @@ mod tests {
 
     /// Releases without certificates treat them as rules: they must not show or use them.
     #[test]
-    fn no_release_reads_such_a_record_as_a_rule() {
+    fn certificate_records_never_decode_as_rules() {
         for record in samples() {
             let data = encode(&record);
             assert!(decode_rule_data(&data).is_err());

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_survives_its_headers_and_its_bytes() {
+    fn commit_note_round_trips_through_headers_and_protobuf() {
         let note = CommitNote::new("zoë@büro", "100 % new\n\n%41 stays; new pool in fra");
         let mut headers = HeaderMap::new();
         for (name, value) in note_headers(&note) {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_may_be_plain_text() {
+    fn commit_note_headers_accept_unescaped_text() {
         let mut headers = HeaderMap::new();
         headers.insert(AUTHOR, HeaderValue::from_bytes("zoë".as_bytes()).unwrap());
         headers.insert(MESSAGE, HeaderValue::from_static("50 % of the traffic"));

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owner_of_a_prefix_is_registered() {
+    fn only_prefix_owner_is_registered_as_sync_source() {
         let (own, other) = (daemon("own"), daemon("other"));
         let heartbeat = || stored(Marker::Heartbeat, &own);
         assert_eq!(markers(stored(Marker::Owner, &own), heartbeat()).registered, Some(own.clone()));
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_fits_into_a_marker() {
+    fn sync_source_name_is_sanitised_for_storage() {
         let name = format!("-web ${{X}}\n\"{}", "ü-x".repeat(100));
         let source = SyncSource { name, ..daemon("own") };
         let read = markers(stored(Marker::Owner, &source), stored(Marker::Heartbeat, &source));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_heartbeats_are_refused_and_long_texts_are_cut() {
+    fn heartbeat_fields_are_validated_and_truncated() {
         let failure = Some(SyncFailure { cause: "a cause".to_owned(), next: "a step".to_owned() });
         let heartbeat = Heartbeat { prefix: "a-".to_owned(), source: daemon("own"), failure };
         let balancer = BalancerSettings { trusted_proxies: true, proxy_protocol: false };

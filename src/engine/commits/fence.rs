@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fence_survives_its_words() {
+    fn fence_round_trips_through_text() {
         let node = NodeId::parse("fra2").unwrap();
         let position = Position { epoch: Epoch(2), revision: Revision(17) };
         let ahead = Fence::Ahead { node: node.clone(), position };

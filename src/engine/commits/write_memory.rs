@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_write_ids_are_forgotten_first() {
+    fn oldest_write_ids_are_evicted_first() {
         let mut memory = WriteMemory::default();
         for number in 0..limits::WRITE_IDS + 5 {
             let forgotten = memory.insert(named(number), remembered(0));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_do_not_fill_the_memory() {
+    fn write_id_cache_limits_size_of_stored_results() {
         let mut memory = WriteMemory::default();
         let large = remembered(limits::WRITE_RESULTS / 2);
         let forgotten: Vec<usize> =

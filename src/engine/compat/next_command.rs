@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_is_found_without_the_words_around_it() {
+    fn extracts_command_from_advice_text() {
         for (next, command) in [
             ("tradewind keys", "tradewind keys"),
             ("correct the rule, or: tradewind rule delete a", "tradewind rule delete a"),
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_needs_a_choice_has_no_command() {
+    fn ambiguous_advice_yields_no_command() {
         for next in [
             "",
             "check the service at http://10.0.0.1",

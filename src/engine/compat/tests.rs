@@ -31,7 +31,7 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
 #[test]
-fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
+fn legacy_problem_preserves_fields_of_finding() {
     let next = NextStep::advise("if that is not intended", "tradewind rollback 7 --yes");
     let found =
         Finding::new(Severity::Error, ProblemKind::RuleFails, "shop fails".to_owned(), next);
@@ -48,7 +48,7 @@ fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
 }
 
 #[test]
-fn summaries_without_outcomes_show_a_failing_rule() {
+fn legacy_traffic_summaries_reveal_failing_rule() {
     let rules = Rules::from([(id("shop"), (version(1), Arc::new(released_rule())))]);
     let mut traffic = FleetTraffic::default();
     for second in 0..40 {
@@ -116,7 +116,7 @@ fn groups(failures: &[u64]) -> Groups {
 }
 
 #[test]
-fn sums_show_a_worse_version_unless_the_other_nodes_contradict_the_failing_one() {
+fn legacy_rollout_check_ignores_single_failing_node() {
     let why = worse(&groups(&[50, 50, 50])).unwrap();
     assert!(why.starts_with("50.0 % of "), "{why}");
     for good in [groups(&[0, 0, 0]), groups(&[100, 0, 0])] {
@@ -125,7 +125,7 @@ fn sums_show_a_worse_version_unless_the_other_nodes_contradict_the_failing_one()
 }
 
 #[test]
-fn a_rollout_is_decided_by_sums() {
+fn paused_legacy_rollout_reverts_on_high_error_rate() {
     let rollout = Rollout {
         id: "r1".to_owned(),
         next: bytes::Bytes::new(),
@@ -148,7 +148,7 @@ fn a_rollout_is_decided_by_sums() {
 }
 
 #[test]
-fn a_cache_is_refused_while_a_node_does_not_know_it() {
+fn cache_rule_is_rejected_while_node_lacks_support() {
     let check = |has_cache, rule_format| {
         let mut followers = Followers::default();
         followers.hello(Hello { rule_format, ..hello("n1") }, s(0)).unwrap();

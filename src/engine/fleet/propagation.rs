@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_times_of_a_commit_are_exact() {
+    fn computes_exact_propagation_percentiles_for_commit() {
         let mut propagation = Propagation::default();
         let nodes: Vec<NodeId> = (0..100).map(node).collect();
         propagation.committed(head(1), Some(ms(1_000)));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_that_skips_revisions_reaches_all_of_them() {
+    fn node_report_also_confirms_skipped_revisions() {
         let mut propagation = Propagation::default();
         for revision in 1..=3 {
             propagation.committed(head(revision), Some(ms(revision * 10)));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_not_guessed() {
+    fn old_commits_have_no_propagation_times() {
         let mut propagation = Propagation::default();
         for revision in 1..=3_000 {
             propagation.committed(head(revision), Some(ms(revision)));

@@ -550,7 +550,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trip_falls_immediately_and_rises_slowly() {
+    fn smoothed_rtt_falls_immediately_and_rises_slowly() {
         let ms = Duration::from_millis;
 
         assert_eq!(smooth(Some(ms(240)), ms(80)), ms(80));

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn it_contacts_nobody_until_it_is_certified_and_then_the_peers_resolved_meanwhile() {
+    fn node_contacts_no_peers_until_it_has_certificate() {
         for topology in [Topology::Discover { near: 5, far: 2 }, Topology::Fixed(vec![peer(2)])] {
             let config = EngineConfig {
                 node: NodeId::parse("a").unwrap(),

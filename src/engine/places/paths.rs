@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_broken_while_it_fails_for_those_whom_it_has_served() {
+    fn path_is_broken_while_it_fails_for_regular_clients() {
         assert!(is_broken(&[1; 5], 1, 0));
         assert!(!is_broken(&[1; 5], 1, 60), "the failures have ended");
         assert!(!is_broken(&[], 1, 0), "it has never worked");

@@ -66,7 +66,7 @@ impl Fleet {
 }
 
 #[test]
-fn a_small_place_that_fails_is_named_until_it_recovers() {
+fn locates_failing_node_region_or_path_until_recovery() {
     let check = |nodes, fails, place: &str| {
         let mut fleet = Fleet::of(nodes);
         assert!(!fleet.run(5, fails).1, "it has to last");
@@ -79,7 +79,7 @@ fn a_small_place_that_fails_is_named_until_it_recovers() {
 }
 
 #[test]
-fn failures_without_healthy_peers_have_no_place() {
+fn evenly_spread_failures_have_no_fault_location() {
     for nodes in [1, 5] {
         assert_eq!(Fleet::of(nodes).run(20, |_, _| true), (String::new(), false));
         assert_eq!(Fleet::of(nodes).run(20, |_, number| number % 7 == 0), (String::new(), false));
@@ -87,14 +87,14 @@ fn failures_without_healthy_peers_have_no_place() {
 }
 
 #[test]
-fn an_unchanged_place_is_reported_twice_a_minute() {
+fn unchanged_fault_location_is_reported_twice_per_minute() {
     let mut fleet = Fleet::of(1);
     let (text, _) = fleet.run(120, |_, number| number % 4 == 2);
     assert_eq!((text.as_str(), fleet.reports), ("only at replica 10.0.0.2 of http://web", 4));
 }
 
 #[test]
-fn a_path_that_fails_for_one_client_is_no_error_and_its_node_is_not_named() {
+fn path_failing_for_single_client_is_not_an_error() {
     let is_error = |fails| {
         let mut fleet = Fleet::of(2);
         let (text, _) = fleet.run(20, fails);

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_source_at_many_nodes_is_one_problem_until_they_have_it() {
+    fn auth_problems_are_grouped_across_nodes_until_resolved() {
         let of = |fault, source: &str| AuthProblem {
             fault,
             source: source.to_owned(),

@@ -63,7 +63,7 @@ mod tests {
     use crate::fleet::node_state::Severity::{Error, Warning};
 
     #[test]
-    fn a_ca_is_reported_around_its_end_and_for_ever_if_it_was_the_last() {
+    fn client_ca_expiry_is_error_only_without_replacement() {
         let day = |number: u64| WallTime(number * 86_400_000);
         let ids = ["api", "www"].map(|id| RuleId::parse(id).unwrap());
         let found = |ends: &[Option<u64>], today| {

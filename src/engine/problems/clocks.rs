@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_differs_is_named_and_the_own_one_where_most_others_disagree() {
+    fn clock_skew_is_blamed_on_outlier() {
         assert_eq!(text(&[("a", 900), ("b", -4_000)]), None);
         let one = text(&[("a", 0), ("b", 0), ("c", 60_000)]).unwrap();
         assert_eq!(one, "60 s ahead of this orchestrator: the clock of c");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_stream_is_no_wrong_clock_and_hides_none() {
+    fn stream_delay_is_distinguished_from_clock_skew() {
         for (by_report, by_beacon, seconds) in
             [(-8_000, 8_000, 0), (-8_000, 30, 0), (-68_000, -60_000, 60), (52_000, 68_000, 52)]
         {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_took_long_does_not_make_a_clock_wrong() {
+    fn slow_message_is_not_mistaken_for_clock_skew() {
         let (mut clocks, now) = clocks(&[("a", -20)]);
         let later = now + Duration::from_secs(1);
         clocks.heard("a", WallTime(OWN.0 - 3_000), OWN, later);

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_died_is_named_until_it_is_back_and_one_that_ended_is_not() {
+    fn reports_peer_orchestrator_after_crash_but_not_after_shutdown() {
         let urls = ["http://a:1", "http://b:1"].map(str::to_owned);
         let at = |seconds| Moment::START + Duration::from_secs(seconds);
         let mut colleagues = Colleagues::default();

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signatures_are_recommended_once_every_node_accepts_them() {
+    fn recommends_signed_auth_once_all_nodes_support_it() {
         let problem = |modes: &[&str]| {
             let mut nodes = Followers::default();
             for (number, mode) in modes.iter().enumerate() {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn each_holder_is_named() {
+    fn old_key_warning_lists_remaining_holders() {
         assert_eq!(former_key_problem(&[]), None);
         let holders = ["node ams1", "writer anna"].map(str::to_owned);
         let problem = former_key_problem(&holders).unwrap();

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nodes_of_a_region_share_one_problem_which_is_a_warning_if_one_has_no_other_way() {
+    fn detour_is_warning_only_when_no_direct_path_works() {
         let [faster, only] = [false, true].map(|is_only_path| {
             let (rtt, direct_rtt) = (Duration::from_millis(310), Some(Duration::from_millis(460)));
             let (region, through) = ("sin".to_owned(), "iad".to_owned());

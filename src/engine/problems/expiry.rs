@@ -73,7 +73,7 @@ mod tests {
     const DAY: u64 = 86_400_000;
 
     #[test]
-    fn one_file_at_many_nodes_is_one_problem() {
+    fn expiry_warnings_are_grouped_across_nodes() {
         let now = WallTime(100 * DAY);
         let nodes = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
         let of = |what: &str, day: u64| (what.to_owned(), WallTime(day * DAY));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_certificate_from_a_file_is_renewed_by_replacing_a_file() {
+    fn renewal_advice_depends_on_certificate_source() {
         let node = NodeId::parse("a").unwrap();
         let held = ["shop.pem", OWN_CERTIFICATE].map(|what| (what.to_owned(), WallTime(0)));
         let problems = certificate_problems([(&node, &held[..])].into_iter(), WallTime(DAY));

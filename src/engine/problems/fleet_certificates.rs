@@ -219,7 +219,7 @@ mod tests {
     const DAY: u64 = 86_400_000;
 
     #[test]
-    fn a_problem_says_what_is_wrong_and_what_to_do() {
+    fn certificate_problems_explain_cause_and_next_step() {
         let name = |failure: &str| ManagedName {
             failure: failure.to_owned(),
             retry: WallTime(60 * DAY + 300_000),

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_visitors_who_vanish_at_one_place_without_a_reason_are_a_warning() {
+    fn warns_about_unexplained_traffic_loss_at_one_node() {
         assert_eq!(severities([Some(30), Some(1)], false), [Severity::Warning]);
         assert_eq!(
             severities([Some(48), Some(0)], false),

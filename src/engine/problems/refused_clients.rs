@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_requests_of_a_client_at_all_nodes_count_together() {
+    fn rate_limited_requests_are_summed_across_nodes() {
         let (mut traffic, now) = (FleetTraffic::default(), Moment::START + Duration::from_secs(9));
         let refused = |client: &str, requests| RefusedClient {
             rule: RuleId::parse("login").unwrap(),

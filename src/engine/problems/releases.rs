@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_named_by_their_release() {
+    fn mixed_version_notice_groups_nodes_by_version() {
         assert_eq!(
             notice("0.2.0+aa", &["0.1.0", "0.2.0+aa", "0.1.0"]).unwrap(),
             "the fleet runs mixed versions: 0.2.0+aa at this orchestrator, \
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_of_one_release_gets_no_notice() {
+    fn fleet_on_single_version_gets_no_notice() {
         assert_eq!(notice("0.2.0+aa", &[]), None);
         assert_eq!(notice("0.2.0+aa", &["0.2.0+aa", "0.2.0", ""]), None);
         let mut followers = Followers::default();

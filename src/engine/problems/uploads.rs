@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_reported_once_in_its_last_two_weeks() {
+    fn warns_once_about_expiring_uploaded_certificate() {
         let [one, two] = ["a.example", "b.example"].map(|name| upload(name, "upload", 0, 90));
         let at = |day: u64| shown(&expiry_problems(&[&one, &two], &[], WallTime(day * DAY)));
         assert!(at(75).is_empty());
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_secret_hides_no_expiry_and_one_with_an_issuer_is_reported() {
+    fn self_signed_secret_does_not_displace_uploaded_certificate() {
         let own = upload("a.example", "upload", 0, 90);
         let issued = upload("a.example", "k-secret/team/tls", 0, 3_650);
         let self_signed = Upload { is_self_signed: true, ..issued.clone() };
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_valid_successor_ends_the_warning() {
+    fn expiry_warning_clears_only_when_replacement_is_valid() {
         let old = upload("a.example", "k-secret/shop/tls", 0, 90);
         let now = WallTime(80 * DAY);
         let (valid, early) = (upload("a.example", "x", 70, 160), upload("a.example", "x", 85, 175));

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_that_accept_the_rule_and_compare_differently_are_named() {
+    fn warns_about_old_nodes_that_match_jwt_claims_differently() {
         let mut followers = Followers::default();
         for rule_format in 0..=3 {
             let node = Hello { rule_format, ..hello(&format!("n{rule_format}")) };

@@ -67,7 +67,7 @@ fn fleet(nodes: &[(&str, u32, &[&str])]) -> Followers {
 }
 
 #[test]
-fn the_index_finds_the_patterns_that_have_a_host_in_common() {
+fn host_index_finds_overlapping_patterns() {
     let patterns = ["", "*.com", "*.a.com", "a.com", "x.a.com", "xa.com", "a.org"];
     let mut index = HostIndex::default();
     patterns.iter().for_each(|text| index.insert_rule(&rule(text), *text));
@@ -86,7 +86,7 @@ fn the_index_finds_the_patterns_that_have_a_host_in_common() {
 }
 
 #[test]
-fn rules_require_new_protection_and_loosened_protection_requires_the_other_changes() {
+fn changes_are_ordered_to_keep_hosts_protected() {
     let changes = [
         change("app", None, Some(rule("a.shop"))),
         change("admin", None, Some(protected("a.shop", "anna"))),
@@ -104,7 +104,7 @@ fn rules_require_new_protection_and_loosened_protection_requires_the_other_chang
 }
 
 #[test]
-fn a_change_is_warned_of_if_no_site_and_no_rule_of_the_write_takes_over_its_protection() {
+fn warns_when_change_removes_authentication_from_host() {
     let warned = |changes: &[RuleChange], others: &[Outline]| {
         let other = id("other");
         let others = others.iter().map(|outline| (&other, outline));
@@ -130,7 +130,7 @@ fn a_change_is_warned_of_if_no_site_and_no_rule_of_the_write_takes_over_its_prot
 }
 
 #[test]
-fn protection_for_no_known_node_is_found() {
+fn detects_protection_that_applies_to_no_node() {
     let nodes = fleet(&[("n1", 2, &[])]);
     assert!(applies_nowhere(&only_in("iad", site("a")), &nodes).is_some());
     assert_eq!(applies_nowhere(&only_in("FRA", site("a")), &nodes), None);
@@ -139,7 +139,7 @@ fn protection_for_no_known_node_is_found() {
 }
 
 #[test]
-fn each_host_that_is_open_at_an_older_node_is_an_error() {
+fn reports_hosts_left_unprotected_on_old_nodes() {
     let held = [
         ("headers", Outline { is_site: true, format: 1, ..rule("shop") }),
         ("staff", site("shop wiki")),
@@ -173,7 +173,7 @@ fn scope(outline: Outline) -> Scope {
 }
 
 #[test]
-fn a_host_that_loses_its_last_rule_together_with_its_site_is_not_warned_of() {
+fn removing_unused_host_from_site_does_not_warn() {
     let changes = [change("site", Some(site("a.shop b.shop")), Some(site("a.shop")))];
     let warned = |replaced: &[&str], remaining: &[&str]| {
         let scopes = |hosts: &[&str]| hosts.iter().map(|it| scope(rule(it))).collect::<Vec<_>>();
@@ -189,7 +189,7 @@ fn a_host_that_loses_its_last_rule_together_with_its_site_is_not_warned_of() {
 }
 
 #[test]
-fn protection_is_unenforced_unless_the_rule_that_takes_its_requests_has_the_same_kind() {
+fn detects_authentication_bypassed_by_shadowing_rule() {
     let own = protected("a", "anna");
     let mut conditional = protected("a", "ben");
     assert_eq!(unenforced_protection(&own, &conditional), None);
@@ -201,7 +201,7 @@ fn protection_is_unenforced_unless_the_rule_that_takes_its_requests_has_the_same
 }
 
 #[test]
-fn a_site_affects_the_rules_with_which_it_shares_a_host_and_a_node() {
+fn site_applies_to_rules_with_overlapping_hosts_and_nodes() {
     let sites = [
         ("all", rule("")),
         ("wide", rule("*.shop")),

@@ -60,7 +60,7 @@ impl Log {
 }
 
 #[test]
-fn the_first_purge_is_sealed_at_once_and_later_ones_share_a_batch() {
+fn purges_are_batched_after_first_one() {
     let mut log = Log::new(1);
     log.issuer.submit(vec![tag("a")], false, 1).unwrap();
     assert_eq!(log.seal(0).unwrap().1, [1]);
@@ -78,7 +78,7 @@ fn the_first_purge_is_sealed_at_once_and_later_ones_share_a_batch() {
 }
 
 #[test]
-fn a_gap_and_a_batch_without_its_purges_empty_the_cache() {
+fn missing_purge_batch_is_detected_as_gap() {
     let mut log = Log::new(1);
     let batches = ["a", "b", "c", "d", "e"].map(|name| log.issue(vec![tag(name)], 0));
     let mut logs = PurgeLogs::default();
@@ -94,7 +94,7 @@ fn a_gap_and_a_batch_without_its_purges_empty_the_cache() {
 }
 
 #[test]
-fn memory_stays_constant_and_an_old_log_keeps_its_position() {
+fn purge_log_memory_is_bounded() {
     let (mut old, mut log) = (Log::new(1), Log::new(2));
     let last = old.issue(vec![tag("old")], 0);
     log.logs.insert(last.clone());
@@ -113,7 +113,7 @@ fn memory_stays_constant_and_an_old_log_keeps_its_position() {
 }
 
 #[test]
-fn a_log_expires_after_30_days_by_both_clocks() {
+fn purge_log_expires_after_30_days() {
     let old = Log::new(1).issue(vec![tag("old")], 100);
     for (newest_day, own_day, is_kept) in
         [(130, 130, true), (131, 131, false), (900, 130, true), (130, 900, true)]
@@ -128,7 +128,7 @@ fn a_log_expires_after_30_days_by_both_clocks() {
 }
 
 #[test]
-fn an_issuer_does_not_continue_a_log_that_others_may_forget() {
+fn new_purge_log_is_started_after_idle_week() {
     let mut log = Log::new(1);
     let [first, second, third] = [0, 6, 13].map(|day| log.issue(vec![tag("a")], day));
     assert_eq!((second.log, second.number), (first.log, 2));
@@ -136,7 +136,7 @@ fn an_issuer_does_not_continue_a_log_that_others_may_forget() {
 }
 
 #[test]
-fn the_number_of_logs_is_bounded_and_dropping_one_empties_the_cache() {
+fn number_of_purge_logs_is_bounded() {
     let (template, mut logs) = (Log::new(0).issue(vec![tag("a")], 0), PurgeLogs::default());
     for count in 1..=MAX_LOGS + 1 {
         let log = LogId(count as u64);
@@ -147,7 +147,7 @@ fn the_number_of_logs_is_bounded_and_dropping_one_empties_the_cache() {
 }
 
 #[test]
-fn a_changed_batch_and_one_for_the_log_of_another_key_are_not_trusted() {
+fn tampered_or_forged_purge_batch_is_not_trusted() {
     let key = cluster_key();
     let (trust, cluster) = (Trust::configured(vec![key.public()]), key.public().cluster());
     let batch = PurgeBatch::clone(&Log::new(1).issue(vec![tag("a")], 0));
@@ -167,7 +167,7 @@ fn a_changed_batch_and_one_for_the_log_of_another_key_are_not_trusted() {
 }
 
 #[test]
-fn a_cursor_sends_again_what_did_not_arrive_and_asks_for_what_it_lacks() {
+fn unacknowledged_purges_are_resent_after_delay() {
     let (mut log, mut cursor) = (Log::new(1), Cursor::default());
     log.issue(vec![tag("a")], 0);
     assert_eq!(cursor.next_page(&log.logs), None, "an earlier release gets no batches");

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn five_of_five_against_none_is_evidence_and_one_failure_is_not() {
+    fn five_failures_are_significant_but_one_is_not() {
         assert!((280.0..300.0).contains(&ratio((5, 5), (0, 5))), "{}", ratio((5, 5), (0, 5)));
         assert!(ratio((5, 5), (0, 50)) > 10_000.0);
         assert!(ratio((1, 1), (0, 100_000)) < 101.0);
@@ -74,7 +74,7 @@ mod tests {
 
     /// For any counts: more failures speak more clearly, more requests without any less.
     #[test]
-    fn evidence_grows_with_failures_and_falls_with_successes() {
+    fn rollback_evidence_rises_with_failures_and_falls_with_successes() {
         let mut rng = ChaCha8Rng::seed_from_u64(11);
         for round in 0..2_000 {
             let of = |rng: &mut ChaCha8Rng, most: u64| {

@@ -47,7 +47,7 @@ fn outcomes(adoption: &Adoption) -> Vec<SettledOutcome> {
 }
 
 #[test]
-fn an_override_goes_in_at_its_own_version_with_its_own_bytes() {
+fn adopted_override_keeps_its_version_and_body() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let one = offered("a", 5, 1, "by hand");
@@ -62,7 +62,7 @@ fn an_override_goes_in_at_its_own_version_with_its_own_bytes() {
 }
 
 #[test]
-fn a_body_that_lost_is_filed_once() {
+fn outdated_override_is_recorded_as_conflict_once() {
     let mut commits = commits();
     for text in ["1", "2"] {
         commits.decide(&write(vec![put("a", text)]), NOW).unwrap();
@@ -77,7 +77,7 @@ fn a_body_that_lost_is_filed_once() {
 }
 
 #[test]
-fn an_override_in_force_is_adopted_even_where_the_base_moved_on() {
+fn active_override_is_adopted_despite_stale_base_version() {
     let mut commits = commits();
     for text in ["1", "2"] {
         commits.decide(&write(vec![put("a", text)]), NOW).unwrap();
@@ -90,7 +90,7 @@ fn an_override_in_force_is_adopted_even_where_the_base_moved_on() {
 }
 
 #[test]
-fn of_several_for_one_rule_the_greatest_is_adopted() {
+fn override_with_highest_version_is_adopted() {
     let mut commits = commits();
     let adoption = commits.adopt(&[offered("a", 1, 0, "x"), offered("a", 3, 0, "z")], NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Void, SettledOutcome::Adopted]);
@@ -98,7 +98,7 @@ fn of_several_for_one_rule_the_greatest_is_adopted() {
 }
 
 #[test]
-fn two_edits_of_one_outage_are_no_conflict_in_either_order() {
+fn successive_offline_edits_on_one_node_do_not_conflict() {
     for backwards in [false, true] {
         let mut commits = commits();
         let mut edits = vec![offered("a", 2, 0, "earlier"), offered("a", 3, 0, "later")];
@@ -114,7 +114,7 @@ fn two_edits_of_one_outage_are_no_conflict_in_either_order() {
 }
 
 #[test]
-fn edits_at_two_nodes_need_a_decision_unless_the_later_one_has_the_higher_version() {
+fn edits_on_two_nodes_conflict_unless_clearly_ordered() {
     let edit = |seed, version, ms| {
         let (version, written) = (Version::new(version).unwrap(), WallTime(NOW.0 + ms));
         let body = live(&format!("by {seed}"));
@@ -132,7 +132,7 @@ fn edits_at_two_nodes_need_a_decision_unless_the_later_one_has_the_higher_versio
 }
 
 #[test]
-fn another_orchestrator_judges_the_second_edit_like_the_one_that_adopted_the_first() {
+fn orchestrators_agree_on_conflicts_between_offline_edits() {
     let edit = |node, version, ms| {
         let (node, cluster) = (NodeId::parse(node).unwrap(), key().public().cluster());
         let edit = offered("a", version, 0, &format!("v{version}"));
@@ -154,7 +154,7 @@ fn another_orchestrator_judges_the_second_edit_like_the_one_that_adopted_the_fir
 }
 
 #[test]
-fn without_a_certificate_every_author_is_taken_at_its_first_key() {
+fn uncertified_node_key_is_pinned_on_first_use() {
     let mut commits = commits();
     let adoption = commits.adopt(&[open_mode("a", 3), open_mode("b", 4)], NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted; 2]);
@@ -170,7 +170,7 @@ fn without_a_certificate_every_author_is_taken_at_its_first_key() {
 }
 
 #[test]
-fn once_there_are_rules_only_members_bring_what_they_wrote_without_a_certificate() {
+fn existing_fleet_rejects_uncertified_override_from_unknown_node() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let (member, stranger) = (open_mode("b", 3), open_mode("c", 4));
@@ -182,7 +182,7 @@ fn once_there_are_rules_only_members_bring_what_they_wrote_without_a_certificate
 
 #[test]
 #[ignore = "slow"]
-fn a_new_rule_is_adopted_though_the_floor_has_moved() {
+fn new_rule_is_adopted_after_tombstones_are_pruned() {
     let mut commits = commits();
     let names: Vec<String> = (0..=limits::RETIRED).map(|number| format!("r{number}")).collect();
     for names in names.chunks(5_000) {
@@ -202,7 +202,7 @@ fn a_new_rule_is_adopted_though_the_floor_has_moved() {
 }
 
 #[test]
-fn what_a_copied_machine_wrote_is_filed_beside_the_original() {
+fn overrides_from_cloned_nodes_are_both_kept_in_history() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let twins = [offered("a", 2, 1, "one"), offered("a", 2, 1, "other")];
@@ -213,7 +213,7 @@ fn what_a_copied_machine_wrote_is_filed_beside_the_original() {
 }
 
 #[test]
-fn what_does_not_hold_changes_nothing() {
+fn invalid_overrides_leave_ledger_unchanged() {
     let mut commits = commits();
     let good = offered("a", 1, 0, "x");
     let altered = Override { body: live("y"), ..good.clone() };
@@ -227,7 +227,7 @@ fn what_does_not_hold_changes_nothing() {
 }
 
 #[test]
-fn behind_a_fence_nothing_is_settled() {
+fn fenced_orchestrator_adopts_no_overrides() {
     let mut commits = commits();
     commits.raise_fence(crate::commits::fence::Fence::LostStore);
     assert!(commits.adopt(&[offered("a", 1, 0, "x")], NOW).settled.is_empty());
@@ -251,7 +251,7 @@ fn by_anna(rule: &str, issuer: &PrivateKey) -> Override {
 }
 
 #[test]
-fn a_rule_written_at_a_node_names_its_author_and_needs_their_right() {
+fn override_requires_valid_writer_permissions() {
     let mut commits = commits();
     let written = by_anna("shop-a", &key());
     let adoption = commits.adopt(std::slice::from_ref(&written), NOW);
@@ -279,7 +279,7 @@ fn a_rule_written_at_a_node_names_its_author_and_needs_their_right() {
 }
 
 #[test]
-fn an_override_is_refused_with_the_one_that_it_requires() {
+fn override_is_rejected_when_its_dependency_is_rejected() {
     use SettledOutcome::{Adopted, Refused};
     let site = offered("site", 1, 0, "password");
     let rule = Override { requires: vec![site.mark()], ..offered("admin", 1, 0, "private") };

@@ -60,7 +60,7 @@ fn state(states: &CertificateStates, hosts: &str) -> Option<CertificateState> {
 }
 
 #[test]
-fn the_state_of_an_ordered_name_follows_its_life() {
+fn acme_certificate_state_reflects_expiry_and_failures() {
     for (ends, failure, expected) in [
         (None, "", Ordering),
         (None, "no DNS", Failing),
@@ -75,7 +75,7 @@ fn the_state_of_an_ordered_name_follows_its_life() {
 }
 
 #[test]
-fn a_rule_shows_the_worst_of_the_certificates_that_its_clients_get() {
+fn rule_shows_worst_certificate_state_of_its_hosts() {
     let names = [
         ordered("*.a.test", Some(180), ""),
         ordered("new.a.test", None, "no DNS"),
@@ -110,7 +110,7 @@ fn a_rule_shows_the_worst_of_the_certificates_that_its_clients_get() {
 }
 
 #[test]
-fn a_host_is_not_called_uncovered_while_a_node_may_have_a_file_for_it() {
+fn missing_certificate_is_not_reported_from_incomplete_data() {
     let complete = files(&[], false);
     assert_eq!(state(&fleet(&[], std::slice::from_ref(&complete)), "a.test"), Some(Uncovered));
     for other in [None, files(&[("b.test", 200)], true)] {

@@ -48,7 +48,7 @@ fn faults(error: &WriteError) -> Vec<(usize, FaultKind)> {
 }
 
 #[test]
-fn versions_count_up_and_unchanged_bodies_make_no_commit() {
+fn rule_version_increments_only_when_body_changes() {
     let mut commits = commits();
     let first = commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     assert_eq!(versions(&first), [(0, 1, Outcome::Written)]);
@@ -65,7 +65,7 @@ fn versions_count_up_and_unchanged_bodies_make_no_commit() {
 }
 
 #[test]
-fn of_two_writers_one_wins_and_the_other_learns_the_version() {
+fn conditional_write_fails_on_version_mismatch() {
     let mut commits = commits();
     let create = |text| Intent { expected: Some(0), ..put("a", text) };
     commits.decide(&write(vec![create("1")]), NOW).unwrap();
@@ -78,7 +78,7 @@ fn of_two_writers_one_wins_and_the_other_learns_the_version() {
 }
 
 #[test]
-fn a_refused_write_changes_nothing_at_all() {
+fn rejected_write_leaves_ledger_unchanged() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let before = *commits.ledger().signed();
@@ -99,7 +99,7 @@ fn a_refused_write_changes_nothing_at_all() {
 }
 
 #[test]
-fn everything_that_is_wrong_with_a_write_is_said_at_once() {
+fn rejected_write_reports_all_errors_together() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1"), put("b", "1")]), NOW).unwrap();
     let before = *commits.ledger().signed();
@@ -130,7 +130,7 @@ fn everything_that_is_wrong_with_a_write_is_said_at_once() {
 }
 
 #[test]
-fn a_repeat_of_a_write_id_gets_the_first_answer() {
+fn retried_write_returns_original_response() {
     let mut commits = commits();
     let named = |intents| Write { write_id: WriteId::parse("w1"), ..write(intents) };
     let first = commits.decide(&named(vec![put("a", "1")]), NOW).unwrap();
@@ -142,7 +142,7 @@ fn a_repeat_of_a_write_id_gets_the_first_answer() {
 }
 
 #[test]
-fn a_write_id_stands_for_one_write() {
+fn rejects_write_id_reused_for_different_write() {
     let mut commits = commits();
     let named = |intents| Write { write_id: WriteId::parse("w1"), ..write(intents) };
     let first = commits.decide(&named(vec![put("a", "1"), put("b", "1")]), NOW).unwrap();
@@ -164,7 +164,7 @@ fn a_write_id_stands_for_one_write() {
 }
 
 #[test]
-fn a_dry_run_answers_and_changes_nothing() {
+fn dry_run_leaves_ledger_unchanged() {
     let mut commits = commits();
     let write =
         Write { write_id: WriteId::parse("w1"), dry_run: true, ..write(vec![put("a", "1")]) };
@@ -176,7 +176,7 @@ fn a_dry_run_answers_and_changes_nothing() {
 }
 
 #[test]
-fn a_fenced_orchestrator_takes_no_writes() {
+fn fenced_orchestrator_rejects_writes() {
     let mut commits = commits();
     assert!(commits.raise_fence(Fence::LostStore));
     let error = commits.decide(&write(vec![put("a", "1")]), NOW).unwrap_err();
@@ -184,7 +184,7 @@ fn a_fenced_orchestrator_takes_no_writes() {
 }
 
 #[test]
-fn a_sealed_group_leads_where_each_commit_led() {
+fn batched_commits_replicate_as_one_delta() {
     let mut grouped = commits();
     for number in 0..5 {
         grouped.decide(&write(vec![put("a", &number.to_string())]), NOW).unwrap();
@@ -203,7 +203,7 @@ fn a_sealed_group_leads_where_each_commit_led() {
 
 proptest! {
     #[test]
-    fn versions_only_rise_whatever_is_written(
+    fn rule_versions_never_decrease(
         writes in prop::collection::vec((0u8..4, 0u8..5, prop::option::of(0u64..12)), 1..60),
     ) {
         let mut commits = commits();
@@ -229,7 +229,7 @@ proptest! {
 
 #[test]
 #[ignore = "slow"]
-fn a_revocation_is_kept_however_many_rules_are_deleted() {
+fn revocation_survives_tombstone_pruning() {
     let mut commits = commits();
     let revocation = id("tradewind.revoked.person.anna");
     let revoke = Write { marks: vec![revocation.clone()], ..Write::default() };
@@ -249,7 +249,7 @@ fn a_revocation_is_kept_however_many_rules_are_deleted() {
 }
 
 #[test]
-fn a_mark_that_must_be_new_is_refused_the_second_time() {
+fn join_token_cannot_be_used_twice() {
     let mut commits = commits();
     let joined = Write {
         marks: vec![id("tradewind.joined.fra1")],

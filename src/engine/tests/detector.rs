@@ -19,7 +19,7 @@ fn after(norm: Norm, phases: &[(u64, u64, u64)]) -> Option<bool> {
 }
 
 #[test]
-fn failures_need_no_baseline_and_count_from_five_percent() {
+fn error_rate_above_five_percent_is_an_incident() {
     assert_eq!(after(Norm::Rare, &[(600, 96, 4)]), None);
     assert_eq!(after(Norm::Rare, &[(9_000, 94, 6)]), Some(true));
     assert_eq!(after(Norm::Rare, &[(2, 0, 1)]), Some(true));
@@ -27,14 +27,14 @@ fn failures_need_no_baseline_and_count_from_five_percent() {
 }
 
 #[test]
-fn an_incident_ends_with_good_requests_and_without_any() {
+fn incident_ends_when_traffic_recovers_or_stops() {
     for (phase, expected) in [((2, 10, 0), None), ((9, 0, 0), Some(true)), ((13, 0, 0), None)] {
         assert_eq!(after(Norm::Rare, &[(60, 0, 10), phase]), expected, "{phase:?}");
     }
 }
 
 #[test]
-fn a_rise_is_certain_only_if_good_requests_are_missing() {
+fn error_spike_is_confirmed_only_when_successes_drop() {
     for (good, bad, expected) in
         [(0, 10, Some(true)), (5, 5, Some(true)), (9, 1, Some(false)), (10, 30, None)]
     {
@@ -48,7 +48,7 @@ fn a_rise_is_certain_only_if_good_requests_are_missing() {
 }
 
 #[test]
-fn a_hang_lasts_for_hours_and_is_found_again_right_after_a_recovery() {
+fn detects_long_hang_and_relapse_after_recovery() {
     let hang = [(6, 10, 0), (5, 0, 0), (20_000, 0, 10), (5, 10, 0), (8, 0, 10)];
     assert_eq!(
         [3, 4, 5].map(|phases| after(POLLS, &hang[..phases])),
@@ -57,7 +57,7 @@ fn a_hang_lasts_for_hours_and_is_found_again_right_after_a_recovery() {
 }
 
 #[test]
-fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
+fn long_polling_is_not_mistaken_for_hang() {
     let polls = [(30, 3, 0), (40, 3, 7), (200, 3, 7), (300, 0, 10), (60, 6, 4), (60, 0, 10)];
     for phases in 1..=polls.len() {
         assert_eq!(after(POLLS, &polls[..phases]), None, "{phases}");
@@ -65,7 +65,7 @@ fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
 }
 
 #[test]
-fn some_long_polls_do_not_hide_that_nothing_is_answered() {
+fn detects_hang_despite_some_long_polling() {
     assert_eq!(
         after(Norm::Baseline { share: 0.02, delay: 150 }, &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]),
         Some(true)
@@ -73,7 +73,7 @@ fn some_long_polls_do_not_hide_that_nothing_is_answered() {
 }
 
 #[test]
-fn on_a_quiet_rule_five_bad_requests_at_the_usual_pace_are_certain_and_a_flood_is_not() {
+fn five_failures_confirm_incident_on_low_traffic_rule() {
     let quiet = |bad: &[(u64, u64, u64)]| {
         after(Norm::Usual, &[&[(59, 0, 0), (1, 1, 0)].repeat(30), bad].concat())
     };
@@ -93,7 +93,7 @@ fn lost_after(phases: &[(u64, u64)]) -> Option<f64> {
 }
 
 #[test]
-fn traffic_has_dropped_while_less_than_half_of_it_arrives() {
+fn detects_traffic_drop_below_half_of_baseline() {
     for (phases, expected) in [
         (&[(3, 0)][..], None),
         (&[(20, 0)], Some(1.0)),
@@ -110,7 +110,7 @@ fn traffic_has_dropped_while_less_than_half_of_it_arrives() {
 }
 
 #[test]
-fn a_scanner_that_comes_after_the_visitors_have_left_has_not_replaced_them() {
+fn scanner_on_idle_rule_is_not_an_incident() {
     for (pause, expected) in [(3, Some(true)), (40, None)] {
         assert_eq!(
             after(Norm::Usual, &[(300, 10, 0), (pause, 0, 0), (20, 0, 10)]),

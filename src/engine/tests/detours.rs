@@ -20,7 +20,7 @@ enum Probe {
     Detour(DetourId),
 }
 
-struct World {
+struct DetourSimulation {
     directory: RelayDirectory,
     detours: Detours,
     /// Round trips by the two regions, the lesser name first. A link that is missing drops everything.
@@ -51,9 +51,9 @@ struct World {
     rng: ChaCha8Rng,
 }
 
-impl World {
+impl DetourSimulation {
     /// Each region of a link has `relays` relays.
-    fn new(links: &[(&'static str, &'static str, u64)], relays: u8, seed: u64) -> World {
+    fn new(links: &[(&'static str, &'static str, u64)], relays: u8, seed: u64) -> DetourSimulation {
         let links: BTreeMap<_, _> = links.iter().map(|(a, b, ms)| ((*a, *b), *ms)).collect();
         let regions = links.keys().filter(|(a, _)| *a == "fra").map(|(_, region)| *region);
         let relay = |(index, region): (u8, &'static str)| {
@@ -69,7 +69,7 @@ impl World {
         };
         let mut directory = RelayDirectory::new(NodeId::parse("fra1").unwrap(), "fra".into(), seed);
         directory.take_list(list, Moment::START);
-        World {
+        DetourSimulation {
             directory,
             detours: Detours::new(seed),
             links,
@@ -91,11 +91,11 @@ impl World {
     }
 
     /// Three regions after some time of traffic.
-    fn usual(seed: u64) -> World {
+    fn usual(seed: u64) -> DetourSimulation {
         let links = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
-        let mut world = World::new(&links, 1 + (seed % 6) as u8, seed);
-        assert!(world.run(30 + seed % 15).iter().all(|way| way == "sin"));
-        world
+        let mut sim = DetourSimulation::new(&links, 1 + (seed % 6) as u8, seed);
+        assert!(sim.run(30 + seed % 15).iter().all(|way| way == "sin"));
+        sim
     }
 
     fn moment(&self) -> Moment {
@@ -217,143 +217,146 @@ fn all_are(ways: &[String], way: &str) -> bool {
 }
 
 #[test]
-fn requests_go_round_a_broken_link_and_return_after_its_repair() {
+fn requests_detour_around_broken_link_until_repaired() {
     for seed in 0..sized(6, 60) {
-        let mut world = World::usual(seed);
-        world.links.remove(&("fra", "sin"));
-        let ways = world.run(7);
+        let mut sim = DetourSimulation::usual(seed);
+        sim.links.remove(&("fra", "sin"));
+        let ways = sim.run(7);
         assert!(!ways.contains(&"none".to_owned()), "{seed}: a standby would be used: {ways:?}");
-        assert!(all_are(&world.run(600), "iad"), "{seed}: {ways:?}");
-        let [link] = &world.detours.taken()[..] else { panic!("{seed}") };
+        assert!(all_are(&sim.run(600), "iad"), "{seed}: {ways:?}");
+        let [link] = &sim.detours.taken()[..] else { panic!("{seed}") };
         let millis = (link.rtt.as_millis(), link.direct_rtt.unwrap().as_millis());
         assert_eq!((&*link.through, link.is_only_path, millis), ("iad", true, (308, 160)));
-        world.links.insert(("fra", "sin"), 160);
-        assert_eq!(changes(&world.run(12)), 1, "{seed}");
-        assert!(all_are(&world.run(120), "sin") && world.detours.taken().is_empty(), "{seed}");
+        sim.links.insert(("fra", "sin"), 160);
+        assert_eq!(changes(&sim.run(12)), 1, "{seed}");
+        assert!(all_are(&sim.run(120), "sin") && sim.detours.taken().is_empty(), "{seed}");
     }
 }
 
 #[test]
-fn requests_try_a_detour_to_a_dead_region_for_at_most_a_second() {
+fn detour_to_dead_region_is_abandoned_within_one_second() {
     for seed in 0..60 {
-        let mut world = World::usual(seed);
-        world.links.retain(|(_, region), _| *region != "sin");
-        let ways = world.run(60);
+        let mut sim = DetourSimulation::usual(seed);
+        sim.links.retain(|(_, region), _| *region != "sin");
+        let ways = sim.run(60);
         assert!(ways.iter().filter(|way| *way == "iad").count() <= 2, "{seed}: {ways:?}");
         assert!(all_are(&ways[14..], "none"), "{seed}: {ways:?}");
     }
 }
 
 #[test]
-fn equal_ways_with_jitter_cause_no_detours() {
+fn jitter_rarely_triggers_detours() {
     for (seed, leg) in (0..sized(3, 30)).zip([2, 40, 150].into_iter().cycle()) {
         let links = [("fra", "iad", leg), ("fra", "sin", 2 * leg), ("iad", "sin", leg)];
-        let mut world = World::new(&links, 2, seed);
-        world.jitter = 0.5;
-        let ways = world.run(3_600);
+        let mut sim = DetourSimulation::new(&links, 2, seed);
+        sim.jitter = 0.5;
+        let ways = sim.run(3_600);
         let detoured = ways.iter().filter(|way| *way != "sin").count();
         assert!(detoured * 100 < ways.len(), "{seed}: {detoured} of {}", ways.len());
     }
 }
 
 #[test]
-fn a_clearly_faster_way_is_taken_and_kept_until_half_of_its_gain_is_lost() {
-    let mut world = World::usual(0);
+fn switches_to_faster_detour_with_hysteresis() {
+    let mut sim = DetourSimulation::usual(0);
     for (direct, expected) in [(380, "sin"), (400, "iad"), (350, "iad"), (335, "sin"), (350, "sin")]
     {
-        world.links.insert(("fra", "sin"), direct);
-        assert!(changes(&world.run(30)) <= 1, "{direct}");
-        assert!(all_are(&world.run(300), expected), "{direct}");
-        assert!(world.detours.taken().iter().all(|link| !link.is_only_path));
+        sim.links.insert(("fra", "sin"), direct);
+        assert!(changes(&sim.run(30)) <= 1, "{direct}");
+        assert!(all_are(&sim.run(300), expected), "{direct}");
+        assert!(sim.detours.taken().iter().all(|link| !link.is_only_path));
     }
 }
 
 #[test]
-fn a_link_that_loses_half_of_its_probes_gets_few_requests_and_seldom_changes_the_way() {
-    let mut world = World::usual(0);
-    world.loss = 0.5;
-    let ways = world.run(3_600);
+fn lossy_link_is_avoided_without_flapping() {
+    let mut sim = DetourSimulation::usual(0);
+    sim.loss = 0.5;
+    let ways = sim.run(3_600);
     let direct = ways.iter().filter(|way| *way != "iad").count();
     // Without the probation, every second probe would change it: about 600 times.
     assert!(direct * 5 < ways.len() && changes(&ways) < 200, "{direct}, {}", changes(&ways));
 }
 
 #[test]
-fn a_link_on_which_tcp_hides_most_losses_is_left_until_it_is_clean() {
-    let mut world = World::usual(0);
-    (world.loss, world.repeats) = (0.05, 0.5);
-    let ways = world.run(3_600);
+fn link_with_frequent_retransmissions_is_avoided() {
+    let mut sim = DetourSimulation::usual(0);
+    (sim.loss, sim.repeats) = (0.05, 0.5);
+    let ways = sim.run(3_600);
     let direct = ways.iter().filter(|way| *way != "iad").count();
     assert!(direct * 10 < ways.len(), "{direct} of {}", ways.len());
-    (world.loss, world.repeats) = (0.0, 0.0);
-    world.run(60);
-    assert!(all_are(&world.run(10), "sin"));
+    (sim.loss, sim.repeats) = (0.0, 0.0);
+    sim.run(60);
+    assert!(all_are(&sim.run(10), "sin"));
 }
 
 #[test]
-fn three_of_the_nearest_regions_are_probed_and_the_next_one_replaces_a_failing_detour() {
+fn failed_detour_falls_back_to_next_nearest_region() {
     let mut links = vec![("fra", "sin", 160)];
     for (region, ms) in [("gru", 200), ("iad", 88), ("lhr", 15), ("mad", 30)] {
         links.extend([("fra", region, ms), (region, "sin", 200)]);
     }
-    let mut world = World::new(&links, 1, 1);
-    world.run(30);
+    let mut sim = DetourSimulation::new(&links, 1, 1);
+    sim.run(30);
     let transit_regions =
-        world.detours.for_traffic(&world.directory).into_iter().map(|it| it.through_name);
+        sim.detours.for_traffic(&sim.directory).into_iter().map(|it| it.through_name);
     assert_eq!(Vec::from_iter(transit_regions), ["lhr1", "mad1", "iad1"]);
     for (broken, expected) in [("fra", "lhr"), ("lhr", "mad"), ("mad", "iad")] {
-        world.links.remove(&(broken, "sin"));
-        world.run(8);
-        assert!(all_are(&world.run(60), expected), "{broken}");
+        sim.links.remove(&(broken, "sin"));
+        sim.run(8);
+        assert!(all_are(&sim.run(60), expected), "{broken}");
     }
 }
 
 #[test]
-fn a_relay_that_refuses_tunnels_gives_way_to_another_one_of_its_region() {
+fn detour_skips_relay_that_refuses_tunnels() {
     for seed in 0..10 {
-        let mut world =
-            World::new(&[("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)], 2, seed);
-        world.older = vec![SocketAddr::from(([10, 0, 0, 1], 7600))];
-        world.run(300);
-        world.links.remove(&("fra", "sin"));
-        world.run(7);
-        assert!(all_are(&world.run(60), "iad"), "{seed}");
+        let mut sim = DetourSimulation::new(
+            &[("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)],
+            2,
+            seed,
+        );
+        sim.older = vec![SocketAddr::from(([10, 0, 0, 1], 7600))];
+        sim.run(300);
+        sim.links.remove(&("fra", "sin"));
+        sim.run(7);
+        assert!(all_are(&sim.run(60), "iad"), "{seed}");
     }
 }
 
 #[test]
-fn a_region_without_traffic_costs_no_probes_until_its_relays_fail() {
-    let mut world = World::usual(1);
-    world.detour_probes = 0;
-    world.run(600);
-    assert!((2..=3).contains(&world.detour_probes), "{}", world.detour_probes);
-    world.has_traffic = false;
-    world.run(70);
-    world.detour_probes = 0;
-    world.run(600);
-    assert_eq!(world.detour_probes, 0);
+fn idle_region_gets_no_detour_probes_until_link_fails() {
+    let mut sim = DetourSimulation::usual(1);
+    sim.detour_probes = 0;
+    sim.run(600);
+    assert!((2..=3).contains(&sim.detour_probes), "{}", sim.detour_probes);
+    sim.has_traffic = false;
+    sim.run(70);
+    sim.detour_probes = 0;
+    sim.run(600);
+    assert_eq!(sim.detour_probes, 0);
     // Its health reports need the detour, or no request would ever be sent there again.
-    world.links.remove(&("fra", "sin"));
-    world.run(70);
-    assert_eq!(world.detours.taken().len(), 1);
+    sim.links.remove(&("fra", "sin"));
+    sim.run(70);
+    assert_eq!(sim.detours.taken().len(), 1);
 }
 
 #[test]
-fn a_node_that_starts_during_a_cut_has_a_detour_before_its_first_request_gives_up() {
+fn node_started_during_partition_finds_detour_in_time() {
     for seed in 0..30 {
-        let mut world = World::new(
+        let mut sim = DetourSimulation::new(
             &[("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)],
             1 + seed % 4,
             seed.into(),
         );
-        world.links.remove(&("fra", "sin"));
-        let ways = world.run(10);
+        sim.links.remove(&("fra", "sin"));
+        let ways = sim.run(10);
         assert!(!ways.contains(&"none".to_owned()) && ways[19] == "iad", "{seed}: {ways:?}");
     }
 }
 
 #[test]
-fn a_drained_transit_relay_is_the_last_resort() {
+fn drained_transit_relay_is_used_as_last_resort() {
     let mut links = vec![("fra", "sin", 160)];
     links.extend([
         ("fra", "iad", 88),
@@ -361,134 +364,134 @@ fn a_drained_transit_relay_is_the_last_resort() {
         ("fra", "lhr", 15),
         ("lhr", "sin", 200),
     ]);
-    let mut world = World::new(&links, 1, 1);
-    world.run(30);
-    world.links.remove(&("fra", "sin"));
+    let mut sim = DetourSimulation::new(&links, 1, 1);
+    sim.run(30);
+    sim.links.remove(&("fra", "sin"));
     for (drained, expected) in [(&[][..], "lhr"), (&["lhr"], "iad"), (&["lhr", "iad"], "iad")] {
-        world.drained = drained.to_vec();
-        assert!(!world.run(70).contains(&"none".to_owned()), "{drained:?}");
-        assert!(all_are(&world.run(60), expected), "{drained:?}");
+        sim.drained = drained.to_vec();
+        assert!(!sim.run(70).contains(&"none".to_owned()), "{drained:?}");
+        assert!(all_are(&sim.run(60), expected), "{drained:?}");
     }
 }
 
 #[test]
-fn a_link_that_passes_only_probes_is_tried_seldom() {
-    let mut world = World::usual(0);
-    world.drops_requests = true;
-    let tries = world.run(600).iter().filter(|way| *way != "iad").count();
+fn link_that_passes_only_probes_is_rarely_retried() {
+    let mut sim = DetourSimulation::usual(0);
+    sim.drops_requests = true;
+    let tries = sim.run(600).iter().filter(|way| *way != "iad").count();
     assert!(tries <= 20, "{tries}");
-    world.drops_requests = false;
-    world.run(80);
-    assert!(all_are(&world.run(60), "sin"));
+    sim.drops_requests = false;
+    sim.run(80);
+    assert!(all_are(&sim.run(60), "sin"));
 }
 
 #[test]
-fn a_link_that_drops_large_packets_is_left_until_its_repair() {
+fn link_that_drops_large_packets_is_avoided_until_repaired() {
     for seed in 0..10 {
-        let mut world = World::usual(seed);
-        world.drops_large_packets = true;
-        assert!(!world.run(7).contains(&"none".to_owned()), "{seed}");
-        assert!(all_are(&world.run(120), "iad"), "{seed}");
+        let mut sim = DetourSimulation::usual(seed);
+        sim.drops_large_packets = true;
+        assert!(!sim.run(7).contains(&"none".to_owned()), "{seed}");
+        assert!(all_are(&sim.run(120), "iad"), "{seed}");
         // No small probe clears the link during a pause.
-        world.has_traffic = false;
-        world.run(20 * seed);
-        world.has_traffic = true;
-        assert!(all_are(&world.run(10), "iad"), "{seed}");
-        world.drops_large_packets = false;
-        world.run(12);
-        assert!(all_are(&world.run(60), "sin"), "{seed}");
+        sim.has_traffic = false;
+        sim.run(20 * seed);
+        sim.has_traffic = true;
+        assert!(all_are(&sim.run(10), "iad"), "{seed}");
+        sim.drops_large_packets = false;
+        sim.run(12);
+        assert!(all_are(&sim.run(60), "sin"), "{seed}");
     }
 }
 
 #[test]
-fn probes_are_small_while_requests_pause() {
-    let mut world = World::usual(0);
-    world.has_traffic = false;
-    world.run(3);
-    world.sizes.clear();
-    world.run(50);
-    assert!(world.sizes.len() >= 20 && !world.sizes.contains(&ProbeSize::Large));
+fn idle_link_gets_only_small_probes() {
+    let mut sim = DetourSimulation::usual(0);
+    sim.has_traffic = false;
+    sim.run(3);
+    sim.sizes.clear();
+    sim.run(50);
+    assert!(sim.sizes.len() >= 20 && !sim.sizes.contains(&ProbeSize::Large));
 }
 
 #[test]
-fn requests_that_wait_on_a_detour_learn_that_its_transit_relay_has_vanished() {
+fn detour_is_marked_unreachable_when_transit_relay_dies() {
     let mut links = vec![("fra", "sin", 160), ("fra", "iad", 88), ("iad", "sin", 220)];
     links.extend([("fra", "gru", 200), ("gru", "sin", 320)]);
-    let mut world = World::new(&links, 1, 0);
-    world.run(30);
-    world.links.remove(&("fra", "sin"));
-    world.run(15);
-    let through_iad = |world: &World| {
-        let mut known = world.detours.for_traffic(&world.directory).into_iter();
+    let mut sim = DetourSimulation::new(&links, 1, 0);
+    sim.run(30);
+    sim.links.remove(&("fra", "sin"));
+    sim.run(15);
+    let through_iad = |sim: &DetourSimulation| {
+        let mut known = sim.detours.for_traffic(&sim.directory).into_iter();
         known.find(|it| it.id.region == "sin" && it.through_name == "iad1")
     };
-    let taken = through_iad(&world).filter(|it| it.is_taken).unwrap();
-    world.links.retain(|(one, other), _| ![*one, *other].contains(&"iad"));
+    let taken = through_iad(&sim).filter(|it| it.is_taken).unwrap();
+    sim.links.retain(|(one, other), _| ![*one, *other].contains(&"iad"));
     // The node notices the loss of the transit relay before a probe of the detour fails.
-    world.directory.request_failed(&taken.id.through, world.moment());
-    world.run(6);
-    assert_eq!(through_iad(&world).unwrap().state, RelayState::Unreachable);
-    assert!(all_are(&world.run(60), "gru"));
-    assert_eq!(through_iad(&world), None);
+    sim.directory.request_failed(&taken.id.through, sim.moment());
+    sim.run(6);
+    assert_eq!(through_iad(&sim).unwrap().state, RelayState::Unreachable);
+    assert!(all_are(&sim.run(60), "gru"));
+    assert_eq!(through_iad(&sim), None);
 }
 
 #[test]
-fn late_probes_cause_few_others_and_none_without_requests() {
-    let mut world = World::usual(0);
-    world.repeats = 0.3;
-    world.detour_probes = 0;
-    world.run(600);
-    assert!((5..=15).contains(&world.detour_probes), "{}", world.detour_probes);
-    world.has_traffic = false;
-    world.run(130);
-    world.detour_probes = 0;
-    world.sizes.clear();
-    world.run(600);
-    assert_eq!(world.detour_probes, 0);
-    assert!(world.sizes.len() <= 14, "{}", world.sizes.len());
+fn slow_probes_trigger_few_extra_detour_probes() {
+    let mut sim = DetourSimulation::usual(0);
+    sim.repeats = 0.3;
+    sim.detour_probes = 0;
+    sim.run(600);
+    assert!((5..=15).contains(&sim.detour_probes), "{}", sim.detour_probes);
+    sim.has_traffic = false;
+    sim.run(130);
+    sim.detour_probes = 0;
+    sim.sizes.clear();
+    sim.run(600);
+    assert_eq!(sim.detour_probes, 0);
+    assert!(sim.sizes.len() <= 14, "{}", sim.sizes.len());
 }
 
 #[test]
-fn a_broken_link_and_a_dead_region_are_told_apart_after_a_false_alarm() {
+fn distinguishes_broken_link_from_dead_region_after_false_alarm() {
     for (seed, is_dead) in (0..12).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let mut world = World::usual(seed);
-        world.repeats = 1.0;
-        world.run(3);
-        world.repeats = 0.0;
-        world.run(seed);
-        assert!(world.detours.regions["sin"].last_alarm.is_some(), "{seed}");
-        world.links.retain(|(from, to), _| *to != "sin" || *from == "iad" && !is_dead);
-        let ways = world.run(9);
+        let mut sim = DetourSimulation::usual(seed);
+        sim.repeats = 1.0;
+        sim.run(3);
+        sim.repeats = 0.0;
+        sim.run(seed);
+        assert!(sim.detours.regions["sin"].last_alarm.is_some(), "{seed}");
+        sim.links.retain(|(from, to), _| *to != "sin" || *from == "iad" && !is_dead);
+        let ways = sim.run(9);
         assert!(is_dead || !ways.contains(&"none".to_owned()), "{seed}: {ways:?}");
-        assert!(all_are(&world.run(30), if is_dead { "none" } else { "iad" }), "{seed}");
+        assert!(all_are(&sim.run(30), if is_dead { "none" } else { "iad" }), "{seed}");
     }
 }
 
 #[test]
-fn reserves_are_seldom_probed_for_bursts_of_requests_or_at_middles_that_refuse() {
+fn backup_detours_are_rarely_probed_under_bursty_traffic() {
     for older in [vec![], vec![SocketAddr::from(([10, 0, 0, 1], 7600))]] {
-        let mut world = World::usual(0);
-        world.older = older;
-        world.run(900);
-        world.detour_probes = 0;
+        let mut sim = DetourSimulation::usual(0);
+        sim.older = older;
+        sim.run(900);
+        sim.detour_probes = 0;
         for second in 0..900 {
-            world.has_traffic = second % 90 == 0;
-            world.run(1);
+            sim.has_traffic = second % 90 == 0;
+            sim.run(1);
         }
-        assert!((2..=4).contains(&world.detour_probes), "{}", world.detour_probes);
+        assert!((2..=4).contains(&sim.detour_probes), "{}", sim.detour_probes);
     }
 }
 
 #[test]
-fn the_tunnel_of_another_node_has_its_relay_probed_but_no_detours() {
-    let mut world = World::usual(0);
-    world.has_traffic = false;
-    world.run(600);
-    world.detour_probes = 0;
-    world.sizes.clear();
-    let sin = world.directory.for_traffic().pop().unwrap().id;
-    world.directory.tunnelled(&sin, world.moment());
-    world.run(60);
-    assert!(world.sizes.len() >= 20);
-    assert_eq!(world.detour_probes, 0);
+fn transit_traffic_probes_relay_but_not_detours() {
+    let mut sim = DetourSimulation::usual(0);
+    sim.has_traffic = false;
+    sim.run(600);
+    sim.detour_probes = 0;
+    sim.sizes.clear();
+    let sin = sim.directory.for_traffic().pop().unwrap().id;
+    sim.directory.tunnelled(&sin, sim.moment());
+    sim.run(60);
+    assert!(sim.sizes.len() >= 20);
+    assert_eq!(sim.detour_probes, 0);
 }

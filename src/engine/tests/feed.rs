@@ -37,7 +37,7 @@ fn returns(nodes: usize, outage: Duration) -> Vec<Duration> {
 }
 
 #[test]
-fn a_hundred_nodes_are_back_within_two_seconds_of_an_outage() {
+fn hundred_nodes_reconnect_within_two_seconds_after_outage() {
     for outage in [0, 1, 30, 3_600] {
         let last = returns(100, SECOND * outage).into_iter().max().unwrap();
         assert!(last < SECOND * 2, "after {outage} s: {last:?}");
@@ -46,7 +46,7 @@ fn a_hundred_nodes_are_back_within_two_seconds_of_an_outage() {
 
 #[test]
 #[ignore = "slow"]
-fn sixteen_thousand_nodes_come_back_at_a_rate_that_an_orchestrator_takes() {
+fn large_fleet_spreads_out_reconnects_after_outage() {
     for outage in [0, 1, 30, 3_600] {
         let returns = returns(16_000, SECOND * outage);
         let mut rates = [0u32; 17];

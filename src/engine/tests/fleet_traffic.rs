@@ -35,7 +35,7 @@ fn at(seconds: u64) -> Moment {
 }
 
 #[test]
-fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
+fn traffic_is_summed_by_region_over_sliding_window() {
     let mut traffic = FleetTraffic::default();
     for second in 100..130 {
         traffic.add_summary(
@@ -68,7 +68,7 @@ fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
 }
 
 #[test]
-fn the_last_hour_has_a_point_for_each_ten_seconds_also_without_a_word() {
+fn hourly_history_shows_gaps_for_missing_reports() {
     let mut traffic = FleetTraffic::default();
     assert!(traffic.hour(at(0)).is_empty());
     for second in (0..8_000).filter(|second| !(7_000..7_020).contains(second)) {
@@ -89,7 +89,7 @@ fn the_last_hour_has_a_point_for_each_ten_seconds_also_without_a_word() {
 }
 
 #[test]
-fn a_target_is_refused_once_nobody_reaches_it() {
+fn target_is_unreachable_only_when_all_nodes_fail() {
     let mut traffic = FleetTraffic::default();
     let refused = |traffic: &FleetTraffic, now: u64| traffic.refused(at(now)).next().is_some();
     for second in 0..20 {
@@ -119,7 +119,7 @@ fn a_target_is_refused_once_nobody_reaches_it() {
 }
 
 #[test]
-fn a_slow_target_stands_out_for_some_minutes() {
+fn slow_target_stays_above_latency_baseline_for_minutes() {
     let mut traffic = FleetTraffic::default();
     let mut with = |second: u64, ms: u64| {
         let mut summary = summary(0, 0, TargetCondition::Used);

@@ -6,7 +6,7 @@ use tradewind_model::samples::{at, hello, report, s};
 use super::*;
 
 #[test]
-fn two_nodes_of_one_name_are_noticed_and_one_that_came_back_is_not_two() {
+fn duplicate_node_name_is_distinguished_from_reconnect() {
     let mut followers = Followers::default();
     let node = NodeId::parse("a").unwrap();
     let twin = || Hello { key: PublicKey([2; 32]), ..hello("a") };
@@ -24,7 +24,7 @@ fn two_nodes_of_one_name_are_noticed_and_one_that_came_back_is_not_two() {
 }
 
 #[test]
-fn a_copied_machine_is_noticed_and_both_streams_stay() {
+fn detects_cloned_node_without_closing_its_streams() {
     let mut followers = Followers::default();
     let node = NodeId::parse("a").unwrap();
     let at =
@@ -46,7 +46,7 @@ fn a_copied_machine_is_noticed_and_both_streams_stay() {
 }
 
 #[test]
-fn the_two_processes_of_a_slow_hand_over_are_one_node() {
+fn slow_hot_restart_is_not_mistaken_for_duplicate_node() {
     let mut followers = Followers::default();
     for second in 0..12 {
         followers.hello(hello("a"), s(second)).unwrap();
@@ -55,7 +55,7 @@ fn the_two_processes_of_a_slow_hand_over_are_one_node() {
 }
 
 #[test]
-fn a_new_node_is_told_of_connected_ones() {
+fn new_node_receives_only_connected_peers() {
     let mut followers = Followers::default();
     let address = |number: u16| PeerAddr(([10, 0, 0, 1], number).into());
     for number in 10..40 {
@@ -71,7 +71,7 @@ fn a_new_node_is_told_of_connected_ones() {
 }
 
 #[test]
-fn a_node_beside_the_orchestrator_is_reached_where_that_is() {
+fn colocated_node_is_advertised_at_orchestrator_address() {
     let mut followers = Followers::default();
     let guess = PeerAddr(([192, 168, 1, 5], 7500).into());
     let node = Hello { peer_address: Some(guess), beside_orchestrator: true, ..hello("a") };
@@ -87,7 +87,7 @@ fn a_node_beside_the_orchestrator_is_reached_where_that_is() {
 }
 
 #[test]
-fn a_replaced_stream_does_not_speak_for_its_node() {
+fn ignores_messages_from_replaced_stream() {
     let mut followers = Followers::default();
     let node = NodeId::parse("a").unwrap();
     let (old, is_new) = followers.hello(hello("a"), s(0)).unwrap();
@@ -103,7 +103,7 @@ fn a_replaced_stream_does_not_speak_for_its_node() {
 }
 
 #[test]
-fn a_node_is_behind_from_the_first_report_that_says_so() {
+fn node_lag_is_measured_from_first_outdated_report() {
     let mut followers = Followers::default();
     let node = NodeId::parse("a").unwrap();
     let (stream, _) = followers.hello(hello("a"), s(0)).unwrap();
@@ -115,7 +115,7 @@ fn a_node_is_behind_from_the_first_report_that_says_so() {
 }
 
 #[test]
-fn the_gate_waits_for_three_known_nodes_or_five_seconds() {
+fn restarted_orchestrator_waits_for_three_nodes_or_five_seconds() {
     let mut followers = Followers::default();
     for node in ["a", "b", "c", "d"] {
         followers.remember(hello(node));

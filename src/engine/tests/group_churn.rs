@@ -18,7 +18,7 @@ const MAX_RUNNING: usize = 20;
 /// Seconds after which the orchestrator ends the stream of a silent node.
 const SILENCE: u64 = 10;
 
-struct World {
+struct ChurnSimulation {
     rng: ChaCha8Rng,
     second: u64,
     revision: u64,
@@ -30,7 +30,7 @@ struct World {
     goodbyes: usize,
 }
 
-impl World {
+impl ChurnSimulation {
     fn start_node(&mut self) {
         let name = GroupName::parse("edge").unwrap().node_name(&self.rng.random::<[u8; 32]>());
         let hello = member(&name, 90);
@@ -94,9 +94,9 @@ impl World {
 }
 
 #[test]
-fn many_nodes_come_and_go_without_an_error_and_leave_nothing_behind() {
+fn node_churn_leaves_no_errors_or_stale_entries() {
     for seed in seeds(1, 10) {
-        let mut world = World {
+        let mut sim = ChurnSimulation {
             rng: ChaCha8Rng::seed_from_u64(seed),
             second: 0,
             revision: 1,
@@ -107,26 +107,26 @@ fn many_nodes_come_and_go_without_an_error_and_leave_nothing_behind() {
             goodbyes: 0,
         };
         let mut has_restarted = false;
-        while world.started < NODES {
-            while world.running.len() < MAX_RUNNING && world.started < NODES {
-                world.start_node();
+        while sim.started < NODES {
+            while sim.running.len() < MAX_RUNNING && sim.started < NODES {
+                sim.start_node();
             }
-            for _ in 0..world.rng.random_range(0..MAX_RUNNING / 4) {
-                world.remove_node();
+            for _ in 0..sim.rng.random_range(0..MAX_RUNNING / 4) {
+                sim.remove_node();
             }
-            assert_eq!(world.tick(), [], "seed {seed}");
-            assert!(world.followers.iter().all(|node| !node.shut_down), "seed {seed}");
-            if world.started >= NODES / 2 && !std::mem::replace(&mut has_restarted, true) {
-                world.restart_orchestrator();
+            assert_eq!(sim.tick(), [], "seed {seed}");
+            assert!(sim.followers.iter().all(|node| !node.shut_down), "seed {seed}");
+            if sim.started >= NODES / 2 && !std::mem::replace(&mut has_restarted, true) {
+                sim.restart_orchestrator();
             }
         }
-        let lost = world.followers.len() - world.running.len();
-        assert!(lost > NODES / 3 && world.goodbyes > NODES / 3, "seed {seed}: {lost} are lost");
+        let lost = sim.followers.len() - sim.running.len();
+        assert!(lost > NODES / 3 && sim.goodbyes > NODES / 3, "seed {seed}: {lost} are lost");
         for _ in 0..LOST_RETENTION.as_secs() + SILENCE {
-            assert_eq!(world.tick(), [], "seed {seed}");
+            assert_eq!(sim.tick(), [], "seed {seed}");
         }
-        let known: Vec<&NodeId> = world.followers.iter().map(|node| &node.hello.node).collect();
-        let mut living: Vec<&NodeId> = world.running.iter().map(|(hello, _)| &hello.node).collect();
+        let known: Vec<&NodeId> = sim.followers.iter().map(|node| &node.hello.node).collect();
+        let mut living: Vec<&NodeId> = sim.running.iter().map(|(hello, _)| &hello.node).collect();
         living.sort();
         assert_eq!(known, living, "seed {seed}");
     }

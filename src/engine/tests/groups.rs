@@ -103,7 +103,7 @@ const SOME_LOST: (&str, Severity) = ("group_nodes_lost", Severity::Notice);
 const ALL_LOST: (&str, Severity) = ("group_lost", Severity::Error);
 
 #[test]
-fn a_node_that_says_goodbye_is_forgotten_at_once_unless_it_is_in_no_group() {
+fn group_node_is_forgotten_immediately_after_graceful_shutdown() {
     let mut fleet = Fleet::of(&["a", "b"]);
     fleet.connect("single", hello("single"), 0);
     fleet.stop("a", 1);
@@ -115,7 +115,7 @@ fn a_node_that_says_goodbye_is_forgotten_at_once_unless_it_is_in_no_group() {
 }
 
 #[test]
-fn a_lost_node_is_a_notice_for_fifteen_minutes() {
+fn lost_group_node_is_reported_for_fifteen_minutes() {
     let mut fleet = Fleet::of(&["a", "b"]);
     fleet.kill("b", 10);
     fleet.report("a", 9 + RETENTION);
@@ -126,7 +126,7 @@ fn a_lost_node_is_a_notice_for_fifteen_minutes() {
 }
 
 #[test]
-fn a_node_that_falls_silent_during_a_write_is_never_an_error() {
+fn silent_group_node_is_not_reported_as_lagging() {
     let mut fleet = Fleet::of(&["a", "b"]);
     for second in 1..60 {
         fleet.followers.report(&id("a"), fleet.streams["a"], report(2), at(2), s(second));
@@ -136,7 +136,7 @@ fn a_node_that_falls_silent_during_a_write_is_never_an_error() {
 }
 
 #[test]
-fn a_node_that_reports_and_stays_behind_is_an_error() {
+fn lagging_group_node_is_an_error() {
     let mut fleet = Fleet::of(&["a"]);
     for second in 1..10 {
         fleet.followers.report(&id("a"), fleet.streams["a"], report(1), at(2), s(second));
@@ -146,7 +146,7 @@ fn a_node_that_reports_and_stays_behind_is_an_error() {
 }
 
 #[test]
-fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
+fn loss_of_entire_group_stays_an_error_across_restarts() {
     let mut fleet = Fleet::of(&["a", "b", "c"]);
     fleet.stop("a", 1);
     fleet.kill("c", 2);
@@ -171,7 +171,7 @@ fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
 }
 
 #[test]
-fn nodes_have_fifteen_minutes_to_return_to_an_orchestrator_that_has_started() {
+fn group_nodes_get_fifteen_minutes_to_reconnect_after_restart() {
     let mut fleet = Fleet::of(&["a", "b"]).restarted();
     assert_eq!(fleet.problems(1), [SOME_LOST]);
     fleet.connect("b", member("b", 90), 2);
@@ -180,7 +180,7 @@ fn nodes_have_fifteen_minutes_to_return_to_an_orchestrator_that_has_started() {
 }
 
 #[test]
-fn a_group_whose_last_node_says_goodbye_is_no_error() {
+fn scaling_group_to_zero_is_not_an_error() {
     let mut fleet = Fleet::of(&["a", "b"]);
     fleet.kill("b", 1);
     fleet.stop("a", 60);
@@ -189,7 +189,7 @@ fn a_group_whose_last_node_says_goodbye_is_no_error() {
 }
 
 #[test]
-fn a_revoked_group_is_forgotten_and_its_relays_are_withdrawn() {
+fn revoking_group_removes_its_nodes_and_relays() {
     let mut fleet = Fleet::default();
     let relay = Hello { relay_address: "10.0.0.1:7600".to_owned(), ..member("a", 90) };
     fleet.connect("a", relay, 0);
@@ -206,7 +206,7 @@ fn a_revoked_group_is_forgotten_and_its_relays_are_withdrawn() {
 }
 
 #[test]
-fn a_token_in_use_is_named_two_weeks_before_it_expires_and_when_it_is_revoked() {
+fn reports_expiring_or_revoked_group_token() {
     let mut fleet = Fleet::of(&["a"]);
     fleet.connect("b", member("b", 170), 0);
     assert_eq!(fleet.problems_at(0, 1, 76), []);
@@ -219,7 +219,7 @@ fn a_token_in_use_is_named_two_weeks_before_it_expires_and_when_it_is_revoked() 
 }
 
 #[test]
-fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one() {
+fn group_depends_on_old_key_until_tokens_are_replaced() {
     let depends = |fleet: &Fleet| !groups_with_token_of(&fleet.followers, &[FIRST_KEY]).is_empty();
     let after_retirement = |fleet: &Fleet| {
         let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(1));
@@ -243,7 +243,7 @@ fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one(
 }
 
 #[test]
-fn nodes_that_neighbours_feed_are_not_lost_and_their_expired_token_is_named() {
+fn reports_expired_token_of_node_reachable_only_through_neighbours() {
     let (mut fleet, later) = (Fleet::of(&["a"]).restarted(), 2 * RETENTION);
     fleet.connect("b", member("b", 400), later);
     let sighting = Sighting {

@@ -33,7 +33,7 @@ fn text(commits: &Commits, rule: &str) -> Option<Body> {
 }
 
 #[test]
-fn a_log_from_an_older_snapshot_gets_back_what_it_lacks() {
+fn log_restored_from_snapshot_recovers_missing_writes() {
     let snapshot = written(commits(), &[("a", "1")]);
     let named = WriteId::parse("w1");
     let mut copy = written(snapshot.clone(), &[("a", "2"), ("b", "1")]);
@@ -56,7 +56,7 @@ fn a_log_from_an_older_snapshot_gets_back_what_it_lacks() {
 }
 
 #[test]
-fn a_fence_for_want_of_rules_ends_with_the_log_and_one_for_a_node_stays() {
+fn shared_log_lifts_fence_unless_node_is_ahead() {
     let log = written(commits(), &[("a", "1")]);
     for fence in [Fence::LostStore, Fence::Unread] {
         let mut empty = commits();
@@ -76,7 +76,7 @@ fn changes() -> impl Strategy<Value = Vec<(u8, u8)>> {
 
 proptest! {
     #[test]
-    fn a_log_and_a_copy_that_went_different_ways_lose_nothing(
+    fn merging_diverged_log_copies_loses_no_writes(
         common in changes(), in_log in changes(), in_copy in changes(),
     ) {
         let write_all = |mut commits: Commits, changes: &[(u8, u8)], way: &str| {

@@ -30,7 +30,7 @@ fn named(name: u32, intents: Vec<Intent>) -> Write {
 
 proptest! {
     #[test]
-    fn whoever_takes_the_same_entries_has_the_same_rules_and_answers(
+    fn replaying_log_entries_reproduces_rules_and_responses(
         groups in prop::collection::vec(prop::collection::vec((0u8..5, 0u8..4), 1..6), 1..12),
     ) {
         let (mut writer, mut follower) = (commits(), commits());
@@ -61,7 +61,7 @@ proptest! {
 }
 
 #[test]
-fn an_entry_that_does_not_continue_the_ledger_changes_nothing() {
+fn out_of_sequence_log_entry_is_rejected() {
     let (mut writer, mut follower) = (commits(), commits());
     group(&mut writer, &[write(vec![put("a", "1")])]);
     let mut second = group(&mut writer, &[write(vec![put("a", "2")])]);
@@ -72,7 +72,7 @@ fn an_entry_that_does_not_continue_the_ledger_changes_nothing() {
 }
 
 #[test]
-fn a_merge_by_one_ends_the_wait_of_the_others() {
+fn replicated_merge_lifts_fence_on_peer_orchestrators() {
     let (mut ahead, mut writer, mut follower) = (commits(), commits(), commits());
     group(&mut ahead, &[write(vec![put("a", "1")]), write(vec![put("b", "1")])]);
     let node = tradewind_model::ids::NodeId::parse("n1").unwrap();

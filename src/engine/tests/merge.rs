@@ -76,7 +76,7 @@ fn for_all(claim: impl Fn(&Ledger, &Ledger)) {
 
 #[test]
 #[ignore = "slow"]
-fn the_order_of_the_ledgers_does_not_matter() {
+fn ledger_merge_is_commutative() {
     for_all(|one, other| {
         let (there, back) = (merge(one, other), merge(other, one));
         assert_eq!(there.archived, back.archived);
@@ -86,7 +86,7 @@ fn the_order_of_the_ledgers_does_not_matter() {
 
 #[test]
 #[ignore = "slow"]
-fn merging_an_input_again_changes_nothing() {
+fn ledger_merge_is_idempotent() {
     for_all(|one, other| {
         assert!(merge(one, one).is_settled());
         let merged = committed(&merge(one, other));
@@ -98,7 +98,7 @@ fn merging_an_input_again_changes_nothing() {
 
 #[test]
 #[ignore = "slow"]
-fn no_version_falls_and_no_version_has_two_bodies() {
+fn merge_never_lowers_or_reuses_rule_versions() {
     for_all(|one, other| {
         let merged = committed(&merge(one, other));
         for record in one.records().chain(other.records()) {
@@ -115,7 +115,7 @@ fn no_version_falls_and_no_version_has_two_bodies() {
 
 #[test]
 #[ignore = "slow"]
-fn every_body_is_in_force_or_archived_or_was_replaced_by_its_own_side() {
+fn merge_keeps_or_archives_every_diverged_write() {
     for_all(|one, other| {
         let merge = merge(one, other);
         let merged = committed(&merge);
@@ -133,7 +133,7 @@ fn every_body_is_in_force_or_archived_or_was_replaced_by_its_own_side() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_of_both_sides_follow_the_merged_ledger() {
+fn nodes_from_both_histories_accept_merged_ledger() {
     let trust = Trust::configured(vec![key().public()]);
     for_all(|one, other| {
         let merged = committed(&merge(one, other));
@@ -151,7 +151,7 @@ fn nodes_of_both_sides_follow_the_merged_ledger() {
 }
 
 #[test]
-fn a_prefix_adds_nothing() {
+fn merging_ancestor_ledger_changes_nothing() {
     for seed in 0..200 {
         println!("seed {seed}");
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -164,7 +164,7 @@ fn a_prefix_adds_nothing() {
 }
 
 #[test]
-fn at_equal_versions_the_later_revision_wins_under_a_new_version() {
+fn later_revision_wins_merge_when_versions_are_equal() {
     let shared = write(&genesis(), "a", "1", 0);
     let one = write(&shared, "a", "one", 1);
     let other = write(&write(&shared, "b", "1", 2), "a", "other", 3);
@@ -177,7 +177,7 @@ fn at_equal_versions_the_later_revision_wins_under_a_new_version() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rule_of_one_side_survives_above_the_other_sides_floor_and_is_archived_below_it() {
+fn merge_archives_rule_older_than_pruned_tombstones() {
     let shared = write(&genesis(), "a", "1", 0);
     let mut other = write(&shared, "mine", "kept", 1);
     let early = other.clone();
@@ -201,7 +201,7 @@ fn a_rule_of_one_side_survives_above_the_other_sides_floor_and_is_archived_below
 }
 
 #[test]
-fn of_two_revocations_of_a_name_the_later_one_stays_whatever_their_versions() {
+fn merge_keeps_later_of_two_revocations() {
     const ANNA: &str = "tradewind.revoked.person.anna";
     let revoke = |ledger: &Ledger, at| put(ledger, ANNA, Body::Retired, at);
     let restored = revoke(&genesis(), 50);

@@ -88,7 +88,7 @@ fn following(names: &[&str]) -> (Engine, Ticket) {
 }
 
 #[test]
-fn a_list_counts_once_its_sender_has_proven_its_key() {
+fn orchestrator_list_is_ignored_until_sender_is_verified() {
     let (mut engine, ticket) = following(&[FLAG, OTHER]);
     assert_eq!(known(&engine), [FLAG]);
     streams(&mut engine, ticket, beacon(&key(8), 5), at(20));
@@ -98,7 +98,7 @@ fn a_list_counts_once_its_sender_has_proven_its_key() {
 }
 
 #[test]
-fn the_newest_list_wins_and_never_replaces_the_flags() {
+fn discovered_orchestrators_never_replace_configured_ones() {
     let (mut engine, ticket) = following(&[OTHER]);
     streams(&mut engine, ticket, beacon(&key(9), 5), at(20));
     for (names, expected) in
@@ -115,7 +115,7 @@ fn the_newest_list_wins_and_never_replaces_the_flags() {
 }
 
 #[test]
-fn an_orchestrator_that_starts_later_is_named_over_the_open_stream() {
+fn node_discovers_new_orchestrator_over_open_stream() {
     let (mut engine, ticket) = following(&[FLAG]);
     streams(&mut engine, ticket, beacon(&key(9), 5), at(20));
     let names = |urls: &[&str]| {
@@ -129,7 +129,7 @@ fn an_orchestrator_that_starts_later_is_named_over_the_open_stream() {
 }
 
 #[test]
-fn learned_orchestrators_outlive_a_restart_as_long_as_their_cluster_is_trusted() {
+fn discovered_orchestrators_survive_restart_while_still_trusted() {
     let (mut engine, ticket) = following(&[OTHER]);
     streams(&mut engine, ticket, beacon(&key(9), 5), at(20));
     let keep = engine.stored_state();
@@ -142,7 +142,7 @@ fn learned_orchestrators_outlive_a_restart_as_long_as_their_cluster_is_trusted()
 }
 
 #[test]
-fn an_orchestrator_whose_clock_is_behind_another_keeps_its_stream() {
+fn stream_stays_open_when_orchestrator_clock_is_behind() {
     let (mut engine, ticket) = following(&[OTHER]);
     for step in 0..20 {
         let now = at(100 + step * 500);
@@ -161,7 +161,7 @@ fn an_orchestrator_whose_clock_is_behind_another_keeps_its_stream() {
 }
 
 #[test]
-fn only_a_configured_orchestrator_can_be_the_first_to_be_trusted() {
+fn trust_on_first_use_requires_configured_orchestrator() {
     let mut engine = node(Vec::new(), &[FLAG], StoredState::default());
     engine.feed.opening(Ticket(70), OTHER.into(), at(0));
     let ticket = Ticket(70);
@@ -170,7 +170,7 @@ fn only_a_configured_orchestrator_can_be_the_first_to_be_trusted() {
 }
 
 #[test]
-fn the_first_beacon_of_each_hour_is_stored_and_no_other() {
+fn beacon_is_persisted_once_per_hour() {
     let (mut engine, ticket) = following(&[]);
     let mut stored_hours = Vec::new();
     // The orchestrator's clock runs fast here: each second brings a beacon of the next minute.

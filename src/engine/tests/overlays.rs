@@ -48,7 +48,7 @@ fn set(
 }
 
 #[test]
-fn overlays_beyond_what_a_node_holds_are_refused_whole() {
+fn write_exceeding_overlay_limit_is_rejected_atomically() {
     let mut engine = new_engine();
     let until = Moment::START + Duration::from_secs(60);
     let on = |number: usize| {
@@ -70,7 +70,7 @@ fn overlays_beyond_what_a_node_holds_are_refused_whole() {
 }
 
 #[test]
-fn an_overlay_ends_at_its_own_time_whichever_others_were_set_and_ended() {
+fn overlays_expire_independently() {
     let mut engine = new_engine();
     let at = |seconds| Moment::START + Duration::from_secs(seconds);
     let on = |id: &str, seconds| {

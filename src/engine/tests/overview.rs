@@ -52,7 +52,7 @@ fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_dead_target_is_named_within_three_seconds_and_forgotten_when_it_is_back() {
+fn reports_dead_target_within_three_seconds_until_it_recovers() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let node = NodeId::parse("fra1").unwrap();
     for now in 0..60 {
@@ -77,7 +77,7 @@ fn a_dead_target_is_named_within_three_seconds_and_forgotten_when_it_is_back() {
 }
 
 #[test]
-fn a_target_that_only_some_nodes_reach_is_not_blamed() {
+fn partly_reachable_target_is_not_blamed() {
     let (rules, mut traffic) = (shop(&[1, 1, 0]), FleetTraffic::default());
     let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
     for now in 0..20 {
@@ -97,7 +97,7 @@ fn a_target_that_only_some_nodes_reach_is_not_blamed() {
 }
 
 #[test]
-fn what_one_rule_knows_of_a_target_is_kept_beside_a_rule_without_requests() {
+fn idle_rule_does_not_overwrite_state_of_shared_target() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let (other, node) = (RuleId::parse("other").unwrap(), NodeId::parse("fra1").unwrap());
     rules.insert(other.clone(), rules.values().next().unwrap().clone());
@@ -113,7 +113,7 @@ fn what_one_rule_knows_of_a_target_is_kept_beside_a_rule_without_requests() {
 }
 
 #[test]
-fn places_of_another_version_are_not_taken_for_targets() {
+fn ignores_target_stats_from_other_rule_version() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let node = NodeId::parse("fra1").unwrap();
     traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(1));
@@ -141,7 +141,7 @@ fn failing_behind_relays(nodes: &[&str]) -> (Rules, FleetTraffic) {
 }
 
 #[test]
-fn a_target_is_not_blamed_for_failures_from_a_region_that_reaches_no_relay() {
+fn target_is_not_blamed_when_relays_are_unreachable() {
     for (nodes, is_blamed) in [(&["fra1"][..], false), (&["fra1", "sin1"], true)] {
         let (rules, mut traffic) = failing_behind_relays(nodes);
         let rule = RuleId::parse("shop").unwrap();
@@ -155,7 +155,7 @@ fn a_target_is_not_blamed_for_failures_from_a_region_that_reaches_no_relay() {
 }
 
 #[test]
-fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
+fn suspects_lost_relay_when_old_nodes_blame_target() {
     let cases = [(&["fra1"][..], true, true), (&["fra1"], false, false), (&["sin2"], true, false)];
     for (nodes, is_relay_lost, is_suspected) in cases {
         let (rules, traffic) = failing_behind_relays(nodes);
@@ -175,7 +175,7 @@ fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
 }
 
 #[test]
-fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targets() {
+fn warns_when_standby_is_used_or_region_lacks_targets() {
     let rules = |from: &str, used: &str| {
         let mut rules = shop(&[1, 1]);
         let rule = Arc::make_mut(&mut rules.values_mut().next().unwrap().1);
@@ -213,7 +213,7 @@ fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targ
 }
 
 #[test]
-fn the_target_that_fails_requests_is_named_before_one_that_only_fails_its_check() {
+fn failing_target_is_listed_before_failed_health_check() {
     for (failing, unchecked) in [(0, 1), (1, 0)] {
         let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
         let mut summary = second(failing, 10, TargetCondition::Ejected);
@@ -233,7 +233,7 @@ fn the_target_that_fails_requests_is_named_before_one_that_only_fails_its_check(
 }
 
 #[test]
-fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
+fn problem_text_does_not_depend_on_busiest_rule() {
     for requests in [9, 11] {
         let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         let mut summary = second(0, 10, TargetCondition::Ejected);
@@ -251,7 +251,7 @@ fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
 }
 
 #[test]
-fn a_failed_handshake_names_passthrough_only_if_a_rule_has_it() {
+fn handshake_error_mentions_passthrough_only_when_configured() {
     for passes in [true, false] {
         let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         let filter = Passthrough {
@@ -274,7 +274,7 @@ fn a_failed_handshake_names_passthrough_only_if_a_rule_has_it() {
 }
 
 #[test]
-fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serves() {
+fn target_problem_includes_last_error() {
     for (failed, error, expected) in [
         (10, TargetError::Certificate, "8080 has a certificate that is expired"),
         (10, TargetError::ConnectTimeout, "8080 does not accept connections in time"),
@@ -299,7 +299,7 @@ fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serve
 }
 
 #[test]
-fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
+fn planned_downtime_is_not_an_error_while_other_targets_serve() {
     for (weights, is_announced, kind) in [
         ([1, 1], true, "target_out_of_service"),
         ([1, 1], false, "target_unreachable"),
@@ -319,7 +319,7 @@ fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
 }
 
 #[test]
-fn a_node_that_fails_at_a_healthy_target_is_not_believed_about_an_unused_one() {
+fn partitioned_node_cannot_mark_target_unreachable() {
     for (failing, state) in [(&[0, 1][..], "ejected"), (&[1], "unreachable")] {
         let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
         let mut cut_off = second(1, 10, TargetCondition::Ejected);
@@ -340,7 +340,7 @@ fn a_node_that_fails_at_a_healthy_target_is_not_believed_about_an_unused_one() {
 }
 
 #[test]
-fn dead_replicas_are_named_until_they_are_in_use_again() {
+fn reports_dead_replicas_until_they_recover() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let mut report = |fault| {
         let replicas = vec![([10, 2, 0, 1].into(), fault), ([10, 2, 0, 2].into(), None)];
@@ -362,7 +362,7 @@ fn dead_replicas_are_named_until_they_are_in_use_again() {
 }
 
 #[test]
-fn a_rule_stays_slow_over_a_restart_unless_it_has_recovered() {
+fn latency_baseline_of_slow_rule_survives_restart() {
     let (rules, mut before) = (shop(&[1]), FleetTraffic::default());
     respond_in(&mut before, 0..100, 20);
     respond_in(&mut before, 100..130, 3_000);
@@ -376,7 +376,7 @@ fn a_rule_stays_slow_over_a_restart_unless_it_has_recovered() {
 }
 
 #[test]
-fn a_node_that_needs_the_fallback_is_named_until_it_does_not() {
+fn reports_node_while_it_needs_relay_fallback() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     for is_taken in [true, false] {
         let fallbacks = Vec::from_iter(is_taken.then(|| address(8_080).to_string()));
@@ -404,7 +404,7 @@ fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64
 }
 
 #[test]
-fn a_slow_rule_is_one_problem_and_what_is_usual_does_not_creep() {
+fn latency_baseline_does_not_drift_during_slowdown() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     respond_in(&mut traffic, 0..300, 100);
     respond_in(&mut traffic, 300..2_000, 4_000);
@@ -417,7 +417,7 @@ fn a_slow_rule_is_one_problem_and_what_is_usual_does_not_creep() {
 }
 
 #[test]
-fn steady_traffic_that_ends_is_a_notice_and_a_short_visit_is_nothing() {
+fn reports_stopped_traffic_only_if_it_was_steady() {
     for (seconds, expected) in
         [(300, &["shop: the traffic of 10.0 requests/s has stopped"][..]), (30, &[])]
     {
@@ -428,7 +428,7 @@ fn steady_traffic_that_ends_is_a_notice_and_a_short_visit_is_nothing() {
 }
 
 #[test]
-fn the_failures_of_a_tcp_rule_are_connections_without_a_status() {
+fn tcp_rule_reports_failed_connections_without_status_code() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let tcp = Passthrough {
         answers_postgres: false,
@@ -447,7 +447,7 @@ fn the_failures_of_a_tcp_rule_are_connections_without_a_status() {
 }
 
 #[test]
-fn a_dead_target_is_urgent_if_it_is_the_last_one_and_its_host_is_in_service() {
+fn losing_last_target_is_urgent_outside_maintenance() {
     let mut summary = second(0, 0, TargetCondition::Down);
     summary.rules[0].targets[0].attempts = Attempts::default();
     let mut traffic = FleetTraffic::default();
@@ -483,7 +483,7 @@ fn a_dead_target_is_urgent_if_it_is_the_last_one_and_its_host_is_in_service() {
 }
 
 #[test]
-fn a_node_without_cpu_time_is_named_only_if_its_targets_seem_slow() {
+fn cpu_starved_node_is_reported_only_when_latency_rises() {
     for (lacks_cpu, later_ms, expected) in
         [(true, 150, Some("fra1 lacks")), (false, 150, Some("http://10.")), (true, 5, None)]
     {
@@ -526,7 +526,7 @@ fn of_shared_target(seconds: u64, report: impl Fn(&str, u64) -> Option<(u64, u64
 }
 
 #[test]
-fn a_quiet_rule_recovers_with_the_others_of_its_target() {
+fn quiet_rule_recovers_when_shared_target_recovers() {
     for (of_others, problems) in [(10, 0), (0, 1)] {
         let found = of_shared_target(80, |id, now| match id {
             "quiet" => [30, 55].contains(&now).then_some((10, 1)),
@@ -537,7 +537,7 @@ fn a_quiet_rule_recovers_with_the_others_of_its_target() {
 }
 
 #[test]
-fn a_shared_target_is_slow_only_if_it_is_for_most_of_its_rules() {
+fn shared_target_is_slow_only_if_most_rules_agree() {
     for (slow, problems) in [(&["quiet"][..], 0), (&["a", "b"], 1)] {
         let found = of_shared_target(90, |id, now| {
             Some((0, if now > 60 && slow.contains(&id) { 150 } else { 1 }))
@@ -547,7 +547,7 @@ fn a_shared_target_is_slow_only_if_it_is_for_most_of_its_rules() {
 }
 
 #[test]
-fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
+fn dead_node_is_urgent_unless_its_traffic_fails_over() {
     let [dead, other] = ["a", "b"].map(|name| NodeId::parse(name).unwrap());
     let summary = |answered| TrafficSummary {
         window: Duration::from_secs(1),
@@ -590,7 +590,7 @@ fn a_dead_node_is_urgent_unless_the_others_gain_about_its_requests() {
 }
 
 #[test]
-fn a_node_without_the_port_of_a_rule_does_not_vouch_for_its_target() {
+fn target_health_ignores_nodes_without_matching_port() {
     let mut rules = shop(&[1]);
     let (_, rule) = rules.values_mut().next().unwrap();
     Arc::make_mut(rule).ports = vec!["db".to_owned()];

@@ -19,7 +19,7 @@ fn names(followers: &Followers, now: Moment) -> Vec<String> {
 }
 
 #[test]
-fn parents_are_relays_that_cache_and_a_shared_address_is_one_parent() {
+fn cache_parents_are_caching_relays_with_unique_addresses() {
     let mut followers = Followers::default();
     connect(&mut followers, "fra1", "10.0.0.1:7600", true);
     connect(&mut followers, "fra2", "10.0.0.2:7600", false);
@@ -31,7 +31,7 @@ fn parents_are_relays_that_cache_and_a_shared_address_is_one_parent() {
 }
 
 #[test]
-fn a_region_has_sixteen_parents_which_change_only_after_a_drain_or_a_long_absence() {
+fn cache_parents_change_only_after_drain_or_long_outage() {
     let mut followers = Followers::default();
     let name = |number: usize| format!("sin{number:02}");
     let range = |numbers: std::ops::Range<usize>| numbers.map(name).collect::<Vec<_>>();
@@ -50,7 +50,7 @@ fn a_region_has_sixteen_parents_which_change_only_after_a_drain_or_a_long_absenc
 }
 
 #[test]
-fn a_parent_is_probed_only_while_it_is_used_awaited_or_out_of_service() {
+fn idle_healthy_cache_parent_is_not_probed() {
     let mut health = ParentHealth::new(0.0, s(0));
     assert!(!health.begin_probe(s(1_000)));
     health.requested(s(1_000));

@@ -9,7 +9,7 @@ use super::*;
 use crate::problems::assessment::presentation::shown;
 
 #[test]
-fn what_many_nodes_have_in_common_is_one_problem() {
+fn identical_node_problems_are_merged() {
     let mut followers = Followers::default();
     let why = "no such region".to_owned();
     let id = RuleId::parse("shop").unwrap();
@@ -47,7 +47,7 @@ fn what_many_nodes_have_in_common_is_one_problem() {
 }
 
 #[test]
-fn nine_silent_nodes_are_one_line_and_two_keep_their_own() {
+fn silent_nodes_are_grouped_only_when_there_are_many() {
     for (nodes, lines) in [(9, 1), (2, 2)] {
         let mut followers = Followers::default();
         for number in 0..nodes {

@@ -39,7 +39,7 @@ fn drained(region: &str) -> DrainedRegion {
 }
 
 #[test]
-fn regions_that_answer_503_are_named_with_their_cause() {
+fn reports_unready_regions_with_cause() {
     let mut traffic = FleetTraffic::default();
     for (node, cause) in [
         ("fra1", None),
@@ -65,7 +65,7 @@ fn regions_that_answer_503_are_named_with_their_cause() {
 }
 
 #[test]
-fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
+fn drain_notice_shows_remaining_request_rate() {
     for (answered, silent, expected) in [
         (0, "fra1", "no requests arrive any more"),
         (1, "fra1", "up to 1 request a second still arrives"),
@@ -91,7 +91,7 @@ fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
 }
 
 #[test]
-fn a_drain_that_cannot_move_all_clients_is_a_problem() {
+fn reports_drain_that_cannot_move_all_clients() {
     let kinds = |drains: &[&str], ready: &[ReadyRule], formats: [u32; 2]| -> Vec<&str> {
         let drains: Vec<DrainedRegion> = drains.iter().copied().map(drained).collect();
         let followers = fleet(&[("fra1", formats[0]), ("sin1", formats[1])]);
@@ -109,7 +109,7 @@ fn a_drain_that_cannot_move_all_clients_is_a_problem() {
 }
 
 #[test]
-fn a_named_rule_that_readiness_cannot_depend_on_is_a_warning() {
+fn warns_when_readiness_depends_on_unusable_rule() {
     let followers = fleet(&[("fra1", 5), ("sin1", 5)]);
     let warning = |ready_in: &[&str], shop: Option<(&[&str], bool)>| {
         let required = |_: &RuleId| {
@@ -127,7 +127,7 @@ fn a_named_rule_that_readiness_cannot_depend_on_is_a_warning() {
 }
 
 #[test]
-fn checks_that_access_keeps_refusing_are_a_warning() {
+fn warns_when_access_filter_blocks_readiness_checks() {
     // One request is refused in each of so many seconds, and `check` runs so much later.
     let warnings = |rule: &str, seconds: u64, later: u64| {
         let reason = RefusalReason { cause: RefusalCause::Access, by: Some(id("office")) };

@@ -46,7 +46,7 @@ fn lost_store() -> Commits {
 }
 
 #[test]
-fn a_lost_store_comes_back_from_a_node() {
+fn lost_store_is_recovered_from_node() {
     let fleet = history(&["1", "2", "3"]);
     let mut lost = lost_store();
     assert!(lost.saw(&node("n1"), fleet.ledger().signed()));
@@ -68,7 +68,7 @@ fn a_lost_store_comes_back_from_a_node() {
 }
 
 #[test]
-fn an_old_backup_that_took_writes_converges_with_the_fleet() {
+fn restored_backup_with_new_writes_converges_with_fleet() {
     let backup = history(&["1"]);
     let fleet = continued(backup.clone(), &["2", "3"]);
     let mut restored = backup;
@@ -93,7 +93,7 @@ fn an_old_backup_that_took_writes_converges_with_the_fleet() {
 }
 
 #[test]
-fn a_recovery_from_an_outdated_node_repairs_itself() {
+fn recovery_from_stale_node_is_repaired_by_later_merge() {
     let stale = history(&["1"]);
     let fleet = continued(stale.clone(), &["2", "3"]);
     let mut lost = lost_store();
@@ -110,7 +110,7 @@ fn a_recovery_from_an_outdated_node_repairs_itself() {
 }
 
 #[test]
-fn nothing_that_a_node_was_seen_with_is_given_up_without_consent() {
+fn recovery_with_data_loss_requires_confirmation() {
     let fleet = history(&["1", "2", "3"]);
     let stale = history(&["1", "2"]);
     let mut lost = lost_store();
@@ -135,7 +135,7 @@ fn nothing_that_a_node_was_seen_with_is_given_up_without_consent() {
 }
 
 #[test]
-fn a_new_fleet_is_begun_only_on_a_word() {
+fn recovery_starts_new_fleet_when_confirmed() {
     let mut lost = lost_store();
     let consent = Consent { new_fleet: true, loss: false };
     let own = lost.ledger().position();
@@ -144,7 +144,7 @@ fn a_new_fleet_is_begun_only_on_a_word() {
 }
 
 #[test]
-fn where_all_is_well_a_recovery_changes_nothing() {
+fn recovery_of_healthy_orchestrator_is_noop() {
     let mut well = history(&["1"]);
     let before = *well.ledger().signed();
     let recovered = well.recover(Vec::new(), Consent::default(), &key(), NOW).unwrap();
@@ -153,7 +153,7 @@ fn where_all_is_well_a_recovery_changes_nothing() {
 }
 
 #[test]
-fn a_fence_from_before_a_restart_ends_with_the_merge() {
+fn merge_lifts_fence_restored_after_restart() {
     let fleet = history(&["1", "2", "3"]);
     let own = history(&["1"]);
     let position = fleet.ledger().position();
@@ -165,7 +165,7 @@ fn a_fence_from_before_a_restart_ends_with_the_merge() {
 }
 
 #[test]
-fn two_orchestrators_with_one_key_do_not_merge_each_other_for_ever() {
+fn split_brain_orchestrators_do_not_merge_forever() {
     let shared = history(&["1"]);
     let (mut one, mut other) =
         (continued(shared.clone(), &["one"]), continued(shared, &["other", "o"]));
@@ -182,7 +182,7 @@ fn two_orchestrators_with_one_key_do_not_merge_each_other_for_ever() {
 }
 
 #[test]
-fn a_ledger_of_a_replaced_key_is_archived_and_never_merged() {
+fn ledger_signed_by_old_key_is_archived_not_merged() {
     let key = PrivateKey::from_seed([8; 32]);
     let genesis = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
     let mut old = Commits::new(genesis, key.public(), None);
@@ -202,7 +202,7 @@ fn a_ledger_of_a_replaced_key_is_archived_and_never_merged() {
 }
 
 #[test]
-fn a_foreign_or_altered_offer_is_refused() {
+fn recovery_rejects_foreign_or_tampered_ledger() {
     let fleet = history(&["1", "2"]);
     let (cluster, trust) = (fleet.ledger().head().cluster, fleet.trust());
     let mut altered = fleet.ledger().replacement();
@@ -214,7 +214,7 @@ fn a_foreign_or_altered_offer_is_refused() {
 }
 
 #[test]
-fn only_a_signed_head_beyond_or_beside_ours_is_news() {
+fn classifies_ledger_head_as_ahead_behind_or_forked() {
     let ours = history(&["1", "2"]);
     let judge = |signed| ours.judge(&signed);
     let ahead = *history(&["1", "2", "3"]).ledger().signed();

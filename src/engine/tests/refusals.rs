@@ -29,7 +29,7 @@ const ONE: Range<u32> = 0xc633_6401..0xc633_6402;
 const LOAD_BALANCER: Range<u32> = 0x0a00_0005..0x0a00_0006;
 
 /// One node with the rule `shop`, and the history of what refuses its requests.
-struct Bed {
+struct SimulatedNode {
     traffic: FleetTraffic,
     second: u64,
     cause: RefusalCause,
@@ -66,12 +66,12 @@ fn rule_for(host: &str) -> Option<Outline> {
     Some(Outline { hosts: vec![HostPattern::Exact(host.to_owned())], ..Outline::default() })
 }
 
-impl Bed {
-    fn new(cause: RefusalCause) -> Bed {
+impl SimulatedNode {
+    fn new(cause: RefusalCause) -> SimulatedNode {
         let subject = id(if cause == RefusalCause::NoRule { "shop" } else { "office" });
         let (traffic, versions) = (FleetTraffic::default(), Vec::new());
         let (others, auth_problems) = (Versions::new(), Vec::new());
-        Bed {
+        SimulatedNode {
             traffic,
             second: 10_000,
             cause,
@@ -85,11 +85,11 @@ impl Bed {
     }
 
     /// After five minutes with 100 served requests a second, a commit creates this.
-    fn after_commit(cause: RefusalCause, outline: Option<Outline>) -> Bed {
-        let mut bed = Bed::new(cause);
-        bed.run(300, 100, 0, MANY);
-        bed.commit(outline);
-        bed
+    fn after_commit(cause: RefusalCause, outline: Option<Outline>) -> SimulatedNode {
+        let mut node = SimulatedNode::new(cause);
+        node.run(300, 100, 0, MANY);
+        node.commit(outline);
+        node
     }
 
     fn now(&self) -> Moment {
@@ -192,13 +192,13 @@ impl Bed {
 }
 
 #[test]
-fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
-    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
-    let began = bed.now();
-    bed.run(2, 0, 100, MANY);
-    assert_eq!(bed.problem(), None, "two seconds of evidence are too few");
-    bed.run(3, 0, 100, MANY);
-    let problem = bed.problem().unwrap();
+fn lockout_by_new_site_is_reported_within_seconds() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
+    let began = node.now();
+    node.run(2, 0, 100, MANY);
+    assert_eq!(node.problem(), None, "two seconds of evidence are too few");
+    node.run(3, 0, 100, MANY);
+    let problem = node.problem().unwrap();
     assert_eq!(
         problem.line(),
         "site office refuses all requests for shop since revision 41 by anna: its access filter \
@@ -208,83 +208,83 @@ fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
     assert_eq!((problem.kind.as_str(), problem.severity), ("refusals_rose", Severity::Error));
     assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
     assert_eq!(problem.since, Some(began));
-    bed.commit(None);
-    assert_eq!(bed.problem(), None, "the undo ends it at once");
+    node.commit(None);
+    assert_eq!(node.problem(), None, "the undo ends it at once");
 }
 
 #[test]
-fn the_first_refusals_after_a_commit_do_not_count_as_earlier_ones() {
-    let mut bed = Bed::new(RefusalCause::Access);
-    bed.run(5, 100, 0, MANY);
-    bed.commit(access("office"));
-    bed.run(1, 70, 30, MANY);
-    bed.run(10, 0, 100, MANY);
-    let text = bed.problem().unwrap().text();
+fn refusals_after_commit_are_excluded_from_baseline() {
+    let mut node = SimulatedNode::new(RefusalCause::Access);
+    node.run(5, 100, 0, MANY);
+    node.commit(access("office"));
+    node.run(1, 70, 30, MANY);
+    node.run(10, 0, 100, MANY);
+    let text = node.problem().unwrap().text();
     assert!(text.contains("; 0 % were refused before"), "{text}");
 }
 
 #[test]
-fn a_rise_is_an_error_then_a_warning_and_then_a_notice() {
-    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
+fn lockout_severity_decreases_over_time() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
     for (seconds, severity) in [
         (1_799, Severity::Error),
         (1, Severity::Warning),
         (1_799, Severity::Warning),
         (1, Severity::Notice),
     ] {
-        bed.run(seconds, 0, 100, MANY);
-        assert_eq!(bed.severity(), Some(severity), "at {}", bed.second);
+        node.run(seconds, 0, 100, MANY);
+        assert_eq!(node.severity(), Some(severity), "at {}", node.second);
     }
-    bed.second += 17;
-    assert!(bed.problem().is_some());
-    bed.second += 1;
-    assert_eq!(bed.problem(), None, "the clients have stopped coming");
+    node.second += 17;
+    assert!(node.problem().is_some());
+    node.second += 1;
+    assert_eq!(node.problem(), None, "the clients have stopped coming");
 }
 
 #[test]
-fn a_few_percent_of_refusals_are_no_error() {
+fn low_refusal_rate_is_not_an_error() {
     for (refused, is_error) in [(3, false), (15, true)] {
-        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
-        bed.run(60, 100 - refused, refused, MANY);
-        assert_eq!(bed.is_error(), is_error, "{refused}");
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
+        node.run(60, 100 - refused, refused, MANY);
+        assert_eq!(node.is_error(), is_error, "{refused}");
     }
 }
 
 #[test]
-fn refusals_that_take_nothing_from_the_served_requests_are_no_error() {
+fn refusing_extra_traffic_is_not_an_error() {
     for clients in [MANY, FEW, LOAD_BALANCER] {
-        let mut bed = Bed::after_commit(RefusalCause::Access, access("deny /.git"));
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("deny /.git"));
         for _ in 0..60 {
-            bed.run(1, 95, 5_000, clients.clone());
-            assert!(!bed.is_error(), "{:?}", bed.problem());
+            node.run(1, 95, 5_000, clients.clone());
+            assert!(!node.is_error(), "{:?}", node.problem());
         }
     }
 }
 
 #[test]
-fn banning_a_few_busy_clients_is_no_problem_but_refusing_the_only_ones_is() {
+fn banning_clients_is_an_error_only_if_few_remain() {
     for (served, is_error) in [(20, false), (5, true)] {
-        let mut bed = Bed::after_commit(RefusalCause::Access, access("deny them"));
-        bed.run(60, served, 100 - served, FEW);
-        assert_eq!(bed.is_error(), is_error, "{served}");
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("deny them"));
+        node.run(60, served, 100 - served, FEW);
+        assert_eq!(node.is_error(), is_error, "{served}");
     }
 }
 
 #[test]
-fn refusals_that_begin_long_after_a_commit_are_not_blamed_on_it() {
+fn refusals_long_after_commit_are_not_blamed_on_it() {
     for (delay, is_staged, is_blamed) in
         [(10, false, true), (11, false, false), (60, false, false), (900, true, true)]
     {
-        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
-        bed.versions[0].1.is_staged = is_staged;
-        bed.run(delay, 100, 0, MANY);
-        bed.run(20, 0, 100, MANY);
-        assert_eq!(bed.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
+        node.versions[0].1.is_staged = is_staged;
+        node.run(delay, 100, 0, MANY);
+        node.run(20, 0, 100, MANY);
+        assert_eq!(node.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
     }
 }
 
 #[test]
-fn without_earlier_traffic_the_clients_decide() {
+fn lockout_without_baseline_is_judged_by_client_addresses() {
     let new_rule = access("office").map(|site| Outline { is_site: false, ..site });
     let hosts = vec![HostPattern::Exact("shop".to_owned())];
     let site_of_one_host = access("office").map(|site| Outline { hosts, ..site });
@@ -298,51 +298,51 @@ fn without_earlier_traffic_the_clients_decide() {
         (new_rule.clone(), 0, LOAD_BALANCER, false),
         (new_rule, 0, MANY, false),
     ] {
-        let mut bed = Bed::new(RefusalCause::Access);
-        bed.commit(outline);
-        bed.second += 600;
-        bed.run(10, served, 100 - served, clients.clone());
-        assert_eq!(bed.is_error(), is_error, "{served} served, {clients:?}");
+        let mut node = SimulatedNode::new(RefusalCause::Access);
+        node.commit(outline);
+        node.second += 600;
+        node.run(10, served, 100 - served, clients.clone());
+        assert_eq!(node.is_error(), is_error, "{served} served, {clients:?}");
     }
 }
 
 #[test]
-fn a_restarted_orchestrator_finds_the_commit_again() {
-    let mut bed = Bed::after_commit(RefusalCause::Access, access("everybody"));
-    bed.run(100, 100, 0, MANY);
-    bed.commit(access("office"));
-    bed.run(100, 0, 100, MANY);
-    bed.traffic = FleetTraffic::default();
-    bed.run(3, 0, 100, LOAD_BALANCER);
-    assert_eq!(bed.command(), "tradewind rule rollback office --to 1");
+fn finds_commit_behind_lockout_after_orchestrator_restart() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("everybody"));
+    node.run(100, 100, 0, MANY);
+    node.commit(access("office"));
+    node.run(100, 0, 100, MANY);
+    node.traffic = FleetTraffic::default();
+    node.run(3, 0, 100, LOAD_BALANCER);
+    assert_eq!(node.command(), "tradewind rule rollback office --to 1");
 }
 
 #[test]
-fn a_commit_from_before_the_start_is_only_blamed_if_it_is_recent_and_nobody_was_served() {
+fn commit_before_startup_is_blamed_only_for_recent_total_lockout() {
     for (age, served, is_error) in [(290, 0, true), (291, 0, false), (60, 100, false)] {
-        let mut bed = Bed { second: 0, ..Bed::new(RefusalCause::Access) };
-        bed.commit(access("office")).age = Duration::from_secs(age);
-        bed.run(4, served, 100 - served, LOAD_BALANCER);
-        bed.run(6, 0, 100, LOAD_BALANCER);
-        assert_eq!(bed.is_error(), is_error, "{age} s old, {served} served");
+        let mut node = SimulatedNode { second: 0, ..SimulatedNode::new(RefusalCause::Access) };
+        node.commit(access("office")).age = Duration::from_secs(age);
+        node.run(4, served, 100 - served, LOAD_BALANCER);
+        node.run(6, 0, 100, LOAD_BALANCER);
+        assert_eq!(node.is_error(), is_error, "{age} s old, {served} served");
     }
 }
 
 #[test]
-fn a_finished_rollout_is_cleared_by_the_requests_that_were_served_after_it() {
+fn finished_rollout_is_not_blamed_after_serving_requests() {
     for (delay, is_blamed) in [(0, true), (60, false)] {
-        let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
-        bed.versions[0].1.is_staged = true;
-        bed.run(60, 100, 0, MANY);
-        bed.commit(access("office"));
-        bed.run(delay, 100, 0, MANY);
-        bed.run(20, 0, 100, MANY);
-        assert_eq!(bed.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
+        node.versions[0].1.is_staged = true;
+        node.run(60, 100, 0, MANY);
+        node.commit(access("office"));
+        node.run(delay, 100, 0, MANY);
+        node.run(20, 0, 100, MANY);
+        assert_eq!(node.problem().unwrap().revision.is_some(), is_blamed, "{delay}");
     }
 }
 
 #[test]
-fn a_version_of_a_site_for_other_hosts_is_not_blamed() {
+fn site_version_for_other_hosts_is_not_blamed() {
     let on = |host: &str| {
         let hosts = vec![HostPattern::Exact(host.to_owned())];
         access("office").map(|site| Outline { hosts, ..site })
@@ -351,47 +351,48 @@ fn a_version_of_a_site_for_other_hosts_is_not_blamed() {
         (rule_for("shop"), "tradewind rule rollback office --to 1"),
         (Some(Outline::default()), "tradewind rule delete office"),
     ] {
-        let mut bed = Bed::after_commit(RefusalCause::Access, on("wiki"));
-        let shop = PastVersion { outline: rule, ..bed.commit(on("shop")).clone() };
-        bed.others.insert(id("shop"), vec![shop]);
-        bed.run(10, 0, 100, MANY);
-        assert_eq!(bed.command(), command);
+        let mut node = SimulatedNode::after_commit(RefusalCause::Access, on("wiki"));
+        let shop = PastVersion { outline: rule, ..node.commit(on("shop")).clone() };
+        node.others.insert(id("shop"), vec![shop]);
+        node.run(10, 0, 100, MANY);
+        assert_eq!(node.command(), command);
     }
 }
 
 #[test]
-fn a_new_rule_that_refuses_its_own_requests_is_corrected_and_not_deleted() {
-    let mut bed = Bed { subject: id("shop"), ..Bed::new(RefusalCause::Authentication) };
+fn suggests_fixing_new_rule_that_refuses_all_requests() {
+    let mut node =
+        SimulatedNode { subject: id("shop"), ..SimulatedNode::new(RefusalCause::Authentication) };
     let rule = site(ProtectionKind::Authentication, "anna");
-    bed.commit(rule.map(|site| Outline { is_site: false, ..site }));
-    bed.run(10, 0, 100, MANY);
-    let text = bed.problem().unwrap().text();
+    node.commit(rule.map(|site| Outline { is_site: false, ..site }));
+    node.run(10, 0, 100, MANY);
+    let text = node.problem().unwrap().text();
     assert!(text.starts_with("rule shop refuses all of its requests since revision 41"), "{text}");
-    assert_eq!(bed.command(), "tradewind get shop");
+    assert_eq!(node.command(), "tradewind get shop");
 }
 
 #[test]
-fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
+fn sudden_auth_failures_are_reported_without_config_change() {
     let keys = site(ProtectionKind::Authentication, "issuer");
-    let mut bed = Bed::after_commit(RefusalCause::Authentication, keys);
-    bed.run(60, 100, 0, MANY);
-    let began = bed.now();
-    bed.run(20, 0, 100, MANY);
-    let problem = bed.problem().unwrap();
+    let mut node = SimulatedNode::after_commit(RefusalCause::Authentication, keys);
+    node.run(60, 100, 0, MANY);
+    let began = node.now();
+    node.run(20, 0, 100, MANY);
+    let problem = node.problem().unwrap();
     assert_eq!((problem.kind.as_str(), problem.severity), ("credentials_refused", Severity::Error));
     assert_eq!((problem.revision, problem.since), (None, Some(began)));
     assert!(problem.next.contains("`auth_failure`"), "{}", problem.next);
 
     for (rule, is_named) in [("blog", false), ("office", true)] {
-        bed.auth_problems = vec![AuthProblem {
+        node.auth_problems = vec![AuthProblem {
             fault: AuthFault::StaleKeys,
             source: "https://id.example/keys".to_owned(),
             cause: "connection refused".to_owned(),
             rule: id(rule),
             failing_rules: Vec::new(),
         }];
-        bed.run(1, 0, 100, MANY);
-        let problem = bed.problem().unwrap();
+        node.run(1, 0, 100, MANY);
+        let problem = node.problem().unwrap();
         assert_eq!(
             problem.text().contains("https://id.example/keys"),
             is_named,
@@ -403,37 +404,37 @@ fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
 }
 
 #[test]
-fn the_reason_for_which_authentication_refuses_is_named() {
+fn auth_lockout_report_includes_failure_reason() {
     for clients in [MANY, FEW] {
-        let mut bed = Bed::new(RefusalCause::Authentication);
-        bed.run(300, 100, 0, clients.clone());
-        bed.auth_failure = Some("certificate_expired");
-        bed.run(20, 0, 100, clients);
-        let text = bed.problem().unwrap().text();
+        let mut node = SimulatedNode::new(RefusalCause::Authentication);
+        node.run(300, 100, 0, clients.clone());
+        node.auth_failure = Some("certificate_expired");
+        node.run(20, 0, 100, clients);
+        let text = node.problem().unwrap().text();
         assert!(text.ends_with("credentials (auth_failure certificate_expired)"), "{text}");
     }
 }
 
 #[test]
-fn wrong_credentials_are_no_error_unless_clients_that_were_served_are_lost() {
+fn password_guessing_is_not_reported_as_lockout() {
     for (before, served, clients) in [(0, 0, MANY), (100, 100, MANY), (100, 0, FEW)] {
-        let mut bed = Bed::new(RefusalCause::Authentication);
-        bed.run(60, before, 0, MANY);
-        bed.run(20, served, 5_000, clients);
-        assert!(!bed.is_error(), "{:?}", bed.problem());
+        let mut node = SimulatedNode::new(RefusalCause::Authentication);
+        node.run(60, before, 0, MANY);
+        node.run(20, served, 5_000, clients);
+        assert!(!node.is_error(), "{:?}", node.problem());
     }
 }
 
 #[test]
-fn a_change_of_the_auth_service_is_blamed() {
+fn lockout_is_blamed_on_auth_service_change() {
     for (service, command) in [("login", Some("tradewind rule rollback login --to 1")), ("x", None)]
     {
-        let mut bed = Bed::new(RefusalCause::Authentication);
+        let mut node = SimulatedNode::new(RefusalCause::Authentication);
         let protected = site(ProtectionKind::Authentication, "login");
         let protected = protected.map(|site| Outline { auth_rules: vec![id("login")], ..site });
-        let first = bed.commit(protected).clone();
-        bed.run(300, 100, 0, MANY);
-        bed.run(10, 0, 100, MANY);
+        let first = node.commit(protected).clone();
+        node.run(300, 100, 0, MANY);
+        node.run(10, 0, 100, MANY);
         let old =
             PastVersion { outline: rule_for("login"), age: Duration::from_secs(310), ..first };
         let new = PastVersion {
@@ -443,20 +444,20 @@ fn a_change_of_the_auth_service_is_blamed() {
             is_first: false,
             ..old.clone()
         };
-        bed.others.insert(id(service), vec![new, old]);
-        let problem = bed.problem().unwrap();
+        node.others.insert(id(service), vec![new, old]);
+        let problem = node.problem().unwrap();
         assert_eq!(problem.command.as_deref(), command);
         assert_eq!(problem.revision, command.map(|_| Revision(61)));
     }
 }
 
 #[test]
-fn a_commit_of_sync_is_corrected_at_its_source() {
-    let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
-    bed.run(30, 100, 0, MANY);
-    bed.commit(None).sync_source = Some("the Docker daemon of vm".to_owned());
-    bed.run(10, 0, 100, MANY);
-    let problem = bed.problem().unwrap();
+fn lockout_caused_by_sync_points_to_its_source() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::NoRule, rule_for("shop"));
+    node.run(30, 100, 0, MANY);
+    node.commit(None).sync_source = Some("the Docker daemon of vm".to_owned());
+    node.run(10, 0, 100, MANY);
+    let problem = node.problem().unwrap();
     let end = "since revision 42 by the sync with the Docker daemon of vm, which deleted it";
     assert!(problem.text().ends_with(end), "{}", problem.text());
     assert!(problem.next.contains("its container is running"), "{}", problem.next);
@@ -464,75 +465,75 @@ fn a_commit_of_sync_is_corrected_at_its_source() {
 }
 
 #[test]
-fn one_request_a_minute_is_enough() {
-    let mut bed = Bed::new(RefusalCause::Access);
-    bed.run_quietly(30, false);
-    bed.commit(access("office"));
-    bed.run_quietly(4, true);
-    assert_eq!(bed.problem(), None);
+fn detects_lockout_at_one_request_per_minute() {
+    let mut node = SimulatedNode::new(RefusalCause::Access);
+    node.run_quietly(30, false);
+    node.commit(access("office"));
+    node.run_quietly(4, true);
+    assert_eq!(node.problem(), None);
     for _ in 0..20 {
-        bed.run_quietly(1, true);
-        assert!(bed.is_error(), "at {}", bed.second);
+        node.run_quietly(1, true);
+        assert!(node.is_error(), "at {}", node.second);
     }
-    bed.second += 58;
-    assert!(bed.is_error(), "also between two requests");
+    node.second += 58;
+    assert!(node.is_error(), "also between two requests");
 }
 
 #[test]
-fn a_lockout_in_the_first_second_of_a_rule_is_found_however_that_second_is_divided() {
+fn detects_lockout_in_first_second_of_traffic() {
     for refused in [5, 10, 20] {
-        let mut bed = Bed::new(RefusalCause::Access);
-        bed.commit(access("office"));
-        bed.run(1, 10, refused, LOAD_BALANCER);
-        bed.run(20, 0, 50, LOAD_BALANCER);
-        assert_eq!(bed.severity(), Some(Severity::Error), "10 served and {refused} refused");
+        let mut node = SimulatedNode::new(RefusalCause::Access);
+        node.commit(access("office"));
+        node.run(1, 10, refused, LOAD_BALANCER);
+        node.run(20, 0, 50, LOAD_BALANCER);
+        assert_eq!(node.severity(), Some(Severity::Error), "10 served and {refused} refused");
     }
 }
 
 #[test]
-fn a_scanner_on_a_quiet_rule_is_not_taken_for_its_clients() {
-    let mut bed = Bed::new(RefusalCause::Access);
-    bed.run_quietly(30, false);
-    bed.commit(access("deny /.git"));
+fn scanner_on_quiet_rule_is_not_reported_as_lockout() {
+    let mut node = SimulatedNode::new(RefusalCause::Access);
+    node.run_quietly(30, false);
+    node.commit(access("deny /.git"));
     for _ in 0..90 {
-        bed.run(1, 0, 10, FEW);
-        assert_eq!(bed.problem(), None);
+        node.run(1, 0, 10, FEW);
+        assert_eq!(node.problem(), None);
     }
 }
 
 #[test]
-fn neither_an_unrelated_edit_nor_a_failed_repair_gets_the_blame() {
-    let mut bed = Bed::after_commit(RefusalCause::Access, access("everybody"));
-    bed.run(30, 100, 0, MANY);
-    bed.commit(access("office"));
-    bed.run(30, 0, 100, MANY);
-    bed.commit(access("office"));
-    assert_eq!(bed.problem().unwrap().revision, Some(Revision(42)));
-    bed.commit(access("another office"));
+fn later_edits_are_not_blamed_for_existing_lockout() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("everybody"));
+    node.run(30, 100, 0, MANY);
+    node.commit(access("office"));
+    node.run(30, 0, 100, MANY);
+    node.commit(access("office"));
+    assert_eq!(node.problem().unwrap().revision, Some(Revision(42)));
+    node.commit(access("another office"));
     for seconds in [10, 600] {
-        bed.run(seconds, 0, 100, MANY);
-        let problem = bed.problem().unwrap();
+        node.run(seconds, 0, 100, MANY);
+        let problem = node.problem().unwrap();
         assert_eq!(problem.revision, Some(Revision(42)));
         assert!(problem.next.ends_with("the later ones: tradewind rule rollback office --to 1"));
     }
-    bed.commit(access("everybody"));
-    bed.run(30, 30, 70, MANY);
+    node.commit(access("everybody"));
+    node.run(30, 30, 70, MANY);
     assert_eq!(
-        bed.problem().unwrap().revision,
+        node.problem().unwrap().revision,
         None,
         "a change that was undone is not blamed again"
     );
 }
 
 #[test]
-fn an_unrelated_edit_of_an_old_site_is_not_blamed() {
-    let mut bed = Bed::new(RefusalCause::Access);
-    bed.commit(access("office"));
-    bed.second += 3_600;
-    bed.run(100, 100, 0, MANY);
-    bed.commit(access("office"));
-    bed.run(20, 0, 100, MANY);
-    let problem = bed.problem().unwrap();
+fn unrelated_edit_of_old_site_is_not_blamed() {
+    let mut node = SimulatedNode::new(RefusalCause::Access);
+    node.commit(access("office"));
+    node.second += 3_600;
+    node.run(100, 100, 0, MANY);
+    node.commit(access("office"));
+    node.run(20, 0, 100, MANY);
+    let problem = node.problem().unwrap();
     assert_eq!(
         (problem.kind.as_str(), problem.severity, problem.revision),
         ("refusals_rose", Severity::Error, None)
@@ -540,60 +541,60 @@ fn an_unrelated_edit_of_an_old_site_is_not_blamed() {
 }
 
 #[test]
-fn a_new_password_is_a_problem_until_clients_sign_in() {
+fn new_password_is_reported_until_clients_sign_in() {
     let password = site(ProtectionKind::Authentication, "anna");
-    let mut bed = Bed::after_commit(RefusalCause::NoCredentials, password.clone());
-    bed.run(10, 19, 81, MANY);
-    assert!(bed.is_error());
-    bed.run(5, 21, 79, MANY);
-    assert_eq!(bed.problem(), None);
+    let mut node = SimulatedNode::after_commit(RefusalCause::NoCredentials, password.clone());
+    node.run(10, 19, 81, MANY);
+    assert!(node.is_error());
+    node.run(5, 21, 79, MANY);
+    assert_eq!(node.problem(), None);
 
-    let mut bed = Bed::new(RefusalCause::NoCredentials);
-    bed.commit(password);
-    bed.run(60, 0, 1, LOAD_BALANCER);
-    assert_eq!(bed.problem(), None, "nobody was served before");
+    let mut node = SimulatedNode::new(RefusalCause::NoCredentials);
+    node.commit(password);
+    node.run(60, 0, 1, LOAD_BALANCER);
+    assert_eq!(node.problem(), None, "nobody was served before");
 }
 
 #[test]
-fn a_deleted_or_moved_rule_is_brought_back() {
+fn suggests_rollback_when_rule_change_causes_404s() {
     for (outline, what) in [(None, "deleted it"), (rule_for("shpo"), "changed what it matches")] {
-        let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
-        bed.run(30, 100, 0, MANY);
-        bed.commit(outline);
-        bed.run(10, 0, 100, MANY);
+        let mut node = SimulatedNode::after_commit(RefusalCause::NoRule, rule_for("shop"));
+        node.run(30, 100, 0, MANY);
+        node.commit(outline);
+        node.run(10, 0, 100, MANY);
         let text = "all requests for shop get 404 (no rule matches) since revision 42 by anna";
-        assert_eq!(bed.problem().unwrap().text(), format!("{text}, which {what}"));
-        assert_eq!(bed.command(), "tradewind rule rollback shop --to 1");
+        assert_eq!(node.problem().unwrap().text(), format!("{text}, which {what}"));
+        assert_eq!(node.command(), "tradewind rule rollback shop --to 1");
     }
 }
 
 #[test]
-fn a_repair_is_not_blamed_if_the_next_fault_comes_before_any_request() {
-    let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
-    bed.run(30, 100, 0, MANY);
-    bed.commit(rule_for("shpo"));
-    bed.run(5, 0, 100, MANY);
-    bed.commit(rule_for("shop"));
-    bed.commit(None);
-    bed.run(10, 0, 100, MANY);
-    assert_eq!(bed.command(), "tradewind rule rollback shop --to 3");
+fn rollback_advice_targets_latest_working_version() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::NoRule, rule_for("shop"));
+    node.run(30, 100, 0, MANY);
+    node.commit(rule_for("shpo"));
+    node.run(5, 0, 100, MANY);
+    node.commit(rule_for("shop"));
+    node.commit(None);
+    node.run(10, 0, 100, MANY);
+    assert_eq!(node.command(), "tradewind rule rollback shop --to 3");
 }
 
 #[test]
-fn a_rollout_is_aborted_and_moved_protection_is_undone_as_a_whole() {
-    let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
-    bed.run(10, 0, 100, MANY);
-    bed.versions[0].1.has_moved_protection = true;
-    assert_eq!(bed.command(), "tradewind rollback 41 --yes");
-    bed.versions[0].1.is_staged = true;
-    assert_eq!(bed.command(), "tradewind rollout abort office");
-    bed.commit(access("office"));
-    let next = bed.problem().unwrap().next;
+fn undo_advice_covers_rollouts_and_moved_protection() {
+    let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
+    node.run(10, 0, 100, MANY);
+    node.versions[0].1.has_moved_protection = true;
+    assert_eq!(node.command(), "tradewind rollback 41 --yes");
+    node.versions[0].1.is_staged = true;
+    assert_eq!(node.command(), "tradewind rollout abort office");
+    node.commit(access("office"));
+    let next = node.problem().unwrap().next;
     assert!(next.ends_with("undo this change: tradewind rule delete office"), "{next}");
 }
 
 #[test]
-fn a_limit_is_judged_by_the_share_of_the_clients_that_it_refuses() {
+fn rate_limit_severity_depends_on_share_of_clients_refused() {
     let others = 0xc000_0200..0xc000_0600;
     for (refused, admitted, severity) in [
         (MANY, FEW, Some(Severity::Error)),
@@ -603,37 +604,43 @@ fn a_limit_is_judged_by_the_share_of_the_clients_that_it_refuses() {
         (LOAD_BALANCER, others, None),
         (LOAD_BALANCER, 0..0, Some(Severity::Warning)),
     ] {
-        let mut bed = Bed { admitted: admitted.clone(), ..Bed::new(RefusalCause::RateLimit) };
-        bed.run(60, 10, 1_000, refused.clone());
-        assert_eq!(bed.severity(), severity, "{refused:?} of {admitted:?}");
+        let mut node = SimulatedNode {
+            admitted: admitted.clone(),
+            ..SimulatedNode::new(RefusalCause::RateLimit)
+        };
+        node.run(60, 10, 1_000, refused.clone());
+        assert_eq!(node.severity(), severity, "{refused:?} of {admitted:?}");
     }
 }
 
 #[test]
-fn a_limit_that_sees_one_address_names_it() {
-    let mut bed = Bed::new(RefusalCause::RateLimit);
-    bed.run(10, 5, 95, LOAD_BALANCER);
-    let problem = bed.problem().unwrap();
+fn suggests_trusted_proxies_when_all_clients_share_one_address() {
+    let mut node = SimulatedNode::new(RefusalCause::RateLimit);
+    node.run(10, 5, 95, LOAD_BALANCER);
+    let problem = node.problem().unwrap();
     assert_eq!(
         problem.text(),
         "the rate limit of office refuses every client address, and 95 % of the requests for shop; \
          all clients are counted as 10.0.0.5"
     );
     assert!(problem.next.contains("`--trusted-proxies 10.0.0.5`"), "{}", problem.next);
-    assert_eq!(bed.command(), "tradewind get office");
+    assert_eq!(node.command(), "tradewind get office");
 }
 
 #[test]
-fn a_new_limit_is_blamed_unless_it_only_stops_an_abusive_client() {
+fn new_rate_limit_is_blamed_unless_it_only_blocks_abuser() {
     let limit = site(ProtectionKind::RateLimit, "5/s");
-    let mut bed = Bed::after_commit(RefusalCause::RateLimit, limit.clone());
-    bed.run(10, 10, 90, MANY);
-    assert_eq!(bed.command(), "tradewind rule delete office");
-    bed.run(1_800, 10, 90, MANY);
-    let problem = bed.problem().unwrap();
+    let mut node = SimulatedNode::after_commit(RefusalCause::RateLimit, limit.clone());
+    node.run(10, 10, 90, MANY);
+    assert_eq!(node.command(), "tradewind rule delete office");
+    node.run(1_800, 10, 90, MANY);
+    let problem = node.problem().unwrap();
     assert_eq!((problem.kind.as_str(), problem.severity), ("limit_refuses_most", Severity::Error));
 
-    let mut bed = Bed { admitted: MANY, ..Bed::after_commit(RefusalCause::RateLimit, limit) };
-    bed.run(10, 10, 90, ONE);
-    assert_eq!(bed.problem(), None);
+    let mut node = SimulatedNode {
+        admitted: MANY,
+        ..SimulatedNode::after_commit(RefusalCause::RateLimit, limit)
+    };
+    node.run(10, 10, 90, ONE);
+    assert_eq!(node.problem(), None);
 }

@@ -103,7 +103,7 @@ fn listed(numbers: Range<u16>) -> RelayList {
 }
 
 #[test]
-fn a_relay_that_works_outlives_a_list_without_it() {
+fn unlisted_relay_is_kept_while_it_works() {
     let mut node = Node::knowing(1..3);
     node.list(RelayList::default());
     node.stop(2);
@@ -116,7 +116,7 @@ fn a_relay_that_works_outlives_a_list_without_it() {
 }
 
 #[test]
-fn an_unreachable_relay_is_kept_while_it_is_listed_or_no_orchestrator_has_spoken() {
+fn unreachable_relay_is_kept_until_orchestrator_unlists_it() {
     let (mut with_list, mut restored) = (Node::new(0..0), Node::new(0..0));
     with_list.list(listed(1..2));
     restored.directory.restore(vec![relay(1)], restored.now);
@@ -131,7 +131,7 @@ fn an_unreachable_relay_is_kept_while_it_is_listed_or_no_orchestrator_has_spoken
 }
 
 #[test]
-fn a_forgotten_relay_goes_although_it_works_and_neighbours_do_not_bring_it_back() {
+fn gossip_does_not_restore_removed_relay() {
     let mut node = Node::knowing(1..3);
     node.list(RelayList { removed: vec![relay(2).node], ..listed(1..2) });
     assert_eq!(node.states(), [(1, Serving)]);
@@ -146,7 +146,7 @@ fn a_forgotten_relay_goes_although_it_works_and_neighbours_do_not_bring_it_back(
 }
 
 #[test]
-fn a_revoked_relay_goes_without_a_list() {
+fn revoked_relay_is_dropped_without_list_update() {
     let mut node = Node::knowing(1..4);
     node.list(listed(1..3));
     node.directory.apply_revocations(|name| *name != relay(1).node, node.now);
@@ -158,7 +158,7 @@ fn a_revoked_relay_goes_without_a_list() {
 }
 
 #[test]
-fn a_hint_is_used_stored_and_passed_on_only_after_a_probe() {
+fn gossiped_relay_is_used_only_after_successful_probe() {
     let mut node = Node::new(1..2);
     node.hint(1..3);
     assert!(node.states().is_empty());
@@ -174,7 +174,7 @@ fn a_hint_is_used_stored_and_passed_on_only_after_a_probe() {
 }
 
 #[test]
-fn hints_are_bounded_and_wrong_ones_displace_nothing() {
+fn bogus_relay_hints_do_not_evict_known_relays() {
     let mut node = Node::knowing(1..9);
     node.hint(100..200);
     node.pass(1);
@@ -194,7 +194,7 @@ fn hints_are_bounded_and_wrong_ones_displace_nothing() {
 }
 
 #[test]
-fn dead_relays_do_not_displace_one_that_works() {
+fn dead_relays_do_not_evict_working_relay() {
     let mut node = Node::knowing(50..51);
     for generation in 0..3 {
         node.list(listed(generation * 8..generation * 8 + 8));
@@ -214,7 +214,7 @@ fn dead_relays_do_not_displace_one_that_works() {
 }
 
 #[test]
-fn listed_relays_that_work_replace_the_earlier_ones() {
+fn newly_listed_relays_replace_old_ones() {
     let mut node = Node::knowing(1..9);
     (11..19).for_each(|number| node.start(number, Some(false)));
     node.list(listed(11..19));
@@ -223,7 +223,7 @@ fn listed_relays_that_work_replace_the_earlier_ones() {
 }
 
 #[test]
-fn a_relay_that_has_moved_is_known_once() {
+fn moved_relay_replaces_its_old_address() {
     let mut node = Node::knowing(1..2);
     let moved = RelayNode { address: id(2).address, ..relay(1) };
     node.list(RelayList { relays: vec![moved], ..RelayList::default() });
@@ -236,7 +236,7 @@ fn a_relay_that_has_moved_is_known_once() {
 }
 
 #[test]
-fn a_named_relay_stays_and_is_not_stored() {
+fn configured_relay_is_never_removed_or_persisted() {
     let mut node = Node::new(1..2);
     node.directory.add_named("sin".to_owned(), id(1).address, node.now);
     assert_eq!(node.directory.for_traffic()[0].name, "192.0.2.1:1");
@@ -250,7 +250,7 @@ fn a_named_relay_stays_and_is_not_stored() {
 }
 
 #[test]
-fn relays_of_the_own_region_are_only_passed_on() {
+fn relays_in_own_region_are_advertised_but_not_used() {
     let mut node = Node::new(1..3);
     node.directory = RelayDirectory::new(relay(2).node, "sin".to_owned(), 7);
     node.directory.set_own_address(id(2).address);
@@ -261,7 +261,7 @@ fn relays_of_the_own_region_are_only_passed_on() {
 }
 
 #[test]
-fn only_a_probe_brings_a_failed_relay_back() {
+fn failed_relay_returns_only_after_successful_probe() {
     let mut node = Node::knowing(1..3);
     node.in_use = Some(2);
     node.stop(1);
@@ -278,7 +278,7 @@ fn only_a_probe_brings_a_failed_relay_back() {
 }
 
 #[test]
-fn a_region_in_use_without_a_relay_in_service_is_probed_every_two_seconds() {
+fn probes_every_two_seconds_when_region_has_no_usable_relay() {
     let mut node = Node::knowing(1..3);
     node.in_use = Some(2);
     node.stop(1);
@@ -292,7 +292,7 @@ fn a_region_in_use_without_a_relay_in_service_is_probed_every_two_seconds() {
 }
 
 #[test]
-fn a_relay_that_answers_probes_but_fails_requests_is_tried_less_and_less_often() {
+fn backs_off_from_relay_that_passes_only_probes() {
     let mut node = Node::knowing(1..3);
     let mut failures = 0;
     for _ in 0..600 {
@@ -310,7 +310,7 @@ fn a_relay_that_answers_probes_but_fails_requests_is_tried_less_and_less_often()
 }
 
 #[test]
-fn only_relays_in_use_are_probed_often() {
+fn only_active_relays_are_probed_frequently() {
     let mut node = Node::knowing(1..9);
     node.pass(600);
     assert!((8 * 9..=8 * 14).contains(&node.probes), "{}", node.probes);
@@ -326,7 +326,7 @@ fn only_relays_in_use_are_probed_often() {
 }
 
 #[test]
-fn the_latest_news_about_draining_applies() {
+fn relay_drain_state_follows_latest_update() {
     let draining = || RelayList { draining: vec![relay(1).node, relay(2).node], ..listed(1..3) };
     let mut node = Node::knowing(1..3);
     // A relay of an earlier release, whose answers do not say.

@@ -86,7 +86,7 @@ fn assert_one(lines: &[String], parts: &[&str]) {
 }
 
 #[test]
-fn a_region_without_a_relay_is_one_problem_that_names_the_nodes_on_both_sides() {
+fn region_without_relay_is_reported_once() {
     let followers = fleet(&[("fra1", "none"), ("fra2", "none"), ("sin1", "none")]);
     let mut traffic =
         reports(&[("fra1", RelayFault::NoRelay, &[]), ("fra2", RelayFault::NoRelay, &[])]);
@@ -103,7 +103,7 @@ fn a_region_without_a_relay_is_one_problem_that_names_the_nodes_on_both_sides() 
 }
 
 #[test]
-fn unreachable_relays_are_named_with_the_nodes_that_miss_them() {
+fn unreachable_relay_report_lists_affected_nodes() {
     let mut followers = fleet(&[("fra1", "none"), ("iad1", "none"), ("sin1", RELAY)]);
     let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
     let parts = ["shop: iad1 cannot reach", "responds (sin1 at 10.2.0.5:7600)", "firewalls"];
@@ -121,7 +121,7 @@ fn unreachable_relays_are_named_with_the_nodes_that_miss_them() {
 }
 
 #[test]
-fn one_of_several_relays_is_a_warning_unless_it_was_shut_down() {
+fn warns_about_one_unreachable_relay_unless_shut_down() {
     let mut followers = fleet(&[("sin1", RELAY), ("sin2", RELAY), ("sin3", RELAY)]);
     let fault = RelayFault::PartlyUnreachable;
     let traffic = reports(&[("fra1", fault, &["sin1"]), ("iad1", fault, &["sin2"])]);
@@ -133,7 +133,7 @@ fn one_of_several_relays_is_a_warning_unless_it_was_shut_down() {
 }
 
 #[test]
-fn a_write_is_warned_only_if_a_node_outside_the_region_uses_the_rule() {
+fn missing_relay_warning_requires_node_outside_region() {
     let none = FleetTraffic::default();
     let everywhere = [written("shop", "sin", &[])];
     let followers = fleet(&[("fra1", "none"), ("sin1", "none")]);
@@ -153,7 +153,7 @@ fn a_write_is_warned_only_if_a_node_outside_the_region_uses_the_rule() {
 }
 
 #[test]
-fn an_unknown_region_gets_the_closest_name_or_the_known_ones() {
+fn unknown_region_warning_suggests_closest_name() {
     let (followers, none) = (fleet(&[("fra1", "none"), ("sin1", RELAY)]), FleetTraffic::default());
     let about = |region| warnings(&[written("shop", region, &[])], &followers, &none);
     assert_one(&about("Sin"), &["2 nodes (fra1, sin1)", "did you mean \"sin\"?"]);
@@ -161,7 +161,7 @@ fn an_unknown_region_gets_the_closest_name_or_the_known_ones() {
 }
 
 #[test]
-fn a_node_without_a_certificate_is_named_although_the_region_has_a_relay() {
+fn reports_node_that_lacks_certificate_for_relays() {
     let mut followers = fleet(&[("fra1", "none"), ("sin1", RELAY)]);
     let (region, relay_address) = ("fra".to_owned(), "none".to_owned());
     followers.hello(Hello { region, relay_address, ..hello("fra2") }, NOW);
@@ -172,7 +172,7 @@ fn a_node_without_a_certificate_is_named_although_the_region_has_a_relay() {
 }
 
 #[test]
-fn each_relay_has_the_state_that_its_stream_and_other_nodes_show() {
+fn relay_state_reflects_connection_and_peer_reports() {
     let mut followers =
         fleet(&[("fra1", "none"), ("sin1", RELAY), ("sin2", RELAY), ("sin3", RELAY)]);
     let stream = followers.get(&id("sin3")).unwrap().stream.unwrap();

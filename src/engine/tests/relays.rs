@@ -40,7 +40,7 @@ fn names(relays: &[RelayNode]) -> Vec<&str> {
 }
 
 #[test]
-fn a_node_receives_a_few_relays_of_each_other_region() {
+fn node_receives_limited_number_of_relays_per_region() {
     let mut followers = Followers::default();
     connect_many(&mut followers, 20);
     connect(&mut followers, "iad1", "10.9.0.1:7600");
@@ -60,7 +60,7 @@ fn a_node_receives_a_few_relays_of_each_other_region() {
 }
 
 #[test]
-fn a_relay_that_only_lost_its_stream_stays_listed() {
+fn disconnected_relay_stays_listed() {
     let mut followers = Followers::default();
     let relays = connect_many(&mut followers, 2);
     followers.said_goodbye(&relays[1].0, relays[1].1, s(1));
@@ -77,7 +77,7 @@ fn a_relay_that_only_lost_its_stream_stays_listed() {
 }
 
 #[test]
-fn lost_and_draining_relays_do_not_displace_those_in_service() {
+fn relay_list_prefers_healthy_relays() {
     let mut followers = Followers::default();
     let relays = connect_many(&mut followers, 20);
     for (number, (node, stream)) in relays.iter().enumerate() {
@@ -98,7 +98,7 @@ fn lost_and_draining_relays_do_not_displace_those_in_service() {
 }
 
 #[test]
-fn an_address_belongs_to_the_node_that_is_connected() {
+fn connected_relay_takes_over_address_of_lost_one() {
     let mut followers = Followers::default();
     let stream = connect(&mut followers, "sin1", "10.2.0.1:7600");
     followers.gone(&id("sin1"), stream, s(0));
@@ -107,7 +107,7 @@ fn an_address_belongs_to_the_node_that_is_connected() {
 }
 
 #[test]
-fn a_relay_is_removed_from_when_it_is_forgotten_until_it_comes_back() {
+fn forgotten_relay_is_marked_removed_until_it_returns() {
     let mut followers = Followers::default();
     for (name, address) in [("sin1", "10.2.0.1:7600"), ("sin2", "none")] {
         let stream = connect(&mut followers, name, address);
@@ -125,7 +125,7 @@ fn a_relay_is_removed_from_when_it_is_forgotten_until_it_comes_back() {
 }
 
 #[test]
-fn a_revoked_relay_is_not_listed() {
+fn revoked_relay_is_not_listed() {
     let mut followers = Followers::default();
     connect_many(&mut followers, 2);
     let all = AnnouncedRelays::of(&followers, |node| *node == id("sin00"), s(0));

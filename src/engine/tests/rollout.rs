@@ -35,7 +35,7 @@ struct Quality {
 
 const GOOD: Quality = Quality { failed: 0.002, millis: 20.0, usual: (200, Some(900)) };
 
-struct World {
+struct RolloutSimulation {
     rng: ChaCha8Rng,
     now: Moment,
     members: Vec<Member>,
@@ -77,9 +77,9 @@ fn rollout() -> Rollout {
     }
 }
 
-impl World {
-    fn new(seed: u64, nodes: usize, rate: f64, new: Quality) -> World {
-        let mut world = World {
+impl RolloutSimulation {
+    fn new(seed: u64, nodes: usize, rate: f64, new: Quality) -> RolloutSimulation {
+        let mut sim = RolloutSimulation {
             rng: ChaCha8Rng::seed_from_u64(seed),
             now: Moment::START + Duration::from_secs(100),
             members: (0..nodes).map(member).collect(),
@@ -95,8 +95,8 @@ impl World {
             liar: None,
             traffic: RolloutTraffic::default(),
         };
-        world.begin_with(GOOD);
-        world
+        sim.begin_with(GOOD);
+        sim
     }
 
     /// The requests of all nodes before the rollout.
@@ -219,24 +219,24 @@ fn wrongly_reverted(seeds: std::ops::Range<u64>) -> Vec<(u64, String)> {
         let rate = [0.2, 1.0, 5.0, 20.0][seed as usize % 4];
         let failed = [0.0, 0.002, 0.03, 0.5][seed as usize / 4 % 4];
         let quality = Quality { failed, ..GOOD };
-        let mut world = World::new(seed, 12, rate, quality);
-        world.old = quality;
-        world.begin_with(quality);
-        Some((seed, world.run().1?))
+        let mut sim = RolloutSimulation::new(seed, 12, rate, quality);
+        sim.old = quality;
+        sim.begin_with(quality);
+        Some((seed, sim.run().1?))
     });
     reverted.collect()
 }
 
 #[test]
 #[ignore = "slow"]
-fn good_versions_complete_and_noise_takes_none_back() {
+fn good_rollouts_complete_despite_noise() {
     let reverted = wrongly_reverted(0..sized(16, 64));
     assert!(reverted.is_empty(), "seeds: {reverted:?}");
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_of_ten_thousand_good_versions_ten_are_taken_back_at_most() {
+fn nightly_at_most_one_in_thousand_good_rollouts_is_reverted() {
     let reverted = wrongly_reverted(1_000..11_000);
     println!("{} were taken back: {reverted:?}", reverted.len());
     assert!(reverted.len() <= 10, "seeds: {reverted:?}");
@@ -253,16 +253,16 @@ const WRONG: [(Quality, &str); 6] = [
 ];
 
 #[test]
-fn a_version_of_which_all_is_wrong_is_found_after_eight_requests_however_rare_they_are() {
+fn broken_version_is_rolled_back_within_eight_requests() {
     for seed in 0..sized(6, 60) {
         for (quality, expected) in WRONG {
             let rate = [0.01, 0.1, 2.0][seed as usize % 3];
-            let mut world = World::new(seed, 12, rate, quality);
-            let (used, why) = world.run();
+            let mut sim = RolloutSimulation::new(seed, 12, rate, quality);
+            let (used, why) = sim.run();
             let why = why.unwrap_or_else(|| panic!("seed {seed}: {expected}: it completed"));
             // Where the first one had no requests, another one has joined it.
             assert!(used <= 3 && why.contains(expected), "seed {seed}: {expected}: {why}");
-            let groups = &world.situation().0.rules[0].1;
+            let groups = &sim.situation().0.rules[0].1;
             let needed = groups.new.now.requests.answered;
             assert!(needed <= 8 || rate > 1.0, "seed {seed}: after {needed}: {why}");
         }
@@ -270,122 +270,122 @@ fn a_version_of_which_all_is_wrong_is_found_after_eight_requests_however_rare_th
 }
 
 #[test]
-fn with_too_few_requests_a_stage_waits_until_there_are_some_or_until_told() {
-    let mut world = World::new(9, 12, 0.0, GOOD);
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    (0..3_600).for_each(|_| world.second());
+fn rollout_stage_waits_for_enough_requests() {
+    let mut sim = RolloutSimulation::new(9, 12, 0.0, GOOD);
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    (0..3_600).for_each(|_| sim.second());
     let unclear = "too few requests to tell: 0 of 10 of shop";
-    assert_eq!(world.decide(), Decision::Unclear(unclear.to_owned()));
+    assert_eq!(sim.decide(), Decision::Unclear(unclear.to_owned()));
     let hour = Duration::from_secs(3_600);
-    let told = |unclear| Rollout { unclear, ..world.rollout.clone() };
+    let told = |unclear| Rollout { unclear, ..sim.rollout.clone() };
     let later = hour + LEAST_TIME;
-    assert!(matches!(world.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
-    assert!(matches!(world.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_)));
-    assert_eq!(world.decide_on(&told(Unclear::Revert(hour))), Decision::Revert(unclear.to_owned()));
-    world.rate = 1.0;
+    assert!(matches!(sim.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
+    assert!(matches!(sim.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_)));
+    assert_eq!(sim.decide_on(&told(Unclear::Revert(hour))), Decision::Revert(unclear.to_owned()));
+    sim.rate = 1.0;
     for _ in 0..FEW {
-        assert!(matches!(world.decide(), Decision::Unclear(_)));
-        world.second();
+        assert!(matches!(sim.decide(), Decision::Unclear(_)));
+        sim.second();
     }
-    assert!(matches!(world.decide(), Decision::Advance(_)));
+    assert!(matches!(sim.decide(), Decision::Advance(_)));
 }
 
 #[test]
-fn a_node_that_gets_no_request_of_the_rule_is_joined_by_one_that_does() {
-    let mut world = World::new(10, 12, 1.0, GOOD);
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    world.misses = true;
-    (0..60).for_each(|_| world.second());
-    let Decision::Advance(step) = world.decide() else { panic!() };
+fn rollout_adds_node_when_canary_gets_no_traffic() {
+    let mut sim = RolloutSimulation::new(10, 12, 1.0, GOOD);
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    sim.misses = true;
+    (0..60).for_each(|_| sim.second());
+    let Decision::Advance(step) = sim.decide() else { panic!() };
     assert_eq!((step.begun, step.scope.nodes.len()), (1, 2));
 }
 
 #[test]
-fn no_node_decides_alone_by_wrong_figures() {
+fn single_node_with_wrong_stats_cannot_decide_rollout() {
     let of = |answered, failed| Figures {
         requests: Requests { answered, failed },
         ..Figures::default()
     };
     for seed in 0..20 {
         // All nodes get a good version at once, and one of them says that nothing works.
-        let mut world = World::new(seed, 12, 5.0, GOOD);
-        world.rollout.stages = vec![Stage::Share(100)];
-        world.liar = Some((seed as usize % 12, of(1 << 40, 1 << 40)));
-        let (_, why) = world.run();
+        let mut sim = RolloutSimulation::new(seed, 12, 5.0, GOOD);
+        sim.rollout.stages = vec![Stage::Share(100)];
+        sim.liar = Some((seed as usize % 12, of(1 << 40, 1 << 40)));
+        let (_, why) = sim.run();
         assert_eq!(why, None, "seed {seed}");
         // A bad one, and one of them says that all is well.
-        let mut world = World::new(seed, 12, 0.2, Quality { failed: 0.5, ..GOOD });
-        world.rollout.stages = vec![Stage::Share(50)];
-        world.liar = Some((seed as usize % 12, of(1 << 40, 0)));
-        let (_, why) = world.run();
+        let mut sim = RolloutSimulation::new(seed, 12, 0.2, Quality { failed: 0.5, ..GOOD });
+        sim.rollout.stages = vec![Stage::Share(50)];
+        sim.liar = Some((seed as usize % 12, of(1 << 40, 0)));
+        let (_, why) = sim.run();
         assert!(why.is_some_and(|why| why.contains("requests failed at")), "seed {seed}");
     }
 }
 
 #[test]
-fn a_version_that_fails_in_one_region_is_taken_back_although_most_requests_succeed() {
-    let mut world = World::new(12, 12, 5.0, GOOD);
-    world.rollout.stages = vec![Stage::Share(100)];
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    world.members[4].region = "gru".to_owned();
+fn version_failing_in_one_region_is_rolled_back() {
+    let mut sim = RolloutSimulation::new(12, 12, 5.0, GOOD);
+    sim.rollout.stages = vec![Stage::Share(100)];
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    sim.members[4].region = "gru".to_owned();
     let nothing_works = Requests { answered: 9, failed: 9 };
-    world.liar = Some((4, Figures { requests: nothing_works, ..Figures::default() }));
-    (0..60).for_each(|_| world.second());
-    let Decision::Revert(why) = world.decide() else { panic!() };
+    sim.liar = Some((4, Figures { requests: nothing_works, ..Figures::default() }));
+    (0..60).for_each(|_| sim.second());
+    let Decision::Revert(why) = sim.decide() else { panic!() };
     assert!(why.starts_with("shop: 100.0 % of 9 requests failed at n4; "), "{why}");
 }
 
 #[test]
-fn a_version_that_fails_one_request_in_ten_stays_at_one_node() {
+fn ten_percent_error_rate_stops_rollout_at_first_node() {
     for seed in 0..60 {
-        let mut world = World::new(seed, 12, 50.0, Quality { failed: 0.1, ..GOOD });
-        let (used, why) = world.run();
+        let mut sim = RolloutSimulation::new(seed, 12, 50.0, Quality { failed: 0.1, ..GOOD });
+        let (used, why) = sim.run();
         let why = why.unwrap_or_else(|| panic!("seed {seed}: it completed"));
         assert_eq!(used, 1, "seed {seed}: {why}");
         assert!(why.contains("requests failed at 1 node"), "seed {seed}: {why}");
-        let took = world.now.since(world.since);
+        let took = sim.now.since(sim.since);
         assert!(took <= Duration::from_secs(6), "seed {seed}: after {took:?}: {why}");
     }
 }
 
 #[test]
-fn a_version_that_takes_three_times_as_long_is_taken_back() {
+fn three_times_slower_version_is_rolled_back() {
     for seed in 0..60 {
         let slow = Quality { millis: GOOD.millis * 3.0, ..GOOD };
-        let mut world = World::new(seed, 12, 50.0, slow);
-        let (used, why) = world.run();
+        let mut sim = RolloutSimulation::new(seed, 12, 50.0, slow);
+        let (used, why) = sim.run();
         let why = why.unwrap_or_else(|| panic!("seed {seed}: it completed"));
         assert!(used == 1 && why.contains("the median of"), "seed {seed}: {why}");
-        let took = world.now.since(world.since);
+        let took = sim.now.since(sim.since);
         assert!(took <= Duration::from_secs(6), "seed {seed}: after {took:?}: {why}");
     }
 }
 
 #[test]
-fn a_version_that_matches_no_request_is_taken_back() {
-    let mut world = World::new(7, 12, 50.0, GOOD);
-    world.misses = true;
-    let (used, why) = world.run();
+fn version_matching_no_requests_is_rolled_back() {
+    let mut sim = RolloutSimulation::new(7, 12, 50.0, GOOD);
+    sim.misses = true;
+    let (used, why) = sim.run();
     assert_eq!(used, 1);
     assert_eq!(why.unwrap(), "shop: 0 requests came where about 250 were expected");
 }
 
 #[test]
-fn traffic_that_rises_only_at_other_nodes_does_not_count_as_missing() {
+fn traffic_growth_on_other_nodes_does_not_revert_rollout() {
     // The first node gets the new version. All others had next to no requests before the rollout.
     let run = |rate: f64, misses: bool| {
-        let mut world = World::new(7, 12, rate, GOOD);
-        world.misses = misses;
+        let mut sim = RolloutSimulation::new(7, 12, rate, GOOD);
+        sim.misses = misses;
         for node in 1..12 {
-            world.figures[node].1 = world.requests(node, 1.0, GOOD);
+            sim.figures[node].1 = sim.requests(node, 1.0, GOOD);
         }
-        world.rollout.stages = vec![Stage::Node, Stage::Region("fra".to_owned())];
-        world.rollout.begun = 1;
-        world.rollout.scope.nodes.push(member(0).node);
-        world.run()
+        sim.rollout.stages = vec![Stage::Node, Stage::Region("fra".to_owned())];
+        sim.rollout.begun = 1;
+        sim.rollout.scope.nodes.push(member(0).node);
+        sim.run()
     };
     for rate in [0.5, 5.0, 50.0] {
         assert_eq!(run(rate, false), (12, None), "{rate} requests/s");
@@ -395,26 +395,26 @@ fn traffic_that_rises_only_at_other_nodes_does_not_count_as_missing() {
 }
 
 #[test]
-fn missing_requests_are_noticed_with_a_baseline_of_a_few_seconds() {
-    let mut world = World::new(7, 12, 50.0, GOOD);
-    world.misses = true;
+fn rollout_detects_missing_traffic_with_short_baseline() {
+    let mut sim = RolloutSimulation::new(7, 12, 50.0, GOOD);
+    sim.misses = true;
     for node in 0..12 {
-        world.figures[node].1 = world.requests(node, 150.0, GOOD);
+        sim.figures[node].1 = sim.requests(node, 150.0, GOOD);
     }
     let why = "shop: 0 requests came where about 250 were expected";
-    assert_eq!(world.run(), (1, Some(why.to_owned())));
+    assert_eq!(sim.run(), (1, Some(why.to_owned())));
 }
 
 #[test]
-fn nodes_that_join_or_restart_during_a_rollout_do_not_change_the_verdict() {
+fn rollout_verdict_is_unaffected_by_new_nodes() {
     // Only the first nodes have figures from before the rollout. The very first gets the new version.
     let run = |with_baseline: usize, new: Quality, misses: bool| {
-        let mut world = World::new(7, 24, 50.0, new);
-        world.misses = misses;
-        world.figures[with_baseline..].fill(Default::default());
-        world.rollout.begun = 1;
-        world.rollout.scope.nodes.push(member(0).node);
-        world.run().1
+        let mut sim = RolloutSimulation::new(7, 24, 50.0, new);
+        sim.misses = misses;
+        sim.figures[with_baseline..].fill(Default::default());
+        sim.rollout.begun = 1;
+        sim.rollout.scope.nodes.push(member(0).node);
+        sim.run().1
     };
     assert_eq!(run(1, GOOD, false), None);
     assert_eq!(run(2, GOOD, false), None);
@@ -424,38 +424,38 @@ fn nodes_that_join_or_restart_during_a_rollout_do_not_change_the_verdict() {
 }
 
 #[test]
-fn trouble_of_the_whole_fleet_is_no_fault_of_the_new_version() {
+fn fleet_wide_incident_does_not_revert_rollout() {
     for seed in 0..40 {
         let bad = Quality { failed: 0.3, millis: GOOD.millis * 4.0, ..GOOD };
-        let mut world = World::new(seed, 12, 50.0, bad);
-        world.old = bad;
+        let mut sim = RolloutSimulation::new(seed, 12, 50.0, bad);
+        sim.old = bad;
         // As long as some nodes have the old version, they show that it is no better.
-        world.rollout.stages = vec![Stage::Node, Stage::Share(10), Stage::Region("fra".to_owned())];
-        assert_eq!(world.run().1, None, "seed {seed}");
+        sim.rollout.stages = vec![Stage::Node, Stage::Share(10), Stage::Region("fra".to_owned())];
+        assert_eq!(sim.run().1, None, "seed {seed}");
     }
 }
 
 #[test]
-fn a_stage_without_a_connected_node_does_not_release_the_version_everywhere() {
+fn empty_rollout_stage_does_not_release_version_everywhere() {
     for (new, is_reverted) in [(Quality { failed: 1.0, ..GOOD }, true), (GOOD, false)] {
-        let mut world = World::new(1, 12, 50.0, new);
-        world.rollout.stages = vec![Stage::Region("not connected".to_owned())];
-        let (nodes, reverted) = world.run();
+        let mut sim = RolloutSimulation::new(1, 12, 50.0, new);
+        sim.rollout.stages = vec![Stage::Region("not connected".to_owned())];
+        let (nodes, reverted) = sim.run();
         assert_eq!((nodes, reverted.is_some()), (if is_reverted { 1 } else { 12 }, is_reverted));
     }
 }
 
 #[test]
-fn with_little_traffic_the_time_limit_ends_a_stage() {
-    let mut world = World::new(1, 12, 0.5, GOOD);
-    let begun = world.now;
-    assert_eq!(world.run(), (12, None));
+fn low_traffic_rollout_advances_after_stage_timeout() {
+    let mut sim = RolloutSimulation::new(1, 12, 0.5, GOOD);
+    let begun = sim.now;
+    assert_eq!(sim.run(), (12, None));
     // One node, a tenth, three regions.
-    assert_eq!(world.now.since(begun), Duration::from_secs(5 * 60));
+    assert_eq!(sim.now.since(begun), Duration::from_secs(5 * 60));
 }
 
 #[test]
-fn stages_add_one_node_then_a_tenth_then_regions_and_never_take_one_away() {
+fn rollout_grows_from_one_node_to_all_regions() {
     for seed in 0..50 {
         let members: Vec<Member> = (0..40 + seed as usize).map(member).collect();
         let mut rollout = Rollout { id: format!("r{seed}"), ..rollout() };
@@ -478,72 +478,72 @@ fn stages_add_one_node_then_a_tenth_then_regions_and_never_take_one_away() {
 }
 
 #[test]
-fn a_stage_waits_for_its_nodes_and_then_takes_another() {
-    let mut world = World::new(3, 4, 10.0, GOOD);
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    let first = world.rollout.scope.nodes[0].clone();
-    world.members.retain(|one| one.node != first);
-    assert!(matches!(world.decide(), Decision::Wait(_)));
-    world.now = world.now + ABSENCE;
-    let Decision::Advance(step) = world.decide() else { panic!() };
+fn rollout_picks_another_node_when_canary_disconnects() {
+    let mut sim = RolloutSimulation::new(3, 4, 10.0, GOOD);
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    let first = sim.rollout.scope.nodes[0].clone();
+    sim.members.retain(|one| one.node != first);
+    assert!(matches!(sim.decide(), Decision::Wait(_)));
+    sim.now = sim.now + ABSENCE;
+    let Decision::Advance(step) = sim.decide() else { panic!() };
     assert_eq!((step.begun, step.scope.nodes.len()), (1, 2));
     assert_eq!(step.scope.nodes[0], first, "it is not sent back when it returns");
 }
 
 #[test]
-fn a_paused_rollout_stays_where_it_is_unless_it_is_worse() {
-    let mut world = World::new(4, 4, 500.0, GOOD);
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    world.rollout.paused = true;
-    (0..10).for_each(|_| world.second());
-    assert!(world.now.since(world.since) > LEAST_TIME && 500 * 10 > ENOUGH);
-    assert_eq!(world.decide(), Decision::Wait("paused".to_owned()));
-    world.new = Quality { failed: 0.5, ..GOOD };
-    (0..10).for_each(|_| world.second());
-    assert!(matches!(world.decide(), Decision::Revert(_)));
+fn paused_rollout_still_reverts_on_failures() {
+    let mut sim = RolloutSimulation::new(4, 4, 500.0, GOOD);
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    sim.rollout.paused = true;
+    (0..10).for_each(|_| sim.second());
+    assert!(sim.now.since(sim.since) > LEAST_TIME && 500 * 10 > ENOUGH);
+    assert_eq!(sim.decide(), Decision::Wait("paused".to_owned()));
+    sim.new = Quality { failed: 0.5, ..GOOD };
+    (0..10).for_each(|_| sim.second());
+    assert!(matches!(sim.decide(), Decision::Revert(_)));
 }
 
 #[test]
-fn requests_without_a_response_are_noticed_at_the_time_limit() {
-    let mut world = World::new(5, 4, 0.0, GOOD);
-    let Decision::Advance(step) = world.decide() else { panic!() };
-    (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
-    world.second();
-    let (mut situation, nodes) = world.situation();
+fn hanging_requests_revert_rollout_at_stage_timeout() {
+    let mut sim = RolloutSimulation::new(5, 4, 0.0, GOOD);
+    let Decision::Advance(step) = sim.decide() else { panic!() };
+    (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+    sim.second();
+    let (mut situation, nodes) = sim.situation();
     situation.rules[0].1.new.waiting = 40;
-    assert!(matches!(decide(&world.rollout, &situation, &nodes), Decision::Wait(_)));
-    situation.elapsed = world.rollout.stage_time;
-    let Decision::Revert(why) = decide(&world.rollout, &situation, &nodes) else { panic!() };
+    assert!(matches!(decide(&sim.rollout, &situation, &nodes), Decision::Wait(_)));
+    situation.elapsed = sim.rollout.stage_time;
+    let Decision::Revert(why) = decide(&sim.rollout, &situation, &nodes) else { panic!() };
     assert_eq!(why, "shop: 40 requests wait for a response, 0 got one");
 }
 
 #[test]
-fn a_version_that_a_node_cannot_use_is_taken_back() {
-    let mut world = World::new(6, 4, 0.0, GOOD);
-    world.rollout.begun = 1;
-    let (mut situation, nodes) = world.situation();
-    let (node, rule) = (world.members[0].node.clone(), RuleId::parse("shop").unwrap());
+fn version_rejected_by_node_is_rolled_back() {
+    let mut sim = RolloutSimulation::new(6, 4, 0.0, GOOD);
+    sim.rollout.begun = 1;
+    let (mut situation, nodes) = sim.situation();
+    let (node, rule) = (sim.members[0].node.clone(), RuleId::parse("shop").unwrap());
     situation.rejected = vec![(node, rule, "no such file".to_owned())];
-    let Decision::Revert(why) = decide(&world.rollout, &situation, &nodes) else { panic!() };
+    let Decision::Revert(why) = decide(&sim.rollout, &situation, &nodes) else { panic!() };
     assert_eq!(why, "shop cannot be activated at n0: no such file");
 }
 
 #[test]
-fn a_misspelt_host_of_a_quiet_rule_stays_at_one_node() {
-    let mut world = World::new(7, 3, 1.0, GOOD);
-    (world.misses, world.is_unmatched) = (true, true);
+fn misspelt_host_stops_rollout_at_first_node() {
+    let mut sim = RolloutSimulation::new(7, 3, 1.0, GOOD);
+    (sim.misses, sim.is_unmatched) = (true, true);
     assert_eq!(
-        world.run(),
+        sim.run(),
         (1, Some("shop: 0 requests came where about 10 were expected".to_owned()))
     );
 }
 
 #[test]
-fn what_has_risen_with_the_old_version_too_reverts_nothing_in_the_last_stage() {
+fn errors_shared_with_old_version_do_not_revert_last_stage() {
     let troubled = Quality { failed: 0.3, ..GOOD };
-    let mut world = World::new(7, 6, 50.0, troubled);
-    world.old = troubled;
-    assert_eq!(world.run(), (6, None));
+    let mut sim = RolloutSimulation::new(7, 6, 50.0, troubled);
+    sim.old = troubled;
+    assert_eq!(sim.run(), (6, None));
 }

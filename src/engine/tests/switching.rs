@@ -247,7 +247,7 @@ fn fleet(schedule: &Schedule, seed: u64, until: Moment) -> Vec<Node<'_>> {
 }
 
 #[test]
-fn nodes_follow_the_nearest_and_switch_within_two_seconds_of_a_failure() {
+fn nodes_fail_over_to_another_orchestrator_within_two_seconds() {
     for (seed, health) in (1..).zip([Health::Dead, Health::Cut, Health::Hung]) {
         eprintln!("seed {seed}");
         let failed = at(100.3);
@@ -268,7 +268,7 @@ fn nodes_follow_the_nearest_and_switch_within_two_seconds_of_a_failure() {
 }
 
 #[test]
-fn nodes_return_to_a_nearer_orchestrator_one_by_one_and_without_losing_the_feed() {
+fn nodes_return_gradually_to_nearest_orchestrator() {
     let (failed, back) = (at(100.0), at(130.0));
     let schedule = vec![vec![(failed, Health::Dead), (back, Health::Well)], vec![], vec![]];
     let nodes = fleet(&schedule, 7, back + SECOND * 600);
@@ -288,7 +288,7 @@ fn nodes_return_to_a_nearer_orchestrator_one_by_one_and_without_losing_the_feed(
 }
 
 #[test]
-fn whatever_fails_all_nodes_are_soon_at_a_living_orchestrator_and_stay_there() {
+fn nodes_survive_random_orchestrator_failures_without_flapping() {
     for seed in 0..10 {
         eprintln!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -318,7 +318,7 @@ fn whatever_fails_all_nodes_are_soon_at_a_living_orchestrator_and_stay_there() {
 }
 
 #[test]
-fn nodes_find_the_first_orchestrator_that_returns_after_all_were_gone() {
+fn nodes_find_first_orchestrator_to_return_after_total_outage() {
     let gone = |health, back| vec![(at(50.0), health), (at(back), Health::Well)];
     let schedule =
         vec![gone(Health::Dead, 200.0), gone(Health::Cut, 300.0), gone(Health::Cut, 90.0)];
@@ -329,7 +329,7 @@ fn nodes_find_the_first_orchestrator_that_returns_after_all_were_gone() {
 }
 
 #[test]
-fn a_slow_orchestrator_is_used_when_no_other_answers() {
+fn slow_orchestrator_is_used_when_no_other_responds() {
     let schedule = vec![vec![(at(0.0), Health::Dead)], vec![]];
     let mut node = Node::new(&schedule, vec![MS, MS * 700], 7);
     node.slowness = SECOND * 4;
@@ -340,7 +340,7 @@ fn a_slow_orchestrator_is_used_when_no_other_answers() {
 }
 
 #[test]
-fn a_single_orchestrator_is_given_more_time() {
+fn single_orchestrator_gets_longer_timeout() {
     let schedule = vec![vec![(at(10.0), Health::Cut)]];
     let node = Node::new(&schedule, vec![MS], 7).run(at(20.0));
     assert_eq!(node.follows(at(12.4)), Some(0));

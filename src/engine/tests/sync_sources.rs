@@ -55,7 +55,7 @@ fn lines(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed() {
+fn sync_source_is_reported_after_heartbeat_timeout() {
     let mut sources = SyncSources::new(at(0));
     sources.reported(&without_warnings(working()), &registered(), at(100)).unwrap();
     assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
@@ -74,7 +74,7 @@ fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed
 }
 
 #[test]
-fn a_short_run_is_listed_and_then_forgotten_and_an_older_sync_is_not_listed() {
+fn unregistered_sync_source_is_forgotten_after_timeout() {
     let mut sources = SyncSources::new(at(0));
     assert_eq!(statuses(&sources, &owned(), 999), []);
     sources.reported(&without_warnings(failing()), &owned(), at(1_000)).unwrap();
@@ -83,7 +83,7 @@ fn a_short_run_is_listed_and_then_forgotten_and_an_older_sync_is_not_listed() {
 }
 
 #[test]
-fn a_source_that_died_before_the_orchestrator_started_is_missed() {
+fn detects_sync_source_that_died_before_orchestrator_started() {
     let sources = SyncSources::new(at(500));
     assert_eq!(lines(&sources, &registered(), 559), [""; 0]);
     assert!(lines(&sources, &registered(), 560)[0].contains("no heartbeat for at least 60 s"));
@@ -94,7 +94,7 @@ fn a_source_that_died_before_the_orchestrator_started_is_missed() {
 }
 
 #[test]
-fn failures_are_a_problem_when_they_last_for_the_timeout() {
+fn sync_failures_are_reported_after_timeout() {
     let mut sources = SyncSources::new(at(0));
     sources.reported(&without_warnings(working()), &owned(), at(0)).unwrap();
     sources.reported(&without_warnings(failing()), &owned(), at(59)).unwrap();
@@ -112,7 +112,7 @@ fn failures_are_a_problem_when_they_last_for_the_timeout() {
 }
 
 #[test]
-fn one_working_replica_is_enough() {
+fn one_working_replica_keeps_sync_source_healthy() {
     let mut sources = SyncSources::new(at(0));
     for now in (0..3_600).step_by(5) {
         let heartbeat = if now % 10 == 0 { working() } else { failing() };
@@ -122,7 +122,7 @@ fn one_working_replica_is_enough() {
 }
 
 #[test]
-fn heartbeats_of_another_source_do_not_hide_that_the_owner_is_dead() {
+fn heartbeats_from_other_source_do_not_hide_dead_owner() {
     let mut sources = SyncSources::new(at(0));
     let other = without_warnings(Heartbeat { source: daemon("other"), ..working() });
     sources.reported(&other, &Markers::default(), at(90)).unwrap();
@@ -131,7 +131,7 @@ fn heartbeats_of_another_source_do_not_hide_that_the_owner_is_dead() {
 }
 
 #[test]
-fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
+fn number_of_tracked_sync_sources_is_bounded() {
     let (mut sources, none) = (SyncSources::new(at(0)), Markers::default());
     let numbered = |number: usize| Heartbeat { prefix: format!("p{number}-"), ..failing() };
     for number in 0..MAX_SOURCES {
@@ -156,7 +156,7 @@ fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
 }
 
 #[test]
-fn warnings_are_reported_at_once_and_end_with_the_next_heartbeat_without_them() {
+fn sync_warnings_clear_with_next_clean_heartbeat() {
     let markers = Markers::default();
     let mut sources = SyncSources::new(at(0));
     let report =
@@ -168,7 +168,7 @@ fn warnings_are_reported_at_once_and_end_with_the_next_heartbeat_without_them() 
 }
 
 #[test]
-fn a_node_without_the_flag_that_address_lists_rely_on_is_an_error() {
+fn reports_node_missing_proxy_flag_required_by_sync() {
     let headers = BalancerSettings { trusted_proxies: true, proxy_protocol: false };
     let protocol = BalancerSettings { trusted_proxies: false, proxy_protocol: true };
     for (needed, of_node, flag) in [

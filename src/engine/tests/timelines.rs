@@ -48,7 +48,7 @@ fn rates(
 }
 
 #[test]
-fn a_rule_without_requests_is_at_zero_and_a_silent_node_has_a_gap() {
+fn chart_shows_zero_for_idle_rule_and_gap_for_silent_node() {
     let mut traffic = FleetTraffic::default();
     for step in [11, 12, 15] {
         add(&mut traffic, &summary([(id("shop"), 0)]), None, step);
@@ -66,7 +66,7 @@ fn a_rule_without_requests_is_at_zero_and_a_silent_node_has_a_gap() {
 }
 
 #[test]
-fn a_node_that_reports_rarely_has_its_true_rate_without_gaps() {
+fn infrequent_node_reports_leave_no_gaps_in_chart() {
     let mut traffic = FleetTraffic::default();
     for step in [10, 14, 18] {
         let rare = TrafficSummary { window: 4 * STEP, ..summary([(id("shop"), 0)]) };
@@ -76,7 +76,7 @@ fn a_node_that_reports_rarely_has_its_true_rate_without_gaps() {
 }
 
 #[test]
-fn each_request_has_one_outcome() {
+fn chart_assigns_each_request_one_outcome() {
     // Requests, failed, rejected, refused, cancelled and abandoned.
     let outcomes = Outcomes::from_counts(&[200, 10, 20, 30, 15, 25]);
     let rule = RuleOutcomes {
@@ -98,7 +98,7 @@ fn each_request_has_one_outcome() {
 
 #[test]
 #[ignore = "slow"]
-fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended() {
+fn downsampled_timeline_preserves_start_and_end_of_incident() {
     let mut traffic = FleetTraffic::default();
     let (incident, end) = (3_001..3_004, RETENTION + 1_000);
     for step in 0..=end {
@@ -117,7 +117,7 @@ fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended()
 
 #[test]
 #[ignore = "slow"]
-fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
+fn timelines_of_ten_thousand_rules_fit_memory_limit() {
     let mut traffic = FleetTraffic::default();
     let ids: Vec<RuleId> = (0..10_000).map(|number| id(&format!("rule-{number}"))).collect();
     for step in 0..40 {
@@ -136,7 +136,7 @@ fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
 }
 
 #[test]
-fn beyond_the_limit_the_rules_go_that_have_been_silent_longest() {
+fn timeline_limit_evicts_longest_idle_rules() {
     let mut traffic = FleetTraffic::default();
     // A rule's row ends after an hour.
     for hour in 0..7 {

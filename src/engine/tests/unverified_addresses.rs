@@ -24,7 +24,7 @@ fn moment(millis: u64) -> Moment {
 
 proptest! {
     #[test]
-    fn no_order_of_names_and_questions_breaks_the_bounds(
+    fn requests_to_unverified_addresses_are_rate_limited(
         steps in prop::collection::vec((0u64..400, 0u8..6, 0u16..40), 1..400),
     ) {
         let mut unverified = UnverifiedAddresses::default();
@@ -58,7 +58,7 @@ proptest! {
 }
 
 #[test]
-fn an_address_that_answered_is_verified_and_nothing_grows_without_bound() {
+fn responding_address_is_exempt_from_rate_limit() {
     let mut unverified = UnverifiedAddresses::default();
     let friend = at(1, 7500);
     assert!(unverified.may_ask(friend, moment(0)));
@@ -100,7 +100,7 @@ fn new_engine() -> Engine {
 /// A minute after minute of peers that answer every question with the same twenty addresses, and
 /// announce themselves under them too.
 #[test]
-fn a_whole_fleet_of_liars_makes_a_node_knock_seldom() {
+fn malicious_peers_cannot_make_node_flood_victim() {
     let victims: Vec<PeerAddr> = (0..20).map(|port| at(200, 2_000 + port)).collect();
     let liars: Vec<PeerAddr> = (2..20).map(|host| at(host, 7500)).collect();
     let mut engine = new_engine();
@@ -152,7 +152,7 @@ fn a_whole_fleet_of_liars_makes_a_node_knock_seldom() {
 }
 
 #[test]
-fn reply_lists_missing_rules_that_are_not_pulled() {
+fn digest_reply_lists_missing_rules_even_without_pull() {
     let mut engine = new_engine();
     let missing = RuleId::parse("x").unwrap();
 

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_responses_that_hide_failures_are_a_warning_also_among_many_hits() {
+    fn warns_when_stale_responses_hide_origin_failures() {
         let findings = |hits, hidden, misses| {
             traffic([(1, summary(hits, hidden, misses, "private"))]).recent_cache(s(2)).findings()
         };
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summaries_of_nodes_add_up_until_they_are_forgotten() {
+    fn cache_stats_are_summed_over_sliding_window() {
         let traffic = traffic([
             (1, summary(5, 0, 4, "private")),
             (1, summary(5, 0, 3, "set_cookie")),

@@ -76,7 +76,7 @@ mod tests {
     use crate::traffic::fleet_traffic::FleetTraffic;
 
     #[test]
-    fn dropped_cookies_and_a_majority_of_misses_are_reported_for_a_minute() {
+    fn cache_cookie_problems_are_reported_for_one_minute() {
         for (all, misses, dropped, expected) in [
             (30, 16, None, Some("cache_cookie_misses")),
             (30, 15, None, None),

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_announcement_outlasts_its_witness_for_ten_minutes() {
+    fn planned_downtime_lasts_ten_minutes_after_503() {
         for (first, planned_seconds) in [("status 503", 600), ("status 500", 0)] {
             let mut downtime = None;
             for second in 0..700 {

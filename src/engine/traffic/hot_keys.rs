@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_hot_only_far_above_its_weight_and_beside_an_equal() {
+    fn target_is_hot_when_load_far_exceeds_its_weight() {
         for (counts, first_weight, second_priority, expected) in [
             ([900.0, 100.0], 1, 0, Some(0.9)),
             ([600.0, 400.0], 1, 0, None),

@@ -130,7 +130,7 @@ mod tests {
     use crate::traffic::arrival::RegionNames;
 
     #[test]
-    fn only_repeated_slowness_outlasts_lack_of_requests() {
+    fn idle_latency_stats_are_kept_only_after_repeated_slowness() {
         let at = |seconds| Moment::START + Duration::from_secs(seconds);
         let region = RegionNames::default().number("fra");
         for (slow_at, pruned_at, is_kept) in

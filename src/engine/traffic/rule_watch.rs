@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_symptom_that_nodes_learn_with_an_upgrade_has_not_risen() {
+    fn metric_added_by_upgrade_does_not_trigger_incident() {
         assert_eq!(found_after(Symptom::beyond(6)), []);
         assert_eq!(found_after(&[]), [Symptom::Redirected]);
     }

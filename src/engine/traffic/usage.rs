@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_hears_of_the_others_only_and_of_each_report_once() {
+    fn rate_limit_usage_excludes_own_and_duplicate_reports() {
         let (mut seen, mut sums) = (SeenReports::default(), UsageSums::default());
         for one in [report("a", 1, 3), report("a", 1, 3), report("b", 1, 4), report("a", 2, 1)] {
             if seen.is_new(&one) {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heaviest_clients_are_passed_on_and_the_others_are_counted() {
+    fn only_heaviest_rate_limit_buckets_are_forwarded() {
         let mut sums = UsageSums::default();
         (0..10).for_each(|node| sums.add(full_report(node)));
         sums.add(report("last", 1, 5));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_never_exceeds_what_a_receiver_accepts() {
+    fn usage_gossip_respects_receiver_size_limit() {
         let mut gossip = UsageGossip::default();
         assert!((0..100).all(|node| gossip.heard(&full_report(node))));
         gossip.say(full_report(100));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_ends() {
+    fn usage_gossip_forwards_each_report_once() {
         let mut gossip = UsageGossip::default();
         gossip.say(report("a", 1, 1));
         assert!(!gossip.heard(&report("a", 1, 1)), "a neighbour sends it back");

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_counts_only_as_far_as_it_is_not_repaid() {
+    fn late_rate_limit_usage_is_discounted_by_its_delay() {
         let delays = &mut NodeDelays::default();
         assert_eq!(counted(delays, 1_000, 1_000, 50), 5);
         assert_eq!(counted(delays, 1_000, 2_000, 2_000), 5, "ordinary jitter changes nothing");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_whose_clock_has_stopped_or_restarted_is_not_ignored() {
+    fn usage_is_accepted_after_sender_clock_stalls_or_restarts() {
         let delays = &mut NodeDelays::default();
         counted(delays, 1_000, 1_000, 0);
         assert_eq!(counted(delays, 1_000, 2_000, 60_000), 0);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_that_are_only_numbered_are_never_late() {
+    fn usage_reports_without_timestamps_are_never_discounted() {
         let delays = &mut NodeDelays::default();
         assert_eq!(counted(delays, 1_000, 1, 0), 5);
         assert_eq!(counted(delays, 1_000, 2, 60_000), 5);

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_figures_join_the_newest_slot_and_old_ones_expire() {
+    fn sliding_window_adds_late_samples_to_newest_slot() {
         let mut window = SlidingWindow::<u32, 3>::default();
         for slot in [1, 2, 2, 5, 4] {
             *window.at(slot) += 1;

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_are_small_and_load_nothing_from_elsewhere() {
+    fn dashboard_assets_are_small_and_self_contained() {
         let folder = repository_path("src/control/port/page");
         let entries = |part| std::fs::read_dir(folder.join(part)).unwrap();
         let files = ["", "base", "graphics", "pages"].into_iter().flat_map(entries);

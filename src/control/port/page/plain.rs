@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_answer_the_five_questions() {
+    fn plain_dashboard_shows_traffic_problems_and_changes() {
         let tables = tables_of(&json!({
             "healthy": false,
             "traffic": { "requestsPerSecond": 4210.0, "failedShare": 0.31, "p99Ms": 38.0 },
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_show_protection_certificates_and_the_fleets_parts() {
+    fn plain_dashboard_shows_protection_certificates_and_topology() {
         let at = 1_800_000_000_000u64;
         let tables = tables_of(&json!({
             "traffic": { "requestsPerSecond": 100.0, "failedShare": 0.0, "refusedShare": 0.05 },
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn the_headline_is_not_green_when_most_clients_are_refused() {
+    fn headline_is_not_green_when_most_clients_are_refused() {
         for (cause, refused, wanted) in [
             ("access", 49.0, "good"),
             ("access", 50.0, "warn"),
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_text_and_an_empty_document_is_no_error() {
+    fn plain_dashboard_escapes_html_in_names() {
         let hostile = "<script>alert('1')</script>\u{202e}\"&";
         let tables = tables_of(&json!({
             "nodes": [{ "name": hostile, "region": hostile, "state": hostile }],

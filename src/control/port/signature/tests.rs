@@ -43,7 +43,7 @@ fn set(request: &mut Request<()>, name: &'static str, value: &str) {
 }
 
 #[test]
-fn the_token_is_proved_and_not_sent() {
+fn signed_request_authenticates_once_without_sending_token() {
     let (signer, verifier) = (signer(PeerAuth::Signed), SignatureVerifier::new(TOKEN));
     assert_eq!(signer.credentials(peer()), PeerCredentials::Unknown);
     let request = signed(&signer, &verifier, "digest");
@@ -55,7 +55,7 @@ fn the_token_is_proved_and_not_sent() {
 }
 
 #[test]
-fn a_signature_counts_for_nothing_else() {
+fn signature_is_invalid_for_modified_or_redirected_request() {
     let (signer, verifier) = (signer(PeerAuth::Signed), SignatureVerifier::new(TOKEN));
     let fresh = || signed(&signer, &verifier, "digest");
     let own = [peer().0];
@@ -87,7 +87,7 @@ fn a_signature_counts_for_nothing_else() {
 }
 
 #[test]
-fn only_the_compatible_mode_sends_the_token() {
+fn only_compatible_mode_sends_bearer_token() {
     let old = HeaderMap::new();
     let refused = StatusCode::UNAUTHORIZED;
     let compatible = signer(PeerAuth::Compatible);
@@ -109,7 +109,7 @@ fn only_the_compatible_mode_sends_the_token() {
 }
 
 #[test]
-fn peers_without_a_token_are_asked_plainly() {
+fn sends_no_credentials_to_peers_without_token() {
     let signer = signer(PeerAuth::Signed);
     assert!(signer.learn(
         peer(),
@@ -123,7 +123,7 @@ fn peers_without_a_token_are_asked_plainly() {
 }
 
 #[test]
-fn the_signature_base_is_that_of_the_standard() {
+fn signature_base_follows_rfc_9421() {
     let covered = Covered {
         method: "POST",
         authority: "10.0.0.2:7500",

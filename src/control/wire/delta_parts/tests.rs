@@ -24,7 +24,7 @@ fn large() -> Delta {
 }
 
 #[test]
-fn an_empty_delta_is_one_part() {
+fn empty_delta_is_sent_as_one_part() {
     let delta = samples::delta(Vec::new());
     let parts: Vec<_> = delta_to_parts(&delta).collect();
     assert_eq!(parts.len(), 1);
@@ -32,7 +32,7 @@ fn an_empty_delta_is_one_part() {
 }
 
 #[test]
-fn a_large_delta_travels_in_frames_and_arrives_whole() {
+fn large_delta_is_split_and_reassembled() {
     let delta = large();
     let parts: Vec<_> = delta_to_parts(&delta).collect();
     assert!(parts.len() > 3);
@@ -44,7 +44,7 @@ fn a_large_delta_travels_in_frames_and_arrives_whole() {
 }
 
 #[test]
-fn many_branch_points_come_before_the_records() {
+fn delta_with_many_branch_points_fits_frame_limit() {
     let mut delta = samples::delta(vec![samples::record("a", 40_001, Some(vec![0; 1 << 20]))]);
     delta.branches = vec![samples::branch(); limits::BRANCHES];
     let parts: Vec<_> = delta_to_parts(&delta).collect();
@@ -57,7 +57,7 @@ fn many_branch_points_come_before_the_records() {
 }
 
 #[test]
-fn every_missing_repeated_or_swapped_part_is_an_error_and_resets() {
+fn detects_missing_duplicate_or_reordered_delta_parts() {
     let delta = large();
     let parts: Vec<_> = delta_to_parts(&delta).collect();
     for at in 0..parts.len() {
@@ -82,7 +82,7 @@ fn every_missing_repeated_or_swapped_part_is_an_error_and_resets() {
 }
 
 #[test]
-fn parts_of_different_deltas_do_not_mix() {
+fn rejects_parts_from_different_deltas() {
     let delta = large();
     let parts: Vec<_> = delta_to_parts(&delta).collect();
     let other = Delta { basis: Basis::Nothing, ..delta.clone() };
@@ -97,7 +97,7 @@ fn parts_of_different_deltas_do_not_mix() {
 }
 
 #[test]
-fn branch_points_after_records_are_refused() {
+fn rejects_branch_points_after_records() {
     let delta = large();
     let mut parts: Vec<_> = delta_to_parts(&delta).collect();
     parts.last_mut().unwrap().branches = vec![(&samples::branch()).into()];
@@ -105,7 +105,7 @@ fn branch_points_after_records_are_refused() {
 }
 
 #[test]
-fn a_body_does_not_keep_its_frame_alive() {
+fn decoded_record_does_not_retain_frame_buffer() {
     let delta = samples::delta(vec![samples::record("a", 40_001, Some(b"small".to_vec()))]);
     let part = delta_to_parts(&delta).next().unwrap();
     let frame = bytes::Bytes::from(part.encode_to_vec());
@@ -118,7 +118,7 @@ fn a_body_does_not_keep_its_frame_alive() {
 
 proptest! {
     #[test]
-    fn any_delta_arrives_as_it_was(sizes in proptest::collection::vec(0usize..400_000, 0..12)) {
+    fn arbitrary_delta_round_trips(sizes in proptest::collection::vec(0usize..400_000, 0..12)) {
         let records = sizes.iter().enumerate().map(|(at, size)| {
             let data = (size % 7 != 0).then(|| vec![1; *size]);
             samples::record(&format!("r{at}"), 40_001 + at as u64, data)

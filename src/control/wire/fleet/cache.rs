@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_label_says_whether_a_rule_caches_all_requests() {
+    fn cache_label_shows_whether_all_requests_are_cached() {
         let when = json!([{ "path": { "prefix": "/a" } }]);
         for (filters, text) in [
             (json!([]), None),

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_with_missing_and_unknown_keys_is_read() {
+    fn fleet_document_tolerates_missing_and_unknown_keys() {
         let document = FleetDocument::deserialize(of_another_release()).unwrap();
         assert_eq!(document.nodes[0].state, "asleep");
         assert_eq!(document.rules[0].figures.requests_per_second, Some(3.0));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_document_neither_loses_nor_gains_keys() {
+    fn forwarded_fleet_document_is_unchanged() {
         let forwarded = ForwardedDocument::deserialize(of_another_release()).unwrap();
         assert_eq!(json!(forwarded), of_another_release());
     }

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_gets_only_the_parts_that_have_changed() {
+    fn node_receives_only_changed_parts_of_fleet_outline() {
         let mut held = FleetOutline::default();
         for (revision, name, sent) in [
             (1, "a", [true, true]),

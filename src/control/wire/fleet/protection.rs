@@ -288,7 +288,7 @@ mod tests {
 ";
 
     #[test]
-    fn a_site_applies_as_a_whole_only_if_it_is_the_oldest_at_all_nodes_of_the_rule() {
+    fn only_oldest_matching_site_applies_in_full() {
         let text = "
 - { id: regional, data: { site: {}, match: { hosts: [a] }, nodes: { regions: [iad] } } }
 - { id: older, data: { site: {}, match: { hosts: [a] } } }
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_the_sites_and_the_protection_that_apply_to_its_rule() {
+    fn rule_listing_shows_applicable_sites_and_protection() {
         let parsed = rules_from_yaml_or_json(RULES).unwrap();
         let sites = parsed.iter().filter(|it| it.rule.action == Action::Site);
         let scopes = parsed.iter().filter_map(|it| rule_scope(&RuleVersion::oldest(&it.data)));

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_needs_one_ready_node_in_another_region() {
+    fn drain_requires_ready_node_in_another_region() {
         for (states, not_ready, drained, is_allowed) in [
             (["live", "gone"], 0, &[][..], true),
             (["live", "draining"], 1, &[], true),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_region_is_refused() {
+    fn misspelt_region_is_rejected_with_suggestion() {
         let regions = fleet(["live", "live"], 0, &[]);
         assert_eq!(regions.find("SIN").ok(), Some("sin"));
         let refusal = regions.find("sinn").unwrap_err().to_string();

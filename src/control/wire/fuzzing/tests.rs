@@ -46,7 +46,7 @@ fn golden(target: &str, name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn the_binary_seeds_are_messages_of_today() {
+fn binary_fuzz_seeds_are_up_to_date() {
     let text = std::fs::read_to_string(folder("tests/data/rules/shop-api.yaml")).unwrap();
     let parsed = rules_from_yaml_or_json(&text).unwrap().remove(0);
     golden("rule", "data.bin", &parsed.data);
@@ -95,13 +95,13 @@ fn the_binary_seeds_are_messages_of_today() {
 
 #[test]
 #[ignore = "slow"]
-fn rules_from_the_seeds_come_back() {
+fn rule_fuzz_seeds_round_trip() {
     run(rule, files("fuzz/seeds/rule", &[".bin", ".yaml", ".json"]));
     run(rule, files("tests/data/rules", &[".yaml", ".json"]));
 }
 
 #[test]
-fn what_peers_say_in_the_seeds_comes_back() {
+fn peer_message_fuzz_seeds_round_trip() {
     run(peer, files("fuzz/seeds/peer", &[".bin", ".json"]));
     let known = ["digest.json", "info.json", "neighbours.json", "reply.json"];
     run(peer, files("tests/data/peer", &known));

@@ -9,7 +9,7 @@ use tradewind_test_support::repository_path;
 use super::*;
 
 #[test]
-fn every_message_survives_its_bytes() {
+fn ledger_messages_round_trip() {
     for data in [None, Some(Vec::new()), Some(b"body".to_vec())] {
         let record = samples::record("shop-api", 48_000, data.clone());
         assert_eq!(decode_record(&encode_record(&record)), Ok(record));
@@ -32,7 +32,7 @@ fn every_message_survives_its_bytes() {
 
 /// `UPDATE_EXPECT=1 cargo test -p tradewind-control ledger_proto` rewrites the file.
 #[test]
-fn bytes_and_signatures_are_those_of_the_golden_file() {
+fn ledger_encoding_matches_golden_file() {
     let live = samples::record("shop-api", 48_000, Some(b"body".to_vec()));
     let lines = [
         ("record", encode_record(&live)),
@@ -54,14 +54,14 @@ fn bytes_and_signatures_are_those_of_the_golden_file() {
 }
 
 #[test]
-fn an_empty_body_is_not_a_retired_one() {
+fn empty_record_encodes_differently_from_tombstone() {
     let live = samples::record("a", 1, Some(Vec::new()));
     let retired = samples::record("a", 1, None);
     assert_ne!(encode_record(&live), encode_record(&retired));
 }
 
 #[test]
-fn wrong_fields_are_named() {
+fn ledger_decode_error_identifies_invalid_field() {
     let good = proto::Record::from(&samples::record("a", 1, None));
     let cases = [
         (proto::Record { id: "A".into(), ..good.clone() }, WireError::Invalid("id")),
@@ -88,7 +88,7 @@ fn wrong_fields_are_named() {
 }
 
 #[test]
-fn damaged_bytes_are_refused_or_different() {
+fn corrupt_override_never_decodes_as_original() {
     let offered = samples::override_of(Some(b"body"));
     let bytes = encode_override(&offered);
     for at in 0..bytes.len() {
@@ -101,7 +101,7 @@ fn damaged_bytes_are_refused_or_different() {
 }
 
 #[test]
-fn unknown_fields_are_skipped() {
+fn record_decoder_skips_unknown_fields() {
     let record = samples::record("a", 1, None);
     let mut bytes = encode_record(&record);
     bytes.extend_from_slice(&[0xf8, 0x07, 0x01]);
@@ -110,7 +110,7 @@ fn unknown_fields_are_skipped() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn ledger_decoders_never_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = decode_record(&bytes);
         let _ = decode_signed_head(&bytes);
         let _ = decode_beacon(&bytes);
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn messages_with_arbitrary_fields_never_panic(
+    fn record_conversion_never_panics_on_arbitrary_fields(
         id in ".{0,5}",
         numbers in any::<[u64; 4]>(),
         data in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..9)),

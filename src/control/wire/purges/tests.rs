@@ -18,7 +18,7 @@ fn read(body: &Value) -> Result<PurgeRequest, InvalidPurge> {
 }
 
 #[test]
-fn every_spelling_of_a_url_becomes_the_one_that_caches_compare() {
+fn purge_urls_are_normalised() {
     for (url, host, path, query) in [
         ("HTTPS://Shop.Example.:8443/a", "shop.example", "/a", None),
         ("http://shop.example", "shop.example", "/", None),
@@ -40,7 +40,7 @@ fn every_spelling_of_a_url_becomes_the_one_that_caches_compare() {
 }
 
 #[test]
-fn an_invalid_request_is_refused_with_its_cause() {
+fn invalid_purge_request_is_rejected_with_reason() {
     let urls = |count: usize| json!({ "urls": vec!["http://a.example/"; count] });
     assert!(read(&urls(1_000)).is_ok());
     for (body, cause) in [
@@ -64,7 +64,7 @@ fn an_invalid_request_is_refused_with_its_cause() {
 }
 
 #[test]
-fn a_batch_keeps_its_signature_on_the_wire_and_its_list_hides_queries() {
+fn signed_purge_batch_round_trips() {
     let request = read(&json!({
         "urls": ["http://a.example/a?key=secret", "http://a.example/b"], "author": "anna",
         "hosts": ["*.b.example"], "prefixes": ["/img"], "tags": ["t"], "all": true, "wait": true,

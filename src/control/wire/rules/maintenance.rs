@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_host_has_a_rule_id_of_its_own() {
+    fn each_host_gets_distinct_maintenance_rule_id() {
         let long = format!("{}.example.com", "x".repeat(200));
         let other = format!("{}.example.org", "x".repeat(200));
         for (host, id) in [

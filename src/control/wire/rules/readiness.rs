@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_refused_only_if_it_leaves_a_named_rule_without_health_checks() {
+    fn rejects_write_leaving_readiness_dependency_without_health_check() {
         for (held, written, expected) in [
             (&[][..], &[READY, CHECKED][..], false),
             (&[], &[READY, UNCHECKED], true),

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ready_rules_and_drains_do_not_count_as_rules_that_a_site_affects() {
+    fn sites_do_not_affect_ready_or_drain_rules() {
         let counts = |rule: proto::RuleData| {
             rule_scope(&RuleVersion::newest(&rule.encode_to_vec().into())).is_some()
         };

@@ -8,7 +8,7 @@ use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_rules::wire::version::RuleVersion;
 
 #[test]
-fn a_site_that_protects_its_own_auth_service_is_found() {
+fn detects_site_that_protects_its_own_auth_service() {
     let outline = |data: String| {
         let rule = rules_from_yaml_or_json(&format!("{{ id: a, data: {data} }}")).unwrap();
         RuleVersion::oldest(&rule[0].data).outline()
@@ -41,7 +41,7 @@ fn a_site_that_protects_its_own_auth_service_is_found() {
 
 /// Otherwise an orchestrator of an earlier release would issue pools as hosts.
 #[test]
-fn a_stored_pattern_is_no_valid_host() {
+fn pool_permission_never_parses_as_host_pattern() {
     let pools = ["*", "80", "prod", "prod/*"].map(str::to_owned);
     for entry in with_pools(Vec::new(), &pools) {
         assert!(host_pattern(&entry).is_err(), "{entry}");

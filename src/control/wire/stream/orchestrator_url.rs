@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_orchestrator_has_one_url() {
+    fn orchestrator_urls_are_canonicalised() {
         for (given, read) in [
             ("http://a.example:7400", Some("http://a.example:7400")),
             ("http://A.example:7400/", Some("http://a.example:7400")),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_holds_each_valid_url_once_and_is_bounded() {
+    fn orchestrator_list_is_deduplicated_and_bounded() {
         let urls = ["http://a:1", "nonsense", "http://A:1/", "http://b:1"].map(String::from);
         assert_eq!(read_list(&urls), ["http://a:1", "http://b:1"]);
         let many: Vec<String> = (1..=100).map(|port| format!("http://a:{port}")).collect();

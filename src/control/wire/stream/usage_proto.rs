@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_are_read_as_they_were_written() {
+    fn rate_limit_usage_reports_round_trip() {
         let limit = RateLimit { count: 5, window: Duration::from_secs(60), burst: 10 };
         let usage = vec![Usage { bucket: BucketId([3; 16]), limit, passed: 2, tried: 9 }];
         let report = UsageReport { node: samples::node(), started: 7, number: 8, usage };

@@ -55,7 +55,7 @@ fn shown(entry: &LogEntry) -> String {
 }
 
 #[test]
-fn an_entry_survives_its_bytes() {
+fn log_entry_round_trips() {
     let entry = entry();
     let bytes = encode_entry(&entry);
     assert_eq!(shown(&decode_entry(bytes.clone().into()).unwrap()), shown(&entry));
@@ -68,7 +68,7 @@ fn an_entry_survives_its_bytes() {
 }
 
 #[test]
-fn the_end_of_a_newer_log_is_recognised() {
+fn log_head_with_newer_format_is_rejected() {
     let key = PrivateKey::from_seed([1; 32]).public();
     let head = LogHead { log: [7; 16], number: 3, key };
     assert_eq!(LogHead::decode(&head.encode()), Ok(head));
@@ -78,7 +78,7 @@ fn the_end_of_a_newer_log_is_recognised() {
 }
 
 #[test]
-fn values_and_the_base_survive_their_bytes() {
+fn log_value_and_base_round_trip() {
     for content in [LogContent::Inline(Bytes::from_static(b"x")), LogContent::Parts(3)] {
         for hash in [None, Some(EntryHash([7; 32]))] {
             let value = LogValue { id: [1; 16], content: content.clone(), previous: hash };

@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn an_auth_service_that_is_down_is_one_error() {
+    fn auth_service_outage_is_reported_as_one_error() {
         let auth = error(AuthUnavailable, "wiki", None).about("sso");
         let all = vec![error(RuleFails, "wiki", None), error(RuleFails, "sso", Some("a")), auth];
         assert_eq!(merged(all), ["wiki: auth_unavailable; why; wiki: rule_fails; sso: rule_fails"]);
     }
 
     #[test]
-    fn an_error_hides_neither_another_rule_nor_a_second_cause() {
+    fn unrelated_errors_are_not_merged() {
         for other in [
             error(RuleFails, "shop", None),
             error(RuleFails, "wiki", Some("a")),

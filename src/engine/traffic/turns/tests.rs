@@ -66,7 +66,7 @@ impl Fleet {
 }
 
 #[test]
-fn a_failing_rule_is_in_each_report_and_the_requests_of_all_others_arrive_in_turn() {
+fn failing_rule_is_always_reported_while_others_take_turns() {
     let mut fleet = Fleet::default();
     let mut arrived = BTreeMap::new();
     for report in 0..30 {
@@ -82,7 +82,7 @@ fn a_failing_rule_is_in_each_report_and_the_requests_of_all_others_arrive_in_tur
 }
 
 #[test]
-fn a_rule_goes_first_if_it_has_become_slow_but_not_if_it_always_was() {
+fn newly_slow_rule_is_reported_first() {
     for (usual_ms, is_first) in [(10, true), (3_000, false)] {
         let mut fleet = Fleet::default();
         fleet.report(crowd(100).chain([news("quiet", 3, usual_ms)]));
@@ -92,7 +92,7 @@ fn a_rule_goes_first_if_it_has_become_slow_but_not_if_it_always_was() {
 }
 
 #[test]
-fn a_shared_target_has_the_attempts_of_all_its_rules_at_once() {
+fn shared_target_stats_include_unlisted_rules() {
     let mut fleet = Fleet::default();
     fleet.report(crowd(1));
     let rule = (Version::FIRST, Arc::new(forwarding(&[1])));
@@ -105,7 +105,7 @@ fn a_shared_target_has_the_attempts_of_all_its_rules_at_once() {
 }
 
 #[test]
-fn more_dead_targets_than_fit_are_all_known_beside_busy_rules() {
+fn all_dead_targets_are_reported_despite_summary_size_limit() {
     let dead = |number| {
         let mut idle = news(&format!("dead-{number}"), 0, 0);
         let (address, target) = idle.targets.remove(0);

@@ -97,7 +97,7 @@ fn all_events() -> Vec<Option<u64>> {
 }
 
 #[test]
-fn every_counter_reaches_the_fleet_document() {
+fn every_event_counter_appears_in_fleet_document() {
     let fleet = run(0);
 
     assert_eq!(fleet.listings, SECONDS);
@@ -105,7 +105,7 @@ fn every_counter_reaches_the_fleet_document() {
 }
 
 #[test]
-fn counts_accumulate_while_a_rule_waits_for_its_turn() {
+fn event_counts_accumulate_until_rule_is_reported() {
     let fleet = run(2 * ROOM);
 
     assert!(fleet.listings < SECONDS, "the rule was listed {} times", fleet.listings);
@@ -113,6 +113,6 @@ fn counts_accumulate_while_a_rule_waits_for_its_turn() {
 }
 
 #[test]
-fn counts_disappear_after_a_minute() {
+fn event_counts_expire_after_one_minute() {
     assert!(run(0).shown(SECONDS + 60).iter().all(Option::is_none));
 }

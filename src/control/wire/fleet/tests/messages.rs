@@ -29,7 +29,7 @@ fn seen(followers: &Followers) -> Observation {
 }
 
 #[test]
-fn pages_hold_every_node_once_and_stay_small() {
+fn paginated_node_list_returns_each_node_once() {
     let followers = fleet(2_500, "eu", &"x".repeat(1_000));
     let (mut token, mut names, mut pages) = (String::new(), Vec::new(), 0);
     loop {
@@ -53,7 +53,7 @@ fn pages_hold_every_node_once_and_stay_small() {
 }
 
 #[test]
-fn a_caller_without_pages_gets_16_000_nodes_below_the_usual_limit() {
+fn unpaginated_list_of_16000_nodes_fits_grpc_limit() {
     let request = proto::ListNodesRequest::default();
     for alarm in ["", "fork: two orchestrators run with the key of this fleet"] {
         let followers = fleet(16_000, "eu-central", alarm);

@@ -123,7 +123,7 @@ fn selected(
 }
 
 #[test]
-fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
+fn refusal_rate_excludes_traffic_of_old_nodes() {
     let [old, new] = ["fra1", "fra2"].map(|name| NodeId::parse(name).unwrap());
     let mut traffic = FleetTraffic::default();
     (0..20).for_each(|second| traffic.add_summary(&old, "fra", &summary(0), None, at(second)));
@@ -145,7 +145,7 @@ fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
 }
 
 #[test]
-fn the_document_answers_the_questions_of_the_page() {
+fn fleet_document_summarises_healthy_fleet() {
     let mut traffic = FleetTraffic::default();
     let fra1 = NodeId::parse("fra1").unwrap();
     (0..60).for_each(|second| traffic.add_summary(&fra1, "fra", &summary(0), None, at(second)));
@@ -173,7 +173,7 @@ fn the_document_answers_the_questions_of_the_page() {
 }
 
 #[test]
-fn a_redirect_says_when_it_applies_and_where_it_leads() {
+fn redirect_rule_shows_condition_and_destination() {
     let text = "
 - { id: a, data: { match: { any: [{ scheme: http }] }, redirect: { scheme: https, status: 308 } } }
 - { id: b, data: { match: { any: [{ path: { prefix: /old } }] }, redirect: { prefix: /new } } }
@@ -196,7 +196,7 @@ fn a_redirect_says_when_it_applies_and_where_it_leads() {
 }
 
 #[test]
-fn a_failing_rule_makes_it_unhealthy_and_has_a_time_and_a_next_step() {
+fn failing_rule_marks_fleet_unhealthy() {
     let mut traffic = FleetTraffic::default();
     let fra1 = NodeId::parse("fra1").unwrap();
     for second in 0..60 {
@@ -224,7 +224,7 @@ fn with_a_dead_target() -> FleetTraffic {
 }
 
 #[test]
-fn targets_are_counted_by_region_and_selected_by_region_state_and_text() {
+fn target_list_supports_filtering_and_sorting() {
     let traffic = with_a_dead_target();
     let regions = &document(&traffic, 1, at(40))["regionTargets"];
     let dead =
@@ -260,7 +260,7 @@ fn targets_are_counted_by_region_and_selected_by_region_state_and_text() {
 }
 
 #[test]
-fn a_shared_target_names_the_rule_for_which_it_fails_first() {
+fn shared_target_lists_failing_rule_first() {
     let mut both = rules();
     both.insert(RuleId::parse("wiki").unwrap(), both.values().next().unwrap().clone());
     let mut traffic = FleetTraffic::default();
@@ -282,7 +282,7 @@ fn a_shared_target_names_the_rule_for_which_it_fails_first() {
 }
 
 #[test]
-fn the_only_target_of_a_rule_has_a_fault_while_its_clients_give_up() {
+fn sole_target_is_blamed_when_clients_time_out() {
     let alone = rules_from_yaml_or_json("id: shop\ndata: { targets: ['http://10.0.0.1:8080'] }");
     let (id, rule) = alone.unwrap().pop().map(|it| (it.id, Arc::new(it.rule))).unwrap();
     let rules = Rules::from([(id.clone(), (Version::new(3).unwrap(), rule))]);
@@ -317,7 +317,7 @@ fn the_only_target_of_a_rule_has_a_fault_while_its_clients_give_up() {
 }
 
 #[test]
-fn the_history_of_a_rule_or_a_node_shows_when_a_target_died() {
+fn rule_and_node_history_show_when_target_died() {
     let traffic = with_a_dead_target();
     let history = |list, name, period| {
         let query = json!({ "list": list, "name": name, "period": period });
@@ -334,7 +334,7 @@ fn the_history_of_a_rule_or_a_node_shows_when_a_target_died() {
 }
 
 #[test]
-fn a_selection_that_cannot_be_applied_is_refused() {
+fn invalid_fleet_query_is_rejected() {
     for query in [
         json!({ "list": "targets", "state": "asleep" }),
         json!({ "list": "targets", "sort": "revision" }),

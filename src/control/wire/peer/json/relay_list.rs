@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read_as_it_is_written_and_has_a_limit() {
+    fn relay_list_round_trips_up_to_size_limit() {
         let relay = r#"{"region":"sin","node":"sin1","address":"127.0.0.1:7600"}"#;
         let list = |length| format!("[{}]", vec![relay; length].join(",")).into_bytes();
         let relays = relay_list_from_json(&list(limits::RELAYS)).unwrap();

@@ -89,7 +89,7 @@ fn simplify(schema: &mut Value) {
 }
 
 #[test]
-fn the_description_has_the_schemas_of_the_types() {
+fn openapi_schemas_match_rust_types() {
     let mut schemas = generated();
     for schema in schemas.values_mut() {
         simplify(schema);

@@ -131,7 +131,7 @@ fn golden(name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn the_golden_files_hold() {
+fn peer_json_matches_golden_files() {
     golden("digest", &write_digest(&digest()));
     golden("reply", &write_reply(&reply()));
     golden("neighbours", &neighbour_list_to_json(&neighbours()));
@@ -143,7 +143,7 @@ fn the_golden_files_hold() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn peer_json_messages_round_trip() {
     assert_eq!(read_digest(&write_digest(&digest())), Ok(digest()));
     assert_eq!(read_reply(&write_reply(&reply())), Ok(reply()));
     assert_eq!(neighbour_list_from_json(&neighbour_list_to_json(&neighbours())), Ok(neighbours()));
@@ -165,7 +165,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn short_messages_are_restored_and_take_less_than_half() {
+fn short_digest_format_is_lossless_at_half_size() {
     let digest = Digest { versions: Vec::new(), marks: Vec::new(), purges: Some(7), ..digest() };
     let Digest { head, beacon, overrides, purges, .. } = digest;
     let same = DigestReply { head, overrides, purges, ..DigestReply::default() };
@@ -193,7 +193,7 @@ fn short_messages_are_restored_and_take_less_than_half() {
 }
 
 #[test]
-fn details_differ_from_absent_ones_and_have_limits() {
+fn optional_digest_fields_round_trip_within_limits() {
     let with = |details: Value| {
         let mut message = json!({"from": "http://10.0.0.9:1", "versions": {}});
         message.as_object_mut().unwrap().extend(details.as_object().unwrap().clone());
@@ -224,7 +224,7 @@ fn details_differ_from_absent_ones_and_have_limits() {
 }
 
 #[test]
-fn findings_about_a_rule_become_a_problem_document() {
+fn validation_errors_convert_to_problem_document() {
     use tradewind_rules::schema::problems::{ProblemCode, Problems};
     let problems = Problems::whole(ProblemCode::Syntax, "not YAML").under("/0");
     let document = ProblemDocument::new(422, "invalid_rule", "not a rule").findings(&problems);
@@ -234,7 +234,7 @@ fn findings_about_a_rule_become_a_problem_document() {
 }
 
 #[test]
-fn a_plain_peer_is_understood() {
+fn parses_minimal_peer_messages() {
     let text = br#"{"from": "http://10.0.0.9:1", "versions": {"shop-api": 7}, "later": [1]}"#;
     let digest = read_digest(text).unwrap();
     assert_eq!(digest.from, PeerCard::unknown(PeerAddr::parse("http://10.0.0.9:1").unwrap()));
@@ -246,7 +246,7 @@ fn a_plain_peer_is_understood() {
 }
 
 #[test]
-fn versions_are_strict_integers() {
+fn digest_versions_must_be_positive_integers() {
     for bad in
         ["0", "-1", "7.0", "1e3", "\"7\"", "null", "9007199254740992", "99999999999999999999"]
     {
@@ -258,7 +258,7 @@ fn versions_are_strict_integers() {
 }
 
 #[test]
-fn wrong_fields_are_named() {
+fn digest_parse_error_identifies_invalid_field() {
     let good: Value = serde_json::from_slice(&write_digest(&digest())).unwrap();
     let long = "A".repeat(100);
     let cases = [
@@ -288,7 +288,7 @@ fn wrong_fields_are_named() {
 }
 
 #[test]
-fn lists_are_bounded() {
+fn peer_message_lists_are_bounded() {
     let versions: serde_json::Map<String, Value> =
         (0..=limits::DIGEST_VERSIONS).map(|at| (format!("r{at}"), json!(1))).collect();
     let text = json!({"from": "http://10.0.0.9:1", "versions": versions}).to_string();
@@ -315,7 +315,7 @@ fn lists_are_bounded() {
 }
 
 #[test]
-fn times_are_rounded_to_microseconds() {
+fn latencies_are_rounded_to_microseconds() {
     let text =
         br#"{"targets": {"x": {"latencyMs": 4.100000381, "netMs": 0.0004, "svcMs": 3.9996}}}"#;
     let rows = latency_info_from_json(text).unwrap();
@@ -327,7 +327,7 @@ fn times_are_rounded_to_microseconds() {
 }
 
 #[test]
-fn absurd_latencies_come_through_for_the_reader_to_clamp() {
+fn latency_parser_tolerates_out_of_range_values() {
     let text = br#"{"targets": {"x": {"latencyMs": -1e300, "netMs": null, "source": "dream"}}}"#;
     let rows = latency_info_from_json(text).unwrap();
     assert_eq!(rows[0].latency_ms, -1e300);
@@ -345,7 +345,7 @@ fn absurd_latencies_come_through_for_the_reader_to_clamp() {
 }
 
 #[test]
-fn deep_json_is_refused() {
+fn deeply_nested_json_is_rejected() {
     let text = format!(r#"{{"from": {}"#, "[".repeat(100_000));
     assert!(read_digest(text.as_bytes()).is_err());
     let text = format!(r#"{{"later": {}"#, "[".repeat(100_000));
@@ -380,17 +380,17 @@ fn read_as_everything(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn peer_parsers_never_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         read_as_everything(&bytes);
     }
 
     #[test]
-    fn arbitrary_json_never_panics(value in any_json()) {
+    fn peer_parsers_never_panic_on_arbitrary_json(value in any_json()) {
         read_as_everything(value.to_string().as_bytes());
     }
 
     #[test]
-    fn documents_with_one_member_replaced_never_panic(
+    fn peer_parsers_never_panic_on_mutated_documents(
         which in any::<proptest::sample::Index>(),
         value in any_json(),
     ) {

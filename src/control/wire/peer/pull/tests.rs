@@ -39,7 +39,7 @@ fn read(body: &[u8], chunk: usize) -> Result<Vec<PullFrame>, WireError> {
 }
 
 #[test]
-fn a_body_is_read_whatever_chunks_it_arrives_in() {
+fn pull_decoder_handles_any_chunk_size() {
     let frames = frames();
     let body = body(&frames);
     for chunk in [1000, 65_536, body.len()] {
@@ -52,7 +52,7 @@ fn a_body_is_read_whatever_chunks_it_arrives_in() {
 }
 
 #[test]
-fn a_truncated_body_is_noticed() {
+fn pull_decoder_detects_truncated_body() {
     let small = [PullFrame::Link(samples::link()), PullFrame::Current];
     let bytes = body(&small);
     let first = body(&small[..1]).len();
@@ -65,7 +65,7 @@ fn a_truncated_body_is_noticed() {
 }
 
 #[test]
-fn a_frame_beyond_the_cap_is_refused_before_it_arrives() {
+fn oversized_frame_is_rejected_from_length_prefix() {
     let mut decoder = PullDecoder::new();
     decoder.feed(&[0xff, 0xff, 0xff, 0x7f]);
     assert_eq!(decoder.next(), Err(WireError::TooLarge("frame")));
@@ -77,7 +77,7 @@ fn a_frame_beyond_the_cap_is_refused_before_it_arrives() {
 }
 
 #[test]
-fn nothing_comes_between_the_parts_of_a_delta() {
+fn rejects_frame_between_parts_of_delta() {
     let delta = frames().remove(1);
     let mut bytes = pull_frame_chunks(&delta).next().unwrap();
     encode_pull_frame(&PullFrame::Current, &mut bytes);
@@ -85,7 +85,7 @@ fn nothing_comes_between_the_parts_of_a_delta() {
 }
 
 #[test]
-fn kinds_from_a_later_release_are_skipped() {
+fn pull_decoder_skips_unknown_frame_types() {
     // Field 15 with one byte of content, then a known frame.
     let mut bytes = BytesMut::from(&[3u8, 0x7a, 1, 0][..]);
     encode_pull_frame(&PullFrame::Current, &mut bytes);
@@ -93,7 +93,7 @@ fn kinds_from_a_later_release_are_skipped() {
 }
 
 #[test]
-fn no_more_of_a_kind_than_an_honest_answer_has() {
+fn pull_decoder_limits_number_of_frames_per_type() {
     let times = |frame: PullFrame, count: usize| read(&body(&vec![frame; count]), 65_536);
     let offered = PullFrame::Override(samples::override_of(None));
     assert!(times(offered.clone(), limits::PULL_RULES).is_ok());
@@ -107,12 +107,12 @@ fn no_more_of_a_kind_than_an_honest_answer_has() {
 
 proptest! {
     #[test]
-    fn arbitrary_bodies_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+    fn pull_decoder_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         let _ = read(&bytes, 7);
     }
 
     #[test]
-    fn damaged_bodies_never_panic(at in 0usize..2000, with in any::<u8>()) {
+    fn pull_decoder_never_panics_on_corrupt_body(at in 0usize..2000, with in any::<u8>()) {
         let mut bytes = body(&[
             PullFrame::Link(samples::link()),
             PullFrame::Delta(samples::delta(vec![samples::record("a", 40_001, None)])),

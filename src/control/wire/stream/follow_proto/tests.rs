@@ -66,7 +66,7 @@ fn large() -> tradewind_model::ledger::delta::Delta {
 }
 
 #[test]
-fn what_a_node_says_arrives() {
+fn node_stream_messages_round_trip() {
     let bare = Hello { peer_address: None, head: None, labels: BTreeMap::new(), ..hello() };
     let said = [
         FromNode::Hello(Box::new(hello())),
@@ -88,7 +88,7 @@ fn what_a_node_says_arrives() {
 }
 
 #[test]
-fn what_the_orchestrator_says_arrives() {
+fn orchestrator_stream_messages_round_trip() {
     use SettledOutcome::{Adopted, Conflict, Refused, Void};
     let welcome = Welcome {
         cluster: samples::cluster(),
@@ -138,7 +138,7 @@ fn what_the_orchestrator_says_arrives() {
 }
 
 #[test]
-fn long_lists_travel_in_pieces() {
+fn long_lists_are_split_across_messages() {
     let overrides: Vec<Override> = [700_000, 700_000, 10, 20, 1 << 20, 1]
         .map(|size| samples::override_of(Some(&vec![0; size])))
         .into();
@@ -159,7 +159,7 @@ fn long_lists_travel_in_pieces() {
 }
 
 #[test]
-fn a_stream_goes_on_between_the_parts_of_a_delta() {
+fn beacon_can_arrive_between_parts_of_delta() {
     let parts = follow_responses(&FromOrchestrator::Delta(large()));
     let beacon = follow_responses(&FromOrchestrator::Beacon(samples::beacon()));
     let mut reader = OrchestratorReader::default();
@@ -170,7 +170,7 @@ fn a_stream_goes_on_between_the_parts_of_a_delta() {
 }
 
 #[test]
-fn wrong_and_oversized_fields_are_named() {
+fn stream_decode_error_identifies_invalid_field() {
     let mut reader = NodeReader::default();
     let mut refused = |hello: proto::Hello| {
         reader.push(&proto::FollowRequest { kind: Some(follow_request::Kind::Hello(hello)) })
@@ -205,7 +205,7 @@ fn wrong_and_oversized_fields_are_named() {
 }
 
 #[test]
-fn a_long_report_is_cut_to_what_is_read() {
+fn oversized_node_report_is_truncated() {
     let mut long = report();
     long.rejected = vec![long.rejected[0].clone(); limits::REJECTED_RULES + 1];
     long.alarm = "ü".repeat(limits::REASON_BYTES);
@@ -216,7 +216,7 @@ fn a_long_report_is_cut_to_what_is_read() {
 
 proptest! {
     #[test]
-    fn arbitrary_messages_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn stream_readers_never_panic_on_arbitrary_messages(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         if let Ok(message) = proto::FollowRequest::decode(&bytes[..]) {
             let _ = NodeReader::default().push(&message);
         }
@@ -227,7 +227,7 @@ proptest! {
 }
 
 #[test]
-fn overrides_that_require_each_other_are_handed_in_as_one() {
+fn dependent_overrides_are_delivered_together() {
     let large = samples::override_of(Some(&vec![7; limits::FRAME_BYTES / 2]));
     let rule = Override { requires: vec![large.mark()], ..large.clone() };
     let said = FromNode::HandIn(vec![rule, large.clone(), large]);

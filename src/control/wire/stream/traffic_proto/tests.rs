@@ -92,7 +92,7 @@ fn relay_problem() -> RelayProblem {
 }
 
 #[test]
-fn problems_of_relays_leave_room_and_unknown_ones_are_skipped() {
+fn relay_problems_do_not_crowd_rules_out_of_summary() {
     let summary = TrafficSummary { relay_problems: vec![relay_problem(); 500], ..summary(3) };
     let mut message = message(&summary);
     message.relay_problems[0].fault = "later".to_owned();
@@ -109,7 +109,7 @@ fn auth_problem() -> AuthProblem {
 }
 
 #[test]
-fn problems_of_authentication_leave_room_and_unknown_ones_are_skipped() {
+fn auth_problems_do_not_crowd_rules_out_of_summary() {
     let summary = TrafficSummary { auth_problems: vec![auth_problem(); 500], ..summary(3) };
     let mut message = message(&summary);
     message.auth_problems[0].fault = "later".to_owned();
@@ -136,7 +136,7 @@ fn rollout(number: usize) -> RolloutFigures {
 }
 
 #[test]
-fn a_summary_is_read_as_it_was_written() {
+fn traffic_summary_round_trips() {
     let mut summary = summary(3);
     summary.rollouts = vec![rollout(0), rollout(1)];
     assert_eq!(read(&message(&summary)).unwrap(), summary);
@@ -145,7 +145,7 @@ fn a_summary_is_read_as_it_was_written() {
 }
 
 #[test]
-fn a_summary_of_many_rules_has_the_first_of_them_in_2_kib() {
+fn large_traffic_summary_is_truncated_to_2_kib() {
     let mut all = summary(1_000);
     for rollouts in [0, 1_000] {
         all.rollouts = (0..rollouts).map(rollout).collect();
@@ -160,7 +160,7 @@ fn a_summary_of_many_rules_has_the_first_of_them_in_2_kib() {
 }
 
 #[test]
-fn a_key_that_an_earlier_release_reports_is_replaced_by_its_digest() {
+fn client_key_from_old_node_is_redacted() {
     for (client, redacted, read) in [
         ("secret", false, "sha256:2bb80d53"),
         ("198.51.100.7", false, "198.51.100.7"),
@@ -249,7 +249,7 @@ fn full_outcomes() -> OutcomeSummary {
 }
 
 #[test]
-fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neighbours() {
+fn request_outcomes_are_delivered_even_with_full_summary() {
     let outcomes = full_outcomes();
     let mut sent = message(&summary(1_000));
     sent.outcomes = Some(outcomes.to_wire());
@@ -259,7 +259,7 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
 }
 
 #[test]
-fn a_node_that_does_not_say_which_symptoms_it_knows_has_those_of_0_3_0() {
+fn missing_symptom_list_defaults_to_release_0_3_0() {
     use tradewind_model::reports::outcome_counts::Symptom::*;
     let unknown = |known_symptoms| {
         let sent = proto::OutcomeSummary { known_symptoms, ..Default::default() };
@@ -270,14 +270,14 @@ fn a_node_that_does_not_say_which_symptoms_it_knows_has_those_of_0_3_0() {
 }
 
 #[test]
-fn counts_beyond_the_histogram_are_refused() {
+fn rejects_latency_histogram_with_too_many_buckets() {
     let counts = vec![1; BUCKETS];
     let latencies = Some(proto::LatencyCounts { first: 1, counts });
     assert!(read(&proto::TrafficSummary { latencies, ..Default::default() }).is_err());
 }
 
 #[test]
-fn the_first_rules_and_all_totals_arrive_however_many_rules_there_are() {
+fn truncated_cache_summary_keeps_totals_and_first_rules() {
     let requests = CacheRequests { by_result: [900, 5, 4, 3, 2, 80, 1], hidden_failures: 5 };
     let rule = |number| RuleCacheTraffic {
         rule: RuleId::parse(&format!("rule-{number}")).unwrap(),
@@ -297,7 +297,7 @@ fn the_first_rules_and_all_totals_arrive_however_many_rules_there_are() {
 }
 
 #[test]
-fn names_that_do_not_fit_are_left_out_and_the_receiver_knows_it() {
+fn truncated_certificate_list_is_marked_partial() {
     let files = |count: usize| {
         let file = |number| FileCertificate {
             name: format!("host{number}.example.com"),
@@ -344,14 +344,14 @@ fn many_refusals(entries: usize, id_bytes: usize) -> RefusalSummary {
 }
 
 #[test]
-fn refusals_are_read_as_they_were_written() {
+fn refusal_summary_round_trips() {
     for summary in [many_refusals(2, 8), RefusalSummary::default()] {
         assert_eq!(RefusalSummary::from_wire(&summary.to_wire(), "refusals").unwrap(), summary);
     }
 }
 
 #[test]
-fn the_first_entries_of_long_lists_take_less_than_1_kib() {
+fn large_refusal_summary_is_truncated_to_1_kib() {
     for id_bytes in [2, 20, 60, 128] {
         let all = many_refusals(64, id_bytes);
         let sent = all.to_wire();
@@ -363,7 +363,7 @@ fn the_first_entries_of_long_lists_take_less_than_1_kib() {
 }
 
 #[test]
-fn a_later_cause_is_skipped_and_a_slot_beyond_the_sample_is_refused() {
+fn refusal_decoder_skips_unknown_cause_but_rejects_invalid_sample() {
     let mut sent = many_refusals(2, 8).to_wire();
     sent.causes[0].cause = "later".to_owned();
     assert_eq!(RefusalSummary::from_wire(&sent, "refusals").unwrap().causes.len(), 1);
@@ -372,7 +372,7 @@ fn a_later_cause_is_skipped_and_a_slot_beyond_the_sample_is_refused() {
 }
 
 #[test]
-fn rules_beyond_the_size_of_a_summary_arrive_in_its_outcomes() {
+fn rules_overflowing_summary_are_still_delivered() {
     let whole = summary(100);
     let mut summary = whole.clone();
     let other = OtherAttempts {
