@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_gets_one_trial_a_minute_until_it_works() {
+    fn failed_relay_is_retried_once_per_minute() {
         let mut paths = PathHealth::default();
         paths.failed(Target, RELAY, PathFailure::NoConnection, at(0));
 
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn one_unanswered_request_only_makes_the_next_one_a_trial() {
+    fn single_missed_response_does_not_eject_relay() {
         let mut paths = PathHealth::default();
         paths.failed(Target, RELAY, PathFailure::NoAnswer, at(0));
         assert_eq!(paths.standing(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_expires_and_concerns_only_its_subject() {
+    fn path_failures_are_scoped_and_expire() {
         let mut paths = PathHealth::default();
         paths.failed(Rule(1), ForwardingPath::Parent(7), PathFailure::Unserved, at(0));
         paths.failed(Check(1), RELAY, PathFailure::CheckFails(Duration::from_secs(2)), at(0));
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_failure_is_logged_once_and_a_flapping_relay_rarely() {
+    fn repeated_relay_failures_are_logged_sparingly() {
         for (path, is_flapping, expected) in
             [(RELAY, false, 1), (RELAY, true, 10), (ForwardingPath::Direct, true, 100)]
         {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn old_entries_give_way_but_the_direct_path_waits_for_its_probe() {
+    fn old_path_failures_are_evicted_except_for_direct_path() {
         let mut paths = PathHealth::default();
         paths.failed(Target, ForwardingPath::Direct, PathFailure::NoAnswer, at(0));
         for rule in 0..2_000 {

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_passes_and_then_the_rate() {
+    fn token_bucket_allows_burst_then_steady_rate() {
         let limit = RateLimit { burst: 3, ..TEN_A_SECOND };
         for mut bucket in [Bucket::new(ms(0)), Bucket::shared(limit, ms(0))] {
             let passed = (0..10).filter(|_| bucket.take(&limit, ms(0)).is_ok()).count();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_request_is_reported_and_only_once() {
+    fn shared_bucket_reports_first_request_once() {
         let limit = RateLimit { count: 1_000, window: Duration::from_secs(3_600), burst: 10 };
         let mut bucket = Bucket::shared(limit, ms(0));
         assert!(bucket.take(&limit, ms(0)).is_ok());
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overdrawn_bucket_refuses_for_the_time_that_it_names() {
+    fn overdrawn_bucket_returns_accurate_retry_delay() {
         let mut bucket = Bucket::shared(TEN_A_SECOND, ms(0));
         assert!(bucket.take(&TEN_A_SECOND, ms(0)).is_ok());
         bucket.learn(599, 599, ms(0), 0.0);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_alone_enforces_the_whole_limit() {
+    fn isolated_node_enforces_full_rate_limit() {
         let limit = RateLimit { burst: 1, ..TEN_A_SECOND };
         let mut bucket = Bucket::shared(limit, ms(0));
         bucket.learn(5, 500, ms(0), 0.0);
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn inherited_use_is_added_once_to_what_other_nodes_have_admitted_since() {
+    fn inherited_bucket_usage_is_added_only_once() {
         let used = Duration::from_millis(500);
         let mut bucket = Bucket::shared(TEN_A_SECOND, ms(5_000));
         bucket.learn(3, 3, ms(5_000), 0.0);
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_scope_keeps_what_the_node_has_admitted() {
+    fn changing_rate_limit_scope_preserves_local_usage() {
         let mut bucket = Bucket::new(ms(0));
         bucket.commit(&TEN_A_SECOND, ms(0));
         bucket.set_shared(Some(TEN_A_SECOND));

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_fails_after_five_seconds_and_recovers_after_ten() {
+    fn readiness_fails_after_five_seconds_and_recovers_after_ten() {
         for fault in [Down, Unknown] {
             assert_eq!(changes(&[(Usable, 1_000), (fault, 5_000), (Usable, 20_000)]), [0; 0]);
             assert_eq!(changes(&[(Usable, 1_000), (fault, 5_001), (Usable, 10_000)]), [6_000]);
@@ -98,21 +98,21 @@ mod tests {
     }
 
     #[test]
-    fn a_flapping_target_changes_nothing() {
+    fn flapping_target_does_not_change_readiness() {
         let flapping = [(Usable, 9_000), (Down, 4_000)].repeat(10);
         assert_eq!(changes(&flapping), [0; 0]);
         assert_eq!(changes(&[&[(Down, 1)][..], &flapping].concat()), [0]);
     }
 
     #[test]
-    fn a_rule_that_was_never_usable_fails_with_its_first_result() {
+    fn readiness_fails_immediately_if_target_was_never_up() {
         assert_eq!(changes(&[(Unknown, 2_000), (Down, 1)]), [2_000]);
         assert_eq!(changes(&[(Unknown, 2_000), (Usable, 1), (Down, 5_000)]), [0; 0]);
         assert_eq!(changes(&[(Unknown, 6_000)]), [5_000]);
     }
 
     #[test]
-    fn after_a_start_a_rule_counts_as_failed_until_it_is_first_usable() {
+    fn readiness_fails_at_startup_until_target_is_usable() {
         let verdicts = |observed: [Usability; 3]| {
             let mut hysteresis = Hysteresis::starting();
             observed.map(|best| hysteresis.observe(best, Moment::START))

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_without_traffic_has_its_minimum() {
+    fn retry_budget_allows_minimum_without_traffic() {
         let budget = Budget::default();
         assert_eq!(budget.remaining(&TERMS, at(5)), None);
         assert_eq!(spend_all(&budget, &TERMS, at(5)), 10, "one a second for ten seconds");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_earn_their_share_and_take_it_with_them() {
+    fn retry_budget_grows_with_recent_requests() {
         let budget = Budget::default();
         for millis in 0..1_000 {
             budget.earn(&TERMS, at(millis * 10));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_spent_is_forgotten_tenth_by_tenth_and_at_once() {
+    fn spent_retries_expire_as_window_slides() {
         let budget = Budget::default();
         assert!(budget.spend(&TERMS, at(500)));
         assert!(budget.spend(&TERMS, at(9_500)));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_is_behind_and_a_window_of_another_length_forget_what_they_should() {
+    fn retry_budget_handles_late_timestamps_and_window_changes() {
         let budget = Budget::default();
         budget.earn(&TERMS, at(9_999));
         budget.earn(&TERMS, at(10_001));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minimum_covers_timeouts_only_while_repeats_help() {
+    fn timeout_retries_stop_while_most_attempts_time_out() {
         let budget = Budget::default();
         for _ in 0..5 {
             assert!(budget.allows_timeout(&TERMS, at(0)) && budget.spend(&TERMS, at(0)));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_share_and_a_minimum_nothing_is_repeated() {
+    fn zero_retry_budget_allows_no_retries() {
         let budget = Budget::default();
         let terms = RetryBudget { ratio: 0.0, min_per_second: 0, ..TERMS };
         budget.earn(&terms, at(0));

@@ -95,7 +95,7 @@ fn pick_with(
 }
 
 #[test]
-fn a_peer_that_calls_a_target_near_is_forgotten_with_the_first_answer() {
+fn measured_latency_overrides_optimistic_peer_report() {
     let row = LatencyInfoRow {
         target: "http://t:1".to_string(),
         latency_ms: 0.0,
@@ -122,7 +122,7 @@ fn a_peer_that_calls_a_target_near_is_forgotten_with_the_first_answer() {
 }
 
 #[test]
-fn a_caller_without_time_tells_something_only_of_a_target_that_is_late() {
+fn short_client_deadline_does_not_penalise_target() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
     let before = cell.readings(now).unwrap();
     for took in [0.01, 1.0, 5.0, 19.0, 99.0] {
@@ -139,7 +139,7 @@ fn a_caller_without_time_tells_something_only_of_a_target_that_is_late() {
 }
 
 #[test]
-fn a_time_out_is_no_reason_to_expect_an_answer_sooner() {
+fn timeout_never_lowers_latency_estimate() {
     let (cell, selector, mut now) = trained(&[200.0; 40]);
     let before = cell.readings(now).unwrap();
     for _ in 0..4 {
@@ -177,13 +177,13 @@ fn assert_priors_fade(rows: &[(LatencyInfoRow, Duration)]) {
 }
 
 #[test]
-fn without_reports_of_peers_the_first_samples_decide() {
+fn latency_estimate_converges_without_peer_reports() {
     assert_priors_fade(&[]);
 }
 
 proptest! {
     #[test]
-    fn in_flight_equals_sent_minus_done(ends in prop::collection::vec(0u8..6, 0..60)) {
+    fn in_flight_count_equals_started_minus_finished(ends in prop::collection::vec(0u8..6, 0..60)) {
         let (cell, selector) = (TargetCell::new(None), Selector::default());
         let mut now = start();
         let mut open = Vec::new();
@@ -213,7 +213,7 @@ proptest! {
     }
 
     #[test]
-    fn a_failure_only_raises_cost_and_a_fast_one_attracts_nothing(
+    fn fast_failure_raises_error_rate_without_lowering_latency(
         latencies in prop::collection::vec(5.0..50.0f64, 20..40), fast in 0.05..1.0f64,
     ) {
         let (cell, selector, mut now) = trained(&latencies);
@@ -225,7 +225,7 @@ proptest! {
     }
 
     #[test]
-    fn any_peer_table_leaves_everything_finite_and_matters_little_after_four_samples(
+    fn arbitrary_peer_reports_fade_after_four_samples(
         rows in prop::collection::vec(
             (any::<f64>(), any::<f64>(), any::<f64>(), any::<u64>(), any::<u64>(), 0u64..500),
             0..8,
@@ -243,7 +243,7 @@ proptest! {
     }
 
     #[test]
-    fn triangulated_distance_never_exceeds_the_true_one(
+    fn triangulation_never_overestimates_distance(
         target in (-100.0..100.0f64, -100.0..100.0f64),
         own in (-100.0..100.0f64, -100.0..100.0f64),
         peers in prop::collection::vec((-100.0..100.0f64, -100.0..100.0f64), 1..6),
@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn the_pick_is_one_of_the_rules_targets_and_never_an_ejected_one(
+    fn balancer_never_picks_ejected_target(
         failing in prop::collection::vec(any::<bool>(), 3..8), seed in any::<u64>(),
     ) {
         prop_assume!(failing.iter().filter(|f| **f).count() * 2 < failing.len());
@@ -309,7 +309,7 @@ fn identical_targets_get_equal_shares() {
 
 #[test]
 #[ignore = "slow"]
-fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
+fn exploration_finds_recovered_target_with_little_traffic() {
     let selector = Selector::default();
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let mut rng = ChaCha8Rng::seed_from_u64(6);
@@ -340,7 +340,7 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
 }
 
 #[test]
-fn a_stale_target_is_unknown_again_after_its_time_to_live() {
+fn latency_estimate_expires_after_ttl() {
     let (cell, _, now) = trained(&[10.0, 10.0]);
     assert_eq!(cell.standing(now), Standing::Ready);
     assert_eq!(cell.standing(now + super::TTL), Standing::Unknown);
@@ -349,7 +349,7 @@ fn a_stale_target_is_unknown_again_after_its_time_to_live() {
 }
 
 #[test]
-fn five_failures_eject_one_trial_decides_and_the_back_off_doubles() {
+fn ejection_backoff_doubles_after_failed_trial() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
     while selector.spend(0.0) {}
     for _ in 0..5 {
@@ -366,7 +366,7 @@ fn five_failures_eject_one_trial_decides_and_the_back_off_doubles() {
 }
 
 #[test]
-fn the_pause_after_failed_trials_stays_short_while_exploration_pays_for_them() {
+fn ejection_backoff_stays_short_while_exploration_budget_lasts() {
     // Pauses in seconds, as trial after trial fails.
     let pauses = |took: f64, tokens: bool| -> Vec<u64> {
         let (cell, selector, mut now) = trained(&[10.0; 20]);
@@ -397,7 +397,7 @@ fn the_pause_after_failed_trials_stays_short_while_exploration_pays_for_them() {
 }
 
 #[test]
-fn a_target_that_has_recovered_is_forgiven_most_of_its_errors() {
+fn recovered_target_restarts_with_low_error_rate() {
     let err = |cell: &TargetCell, now| cell.readings(now).unwrap().err;
     let (cell, selector, mut now) = trained(&[10.0; 20]);
     (0..5).for_each(|_| exchange(&cell, &selector, &mut now, 1.0, FAILURE));
@@ -410,7 +410,7 @@ fn a_target_that_has_recovered_is_forgiven_most_of_its_errors() {
 }
 
 #[test]
-fn down_by_health_check_is_never_picked_and_all_down_is_said() {
+fn balancer_never_picks_unhealthy_target() {
     let selector = Selector::default();
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let with = |down: [bool; 2], balance: &Balance, seed: u64| {
@@ -438,7 +438,7 @@ fn down_by_health_check_is_never_picked_and_all_down_is_said() {
 }
 
 #[test]
-fn round_robin_and_least_requests_share_by_weight() {
+fn round_robin_and_least_requests_respect_weights() {
     for policy in [Balance::RoundRobin, Balance::LeastRequests] {
         let selector = Selector::default();
         let cells: Vec<TargetCell> = (0..3).map(|_| TargetCell::new(None)).collect();
@@ -459,7 +459,7 @@ fn round_robin_and_least_requests_share_by_weight() {
 }
 
 #[test]
-fn a_trial_under_way_is_no_reason_to_send_to_who_is_ejected() {
+fn busy_half_open_target_is_preferred_to_ejected_one() {
     let (dead, healed) = (TargetCell::new(None), TargetCell::new(None));
     let selector = Selector::default();
     let mut now = start();
@@ -489,7 +489,7 @@ fn a_trial_under_way_is_no_reason_to_send_to_who_is_ejected() {
 }
 
 #[test]
-fn what_only_a_hint_says_is_near_gets_one_request_at_a_time_until_it_has_answered() {
+fn unmeasured_target_gets_one_request_at_a_time() {
     let cells = [TargetCell::new(Some(ms(1.0))), trained(&[20.0; 40]).0];
     let (selector, mut now) = (Selector::default(), start() + Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -505,7 +505,7 @@ fn what_only_a_hint_says_is_near_gets_one_request_at_a_time_until_it_has_answere
 }
 
 #[test]
-fn a_hint_that_a_rule_gives_later_counts_until_there_is_a_measurement() {
+fn latency_hint_can_be_updated_before_first_measurement() {
     let cell = TargetCell::new(Some(ms(5.0)));
     let now = start();
     assert!((cell.net_ms() - 5.0).abs() < 1e-9);

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_purged_in_place_of_the_url() {
+    fn purge_with_tag_header_purges_tags_instead_of_url() {
         for (header, tags, soft) in [
             ("surrogate-key: /books/1, /books", &["/books", "/books/1"][..], false),
             ("xkey: a b a", &["a", "b"], false),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_cannot_be_applied_is_refused() {
+    fn unsupported_purge_requests_are_rejected() {
         for (path, header, is_applied) in [
             ("/", "x-magento-tags-pattern: ((^|,)cat_p_1(,|$))", false),
             ("/", "purge-cache-tags: node:1", false),

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_text() {
+    fn cookie_name_pattern_supports_wildcards() {
         for (pattern, name, expected) in [
             ("id", "id", true),
             ("id", "id2", false),

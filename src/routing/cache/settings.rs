@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ignored_parameters_leave_the_query() {
+    fn ignored_query_parameters_are_stripped() {
         let ignore_query = vec!["utm_*".to_owned(), "fbclid".to_owned()];
         let settings = CacheSettings { ignore_query, ..CacheSettings::default() };
         for (query, kept) in [

@@ -35,7 +35,7 @@ fn choose(cells: &[TargetCell; 2], selector: &Selector, now: Moment) -> Picked {
 }
 
 #[test]
-fn attempts_that_name_no_rule_show_a_hang_but_uploads_do_not() {
+fn legacy_api_detects_hang_but_ignores_uploads() {
     let (cells, selector, begun) = regions();
     assert!((18.0..23.0).contains(&selector.typical().svcbar), "{:?}", selector.typical());
     let mut attempts = [0; 3].map(|_| cells[0].begin(begun));
@@ -52,7 +52,7 @@ fn attempts_that_name_no_rule_show_a_hang_but_uploads_do_not() {
 }
 
 #[test]
-fn every_failure_of_a_rule_ejects_the_cell_that_the_caller_holds() {
+fn legacy_api_ejects_target_after_five_failures() {
     let retry_after = Some(Duration::from_secs(9));
     let failures = [None, retry_after].map(|retry_after| Outcome::ServerFailure { retry_after });
     for outcome in failures.into_iter().chain([Outcome::TimedOut]) {
@@ -92,13 +92,13 @@ fn typical() -> impl Strategy<Value = Typical> {
 
 proptest! {
     #[test]
-    fn cost_is_finite_positive_and_at_least_the_wire(one in snapshot(), typical in typical()) {
+    fn target_cost_is_finite_and_at_least_rtt(one in snapshot(), typical in typical()) {
         let cost = one.cost(&typical).total;
         prop_assert!(cost.is_finite() && cost > 0.0 && cost >= one.net);
     }
 
     #[test]
-    fn cost_does_not_fall_with_load_errors_or_latency(one in snapshot(), typical in typical()) {
+    fn target_cost_is_monotonic_in_load_errors_and_latency(one in snapshot(), typical in typical()) {
         let before = one.cost(&typical).total;
         let busier = Snapshot { in_flight: one.in_flight + 1, ..one };
         prop_assert!(busier.cost(&typical).total >= before - 1e-9);
@@ -111,14 +111,14 @@ proptest! {
     }
 
     #[test]
-    fn idle_time_never_raises_cost(one in snapshot(), typical in typical(), decay in 0.0..1.0f64) {
+    fn idle_time_never_raises_target_cost(one in snapshot(), typical in typical(), decay in 0.0..1.0f64) {
         let one = Snapshot { in_flight: 0, outstanding_ms: 0.0, ..one };
         let aged = Snapshot { decay, err_decay: decay.sqrt(), ..one };
         prop_assert!(aged.cost(&typical).total <= one.cost(&typical).total + 1e-9);
     }
 
     #[test]
-    fn of_two_that_differ_in_service_time_the_faster_costs_less(
+    fn faster_target_has_lower_cost(
         net in 0.1..100.0f64, svc in 1.0..50.0f64, more in 1.0..100.0f64, in_flight in 0u32..20,
     ) {
         let typical = Typical { qbar: 1.0, svcbar: 200.0, cv2: 0.5 };

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_needs_four_different_clients_within_twenty_seconds() {
+    fn overload_requires_four_clients_to_disconnect_within_twenty_seconds() {
         for (departures, expected) in [
             (&[(1, 100), (2, 101), (3, 102), (4, 103)], true),
             (&[(1, 100), (2, 101), (3, 102), (3, 103)], false),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_target_is_not_overloaded() {
+    fn unresponsive_target_is_not_considered_overloaded() {
         let cell = TargetCell::new(None);
         cell.health().answer(at(90));
 
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_test_shows_that_overload_continues() {
+    fn accepted_probe_keeps_target_marked_overloaded() {
         let cell = overloaded();
         (101..=120).for_each(|second| cell.note_late_connection(at(second)));
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn end_of_outage_is_not_an_overload() {
+    fn recovery_from_outage_is_not_mistaken_for_overload() {
         let cell = TargetCell::new(None);
         cell.health().answer(at(80));
         (81..100).for_each(|second| cell.note_late_connection(at(second)));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_lasts_while_connections_are_late() {
+    fn overload_persists_while_connects_are_slow() {
         let cell = overloaded();
         for second in (110..200).step_by(10) {
             cell.health().answer(at(second));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn prompt_connections_end_overload() {
+    fn fast_connects_clear_overload() {
         let cell = overloaded();
 
         (0..PROMPT_CONNECTIONS).for_each(|_| cell.note_prompt_connection(at(101)));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_ends_when_target_stops_answering() {
+    fn overload_clears_when_target_stops_responding() {
         let cell = overloaded();
 
         (101..=120).for_each(|second| cell.note_late_connection(at(second)));

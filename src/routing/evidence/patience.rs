@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_outwaits_a_gap_but_not_a_lasting_outage() {
+    fn request_waits_through_brief_outage_but_not_long_one() {
         let cell = TargetCell::new(None);
         assert_eq!(cell.patience(at(1), false, at(3)), Undeserved, "it has never answered");
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_others_extend_the_wait_and_a_lost_comparison_ends_it() {
+    fn request_waits_for_busy_target_until_probe_fails() {
         let cell = TargetCell::new(None);
         cell.health().answer(at(15));
         assert_eq!(

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_connection_ends_soon_only_if_its_client_would_get_a_better_one() {
+    fn dead_connection_closes_early_only_if_alternative_works() {
         for finding in [OtherTarget(1), OtherPath(ForwardingPath::Direct), SuspectPasses] {
             assert_eq!(end(backoff, |_| finding), Some(20), "{finding:?}");
         }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_gap_a_connection_lives_until_its_next_retransmission() {
+    fn connection_survives_outage_until_next_retransmission() {
         for gap in 1..100 {
             let finding = |second| if second <= gap { NothingPasses } else { SuspectPasses };
             let recovering =
@@ -179,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn only_misses_that_keep_growing_end_a_connection() {
+    fn connection_stays_open_unless_retransmissions_keep_growing() {
         assert_eq!(end(|_| 2, |_| OtherTarget(1)), None);
         assert_eq!(end(|second| 2 + second % 9, |_| OtherTarget(1)), None);
     }
 
     #[test]
-    fn a_get_leaves_its_relay_only_for_a_way_that_works() {
+    fn request_abandons_silent_relay_only_if_alternative_works() {
         let signs = Signs { misses: 0, owes_answer: true };
         for (finding, seconds, is_left) in [
             (OtherPath(ForwardingPath::Direct), 2, true),

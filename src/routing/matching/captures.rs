@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_have_their_names() {
+    fn extracts_names_of_capture_groups() {
         assert_eq!(names("/(?<shop>[a-z]+)/(?P<id>[0-9]+)/([a-z])"), ["shop", "id"]);
         assert_eq!(names(r"/a\(?<b>"), [""; 0], "an escaped bracket is no group");
     }

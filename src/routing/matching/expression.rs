@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_as_deep_and_as_large_as_a_rule_may_hold_compile() {
+    fn regex_at_size_and_depth_limits_compiles() {
         let deep = format!("/{}a{}", "(?:".repeat(200), ")".repeat(200));
         assert!(compile(&deep).is_ok_and(|regex| regex.is_match("/a") && !regex.is_match("/aa")));
         let large = "/[a-z0-9]{1,500}/(?:x|y|z){0,100}";
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_that_are_none_are_refused_and_never_panic() {
+    fn invalid_regex_is_rejected_without_panic() {
         for bad in ["(", "a{1,99999}{1,99999}", "[", "\\", "(?P<", "*"] {
             assert!(compile(bad).is_err(), "{bad}");
             assert!(compiled_bytes(bad).is_err(), "{bad}");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn every_branch_of_an_expression_is_bound_at_both_ends() {
+    fn every_regex_alternative_is_anchored() {
         assert!(compile("/a|/b").is_ok_and(|regex| {
             regex.is_match("/a")
                 && regex.is_match("/b")
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_takes_unicode_only_where_it_asks_for_it() {
+    fn regex_enables_unicode_only_when_needed() {
         for (pattern, path) in [
             (r"/\w+", "/shop_1"),
             ("/.*", "/café"),
@@ -224,7 +224,7 @@ mod tests {
     /// What matchers take is what the allocator gives; an estimate below it would let rules in
     /// that need more memory than the limits say.
     #[test]
-    fn the_estimate_covers_what_a_matcher_says_it_takes() {
+    fn regex_size_estimate_exceeds_actual_memory_usage() {
         for pattern in ["/", r"/\w{9}", r"/v[0-9]+/items/[^/]+", "/(?:a|bb|c){500}", r"/\p{L}{9}"] {
             let taken = compile(pattern).unwrap().memory_usage();
             assert!(compiled_bytes(pattern).unwrap() > taken, "{pattern}: {taken}");

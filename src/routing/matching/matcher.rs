@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_say_the_same_have_one_normal_form() {
+    fn path_normalisation_canonicalises_percent_encoding() {
         for (path, same) in [
             ("/a/b", "/a/b"),
             ("/%61dmin", "/admin"),

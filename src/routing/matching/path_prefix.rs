@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_found_again_in_the_path_that_was_sent() {
+    fn matched_prefix_is_located_in_raw_path() {
         for (sent, prefix, rest) in [
             ("/a/b%3ac", "/a", "/b%3ac"),
             ("/%61pi/./v1/x", "/api", "/./v1/x"),

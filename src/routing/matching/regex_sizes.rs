@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_fit_until_the_limit_and_one_that_shrinks_always_does() {
+    fn regex_memory_limit_rejects_growth_but_allows_shrinking() {
         let id = |text: &str| RuleId::parse(text).unwrap();
         let mut sizes = RegexSizes::new(100);
         sizes.set(&id("a"), 60);

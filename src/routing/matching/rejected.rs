@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_of_the_host_has_the_condition_that_is_not_met() {
+    fn explains_why_each_rule_did_not_match() {
         let below = |path: &str| Some(PathMatch::Prefix(path.to_owned()));
         let pair = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
         let any = Alternative::default;

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_no_match_can_leave_out_is_required() {
+    fn extracts_required_literals_from_regex() {
         for (pattern, expected) in [
             ("/[a-z]{2}/Product17/[a-z0-9-]+", &["/product17/", "/"][..]),
             ("(?i)/Shop(/|$)(.*)", &["/shop"]),

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_may_be_a_credential_is_reported_as_a_digest() {
+    fn sensitive_rate_limit_key_is_reported_as_digest() {
         let template = |part| {
             ClientKey::Template(vec![TemplatePart::Value(RequestValue::ClientAddress), part])
         };
@@ -296,7 +296,7 @@ mod tests {
 
     /// Nodes of all releases have to agree on it, or a shared limit counts a client twice.
     #[test]
-    fn a_bucket_is_named_by_the_whole_key() {
+    fn bucket_ids_are_stable_across_releases() {
         let own = blake3::hash(b"shop\n0\n5/min\n5");
         let released = |name: &str| {
             let hash = blake3::hash(&[own.as_bytes(), name.as_bytes()].concat());
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_the_network_that_it_has() {
+    fn rate_limit_groups_ipv6_clients_by_subnet() {
         for (address, counted) in [
             ("198.51.100.7", "198.51.100.7"),
             ("::ffff:198.51.100.7", "198.51.100.7"),

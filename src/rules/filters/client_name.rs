@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_and_digests_stay_readable() {
+    fn redaction_preserves_only_addresses_and_digests() {
         // `printf %s secret | sha256sum`
         assert_eq!(redact("secret"), "sha256:2bb80d53");
         for kept in ["198.51.100.7", "2001:db8:1:2::/64", "::1", "sha256:2bb80d53"] {

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_client_has_the_choice_and_then_the_node() {
+    fn encoding_negotiation_follows_client_then_server_preference() {
         for (accepted, coding) in [
             ("gzip, deflate, br, zstd", Some(Coding::Zstd)),
             ("gzip, deflate, br", Some(Coding::Brotli)),

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tag_of_a_compressed_response_leads_back_to_the_original() {
+    fn etag_of_compressed_response_round_trips() {
         for original in [r#""x""#, r#""""#, r#""a,W/""#, r#""x-gzip""#, r#""x-tw-br""#] {
             for coding in Coding::ALL {
                 let mut tag = compressed(&HeaderValue::from_static(original), coding).unwrap();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn only_wanted_tags_of_compressed_responses_change_in_a_list() {
+    fn etag_list_restores_only_selected_encodings() {
         for (sent, expected) in [
             (r#""a", W/"b,c-tw-gzip",W/"d" , "e-tw-br""#, r#""a", "b,c",W/"d" , "e""#),
             (r#"</a> (<urn:lock> [W/"x-tw-gzip"])"#, r#"</a> (<urn:lock> ["x"])"#),

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_punctuation_is_read_alike_and_nothing_else_is() {
+    fn header_names_differing_only_in_punctuation_are_confusable() {
         for name in ["remote_user", "remote.user", "remote~user", "remote+user"] {
             assert!(is_misread_as(name, "remote-user"), "{name}");
             assert!(is_misread_as("remote-user", name), "{name}");

@@ -177,7 +177,7 @@ mod tests {
     use crate::schema::descriptor::MESSAGES;
 
     #[test]
-    fn every_field_of_a_filter_is_a_kind() {
+    fn filter_kinds_match_protobuf_fields() {
         let message = MESSAGES.named("Filter").unwrap();
         let fields: Vec<_> = message.declared().filter(|field| field.name != "when").collect();
         assert!(fields.iter().all(|field| field.optional), "a field is not `optional`");

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_are_compared_as_browsers_send_them() {
+    fn cors_origin_pattern_matches_browser_origins() {
         for (pattern, sent, expected) in [
             ("https://Shop.example:443/", "https://shop.example", true),
             ("https://shop.example", "http://shop.example", false),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_browser_sends_is_refused() {
+    fn invalid_cors_origin_is_rejected() {
         let hosts = ["shop.example", "https://", "https://a/b", "https://a.*.b", "app://", "null"];
         let schemes = ["ftp://a", "file://a", "wss://a", "htps://a", "://a", "a b://c", "*://a"];
         for bad in hosts.into_iter().chain(schemes).chain(["app://*", "app://a@b"]) {

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_requested_url_stays_within_one_parameter() {
+    fn sign_in_redirect_escapes_original_url() {
         let uri = "%2Fa%2520b%3Fc%3D%7Buri%7D%26rd%3Dx";
         for (template, start) in [
             ("/start?rd={uri}", "/start?rd="),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_that_gives_no_url_is_refused_with_its_cause() {
+    fn invalid_sign_in_url_template_is_rejected() {
         for template in ["{url}", "https://id{uri}", "/?rd={query}", "/?rd=$request_uri", "/{host"]
         {
             assert!(
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_path_and_the_method_are_filled_in_only_in_the_query() {
+    fn sign_in_url_fills_path_and_method_in_query() {
         let url = SignInUrl::parse("/in?rd={path}&rm={method}").unwrap();
         assert_eq!(
             url.fill("PUT", "http", "shop", "/a&{method}?b"),

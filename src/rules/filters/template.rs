@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_read_back_as_they_are_shown() {
+    fn template_round_trips_through_parser() {
         use RequestValue::{ClientAddress, Host, Path, Scheme};
         let value = TemplatePart::Value;
         let text = |text: &str| TemplatePart::Text(text.to_owned());

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_is_listed_once() {
+    fn vary_header_has_no_duplicates() {
         let mut head = HeaderMap::new();
         head.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
         for header in [ORIGIN, ACCEPT_ENCODING, ORIGIN] {

@@ -290,7 +290,7 @@ mod tests {
     use crate::wire::document::rules_from_yaml_or_json;
 
     #[test]
-    fn expressions_are_linear_and_small() {
+    fn path_regex_rejects_invalid_or_oversized_patterns() {
         let regex = |text: &str| path_regex(text, &mut ReadState::of_new_rules());
         assert!(regex("^/v[0-9]+/items$").is_ok());
         assert!(regex(r"/\w{8}/.*").is_ok());
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn the_expressions_of_a_rule_share_a_limit() {
+    fn regex_memory_is_limited_per_rule() {
         for usual in [r"/\w{9}", "/v[0-9]+/items/[^/]+", r"/img/.*\.(?:png|jpe?g|gif|webp)"] {
             assert!(rules_from_yaml_or_json(&rule_of(usual)).is_ok(), "{usual}");
         }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_of_a_document_share_a_limit() {
+    fn regex_memory_is_limited_per_document() {
         let mut state = ReadState::of_new_rules();
         let mut taken = 0;
         while !state.is_exceeded() && taken < 100 {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_condition_is_refused_with_the_way_out() {
+    fn invalid_match_condition_is_rejected_with_hint() {
         for (condition, at, says) in [
             ("clientAddress: [10.0.0.0/33]", "clientAddress/0", "10.0.0.0/8"),
             ("clientAddress: []", "clientAddress", "would match every client"),

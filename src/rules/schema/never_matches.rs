@@ -71,7 +71,7 @@ mod tests {
     };
 
     #[test]
-    fn what_can_never_match_is_refused_with_its_correction() {
+    fn unmatchable_condition_is_rejected_with_hint() {
         for (matching, at, correction) in [
             ("any: [{ path: { prefix: '/api/*' } }]", "any/0/path/prefix", "write prefix: /api,"),
             ("any: [{ path: { exact: '/**' } }]", "any/0/path/exact", "write prefix: /,"),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_was_accepted_before_stays_in_force() {
+    fn previously_accepted_unmatchable_rule_still_loads() {
         let any = json!([{ "methods": ["*"] }, { "path": { "regex": "^/img" } }]);
         let data = json!({ "match": { "hosts": ["_"], "any": any }, "respond": {} });
         let accepted = rule_data_from_json("a", &data).unwrap();

@@ -40,7 +40,7 @@ mod tests {
     use crate::wire::document::rules_from_yaml_or_json;
 
     #[test]
-    fn no_problem_quotes_a_hash() {
+    fn validation_errors_never_leak_password_hashes() {
         let line = "'anna:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.'";
         for settings in [
             line.to_owned(),
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_other_proxies_stay() {
+    fn hash_redaction_preserves_nginx_variables() {
         for text in ["https://$host$request_uri", "/$1/$2", "$1$2", "^a$", "5 $ é"] {
             assert_eq!(without_hashes(text.to_owned()), text);
         }

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_name_the_close_and_keep_quiet_about_the_far() {
+    fn did_you_mean_suggests_only_close_matches() {
         let keys = ["match", "filters", "targets", "perTry", "on", "id"];
         for (written, hint) in [
             ("target", Some("targets")),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_capped_and_says_so() {
+    fn long_error_list_is_truncated_with_count() {
         let mut findings = Findings::default();
         for index in 0..PROBLEMS + 7 {
             findings.note(&format!("/{index}"), ProblemCode::Invalid, "bad");
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_are_cut_and_escaped() {
+    fn quoted_input_is_truncated_and_escaped() {
         assert_eq!(quoted("a\n\"b"), r#""a\n\"b""#);
         assert!(quoted(&"ü".repeat(5000)).chars().count() < QUOTED_CHARS + 4);
     }

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_follow_gep_2257() {
+    fn durations_round_trip_in_gateway_api_format() {
         for (text, millis, shown) in [
             ("5m", 300_000, "5m"),
             ("1m30s", 90_000, "1m30s"),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_powers_of_1024() {
+    fn sizes_use_binary_units() {
         for (text, bytes, shown) in
             [("64KiB", 65_536, "64KiB"), ("1024MiB", 1 << 30, "1GiB"), ("1000B", 1000, "1000B")]
         {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn percentages_stay_within_the_whole() {
+    fn parses_percentages_from_zero_to_hundred() {
         for (text, ratio, shown) in [
             ("20%", 0.2, "20%"),
             ("0%", 0.0, "0%"),

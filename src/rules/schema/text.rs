@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_what_requests_can_carry() {
+    fn path_validation_rejects_malformed_paths() {
         assert_eq!(prefix("/api/").unwrap(), "/api");
         assert_eq!(prefix("/").unwrap(), "/");
         assert_eq!(path("/api/").unwrap(), "/api/");
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn authorities_keep_their_port() {
+    fn authority_parser_preserves_port() {
         for (text, shown) in
             [("A.de:8080", "a.de:8080"), ("a.de", "a.de"), ("[::1]:80", "[::1]:80")]
         {

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_of_other_proxies_are_found_and_nothing_else() {
+    fn detects_variable_syntax_of_other_proxies() {
         for (text, written, same) in [
             ("$remote_addr", "$remote_addr", Some("clientAddress")),
             ("a ${host}:80", "${host}", Some("host")),

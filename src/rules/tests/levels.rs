@@ -155,18 +155,18 @@ fn standby_gets_none_of(requests: usize) {
 }
 
 #[test]
-fn a_standby_gets_nothing_while_the_primaries_are_well() {
+fn standby_gets_no_traffic_while_primaries_are_healthy() {
     standby_gets_none_of(2_000);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_a_standby_gets_none_of_a_million_requests() {
+fn nightly_standby_stays_idle_for_million_requests() {
     standby_gets_none_of(1_000_000);
 }
 
 #[test]
-fn a_retry_goes_to_the_next_level_when_all_of_this_one_were_tried() {
+fn retry_moves_to_next_priority_when_current_is_exhausted() {
     for policy in POLICIES {
         let targets = json!([{ "priority": 2 }, { "priority": 1 }, {}, {}]);
         let mut node = Node::new("fra", targets, &balance(policy, json!({})));
@@ -178,7 +178,7 @@ fn a_retry_goes_to_the_next_level_when_all_of_this_one_were_tried() {
 }
 
 #[test]
-fn ejected_primaries_give_way_however_many_they_are_and_return_after_a_trial() {
+fn standby_takes_over_until_ejected_primary_recovers() {
     for (policy, primaries) in POLICIES.into_iter().flat_map(|it| [(it, 1), (it, 5)]) {
         let mut targets = vec![json!({ "priority": 1 })];
         targets.extend(vec![json!({}); primaries]);
@@ -195,7 +195,7 @@ fn ejected_primaries_give_way_however_many_they_are_and_return_after_a_trial() {
 }
 
 #[test]
-fn the_standby_serves_during_a_trial_and_takes_what_a_slow_start_holds_back() {
+fn standby_absorbs_overflow_during_slow_start() {
     let mut node = Node::new("fra", json!([{}, { "priority": 1 }]), &json!({}));
     node.eject(0);
     node.now = node.now + Duration::from_secs(2);
@@ -212,7 +212,7 @@ fn the_standby_serves_during_a_trial_and_takes_what_a_slow_start_holds_back() {
 }
 
 #[test]
-fn ejections_are_counted_over_all_levels() {
+fn panic_threshold_spans_all_priorities() {
     for (standbys, expected) in [(1, vec![0, 1, 2, 3]), (4, vec![3])] {
         let mut targets = vec![json!({}); 4];
         targets.extend(vec![json!({ "priority": 1 }); standbys]);
@@ -226,7 +226,7 @@ fn ejections_are_counted_over_all_levels() {
 }
 
 #[test]
-fn without_ejection_only_a_failed_check_opens_the_standby() {
+fn failover_requires_failed_health_check_if_ejection_is_disabled() {
     let mut node = Node::new("fra", json!([{}, { "priority": 1 }]), &json!({}));
     node.rule.health.outlier.max_ejected = 0.0;
     node.eject(0);
@@ -236,7 +236,7 @@ fn without_ejection_only_a_failed_check_opens_the_standby() {
 }
 
 #[test]
-fn the_next_level_is_used_beside_one_with_less_than_spill_below() {
+fn traffic_spills_to_next_priority_below_threshold() {
     let by_priority = (json!({ "region": "fra", "priority": 1 }), json!([["any"]]));
     let by_step = (json!({ "region": "ams" }), json!([["own"], ["any"]]));
     for (later, steps) in [by_priority, by_step] {
@@ -252,7 +252,7 @@ fn the_next_level_is_used_beside_one_with_less_than_spill_below() {
 }
 
 #[test]
-fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chosen_first() {
+fn canary_in_remote_region_keeps_its_share() {
     let targets = json!([
         { "region": "fra", "weight": 45, "group": "stable" },
         { "region": "ams", "weight": 45, "group": "stable" },
@@ -282,7 +282,7 @@ fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chos
 }
 
 #[test]
-fn a_pool_keeps_its_share_without_the_members_that_are_left_out_or_leaving() {
+fn pool_keeps_its_weight_when_members_are_excluded() {
     let targets = json!([
         { "region": "fra", "weight": 30 },
         { "region": "iad", "weight": 30 },
@@ -299,7 +299,7 @@ fn a_pool_keeps_its_share_without_the_members_that_are_left_out_or_leaving() {
 }
 
 #[test]
-fn every_key_stays_in_the_region_and_has_one_target_at_all_of_its_nodes() {
+fn hash_picks_same_local_target_on_every_node() {
     let regions = ["fra", "iad", "fra", "sin", "fra", "ams"].map(|it| json!({ "region": it }));
     let mut nodes = ["fra", "FRA"].map(|it| Node::new(it, json!(regions), &own_first("hash")));
     nodes[1].serve(50, |_| 1.0);
@@ -315,7 +315,7 @@ fn every_key_stays_in_the_region_and_has_one_target_at_all_of_its_nodes() {
 }
 
 #[test]
-fn the_first_entry_for_a_node_says_what_is_left_out() {
+fn first_matching_region_entry_selects_targets() {
     let targets = json!([{ "region": "fra" }, { "region": "ams" }, { "region": "iad" }, {}]);
     let entries = json!({ "regions": [
         { "from": ["fra", "ams"], "use": [["own"], ["fra", "ams"]] },
@@ -334,7 +334,7 @@ fn the_first_entry_for_a_node_says_what_is_left_out() {
 }
 
 #[test]
-fn leaving_targets_get_requests_only_when_no_other_one_is_available() {
+fn draining_targets_are_used_only_as_last_resort() {
     let targets = json!([{ "leaving": true }, {}, { "priority": 1 }]);
     let mut node = Node::new("fra", targets, &json!({ "spillBelow": "100%" }));
     assert_eq!(node.used(), [1]);
@@ -391,7 +391,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_500))]
 
     #[test]
-    fn nothing_left_out_is_chosen_and_no_later_level_while_an_earlier_one_is_whole(
+    fn balancer_respects_priorities_and_region_exclusions(
         seed: u64,
         key: Option<u64>,
     ) {

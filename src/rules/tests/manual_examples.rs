@@ -71,7 +71,7 @@ fn looks_like_rules(text: &str) -> bool {
 }
 
 #[test]
-fn examples_are_found_in_every_part_of_the_manual() {
+fn every_manual_section_has_example_rules() {
     let parts = [("start/", 4), ("guides/", 15), ("reference/", 12), ("examples/", 2)];
     for (part, least) in parts {
         let start = format!("docs/{part}");

@@ -37,7 +37,7 @@ fn assert_corrections(rule: &str, table: &str) {
 }
 
 #[test]
-fn a_bare_value_gets_the_mapping_that_it_stands_for() {
+fn hint_expands_bare_value_into_mapping() {
     assert_corrections(
         FILTER,
         "compression: true => compression: {}
@@ -78,7 +78,7 @@ fn a_bare_value_gets_the_mapping_that_it_stands_for() {
 }
 
 #[test]
-fn lists_and_conditions_get_their_form() {
+fn hint_corrects_malformed_lists_and_conditions() {
     assert_corrections(
         &FILTER.replace('@', "access: { @ }"),
         "allow: [10.0.0.0/8] => allow: [«{ clientAddress: [10.0.0.0/8] }»]
@@ -108,7 +108,7 @@ fn lists_and_conditions_get_their_form() {
 }
 
 #[test]
-fn a_key_at_the_wrong_level_gets_its_place() {
+fn hint_shows_where_misplaced_key_belongs() {
     assert_corrections(
         RULE,
         "rateLimit: { rate: 10/s } => filters: [{ rateLimit: { rate: 10/s } }]
@@ -146,7 +146,7 @@ fn a_key_at_the_wrong_level_gets_its_place() {
 }
 
 #[test]
-fn the_words_of_other_proxies_get_ours() {
+fn hint_translates_settings_of_other_proxies() {
     assert_corrections(
         FILTER,
         "limit_req: { rate: 10r/s } => rateLimit: { rate: 10/s }
@@ -199,7 +199,7 @@ fn the_words_of_other_proxies_get_ours() {
 }
 
 #[test]
-fn a_key_is_not_sent_to_a_field_that_has_its_name_by_chance() {
+fn hint_does_not_suggest_unrelated_field_with_same_name() {
     for wrong in ["rateLimit: { rate: 1/s, interval: 1m }", "jwt: { keysFile: a, weight: 1 }"] {
         let hint = only_hint(&FILTER.replace('@', wrong));
         assert!(hint.starts_with("valid keys: "), "{wrong}: {hint}");
@@ -207,7 +207,7 @@ fn a_key_is_not_sent_to_a_field_that_has_its_name_by_chance() {
 }
 
 #[test]
-fn two_mistakes_stay_two_problems() {
+fn two_mistakes_produce_two_errors() {
     for (rule, wrong) in [
         (FILTER, "rateLimit: { brust: 5 }"),
         (FILTER, "cors: { origins: '*', maxAge: soon }"),
@@ -220,7 +220,7 @@ fn two_mistakes_stay_two_problems() {
 }
 
 #[test]
-fn what_is_really_missing_is_still_reported() {
+fn missing_required_value_is_reported() {
     for wrong in [
         "basicAuth: { users: [] }",
         "access: { allow: [] }",
@@ -234,7 +234,7 @@ fn what_is_really_missing_is_still_reported() {
 }
 
 #[test]
-fn a_long_list_is_one_problem_with_a_short_hint() {
+fn long_invalid_list_gets_one_abbreviated_hint() {
     let addresses: Vec<String> =
         (0..1_000).map(|n| format!("10.0.{}.{}", n / 256, n % 256)).collect();
     let access = format!("access: {{ allow: [{}] }}", addresses.join(", "));
@@ -244,7 +244,7 @@ fn a_long_list_is_one_problem_with_a_short_hint() {
 
 #[test]
 #[ignore = "slow"]
-fn hints_are_not_checked_without_end() {
+fn hints_fall_back_to_examples_in_huge_documents() {
     let headers = vec![json!({ "name": "a", "value": "a".repeat(4_000) }); 30];
     let data =
         json!({ "respond": { "body": "a".repeat(60_000), "headers": headers }, "nodes": "sin" });
@@ -265,7 +265,7 @@ fn with_value(rule: &Value, pointer: &str, value: Value) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn one_wrong_value_is_at_most_one_problem() {
+fn one_wrong_value_produces_at_most_one_error() {
     for_each_pointer(|rule, pointer| {
         for wrong in [json!(null), json!(true), json!(0.5), json!("\u{1}"), json!([["\u{1}"]])] {
             let found = problems(&with_value(rule, pointer, wrong.clone()));
@@ -284,7 +284,7 @@ fn one_wrong_value_is_at_most_one_problem() {
 
 #[test]
 #[ignore = "slow"]
-fn one_misspelt_key_is_one_problem() {
+fn one_misspelt_key_produces_one_error() {
     for_each_pointer(|rule, pointer| {
         let Some((_, key)) = field_at(pointer) else { return };
         let mut rule = rule.clone();
@@ -299,7 +299,7 @@ fn one_misspelt_key_is_one_problem() {
 
 #[test]
 #[ignore = "slow"]
-fn the_example_of_every_field_is_valid() {
+fn every_field_example_is_valid() {
     for_each_pointer(|rule, pointer| {
         let Some((message, key)) = field_at(pointer) else { return };
         let Some(example) = comments::field_example(message, message.field(key).unwrap()) else {

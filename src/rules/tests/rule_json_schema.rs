@@ -41,7 +41,7 @@ fn assert_both_accept(text: &str, source: &str) {
 }
 
 #[test]
-fn the_schema_follows_its_meta_schema() {
+fn json_schema_conforms_to_meta_schema() {
     let schema = json_schema();
     let mut schemas = boon::Schemas::new();
     let meta = boon::Compiler::new().compile(schema["$schema"].as_str().unwrap(), &mut schemas);
@@ -51,7 +51,7 @@ fn the_schema_follows_its_meta_schema() {
 }
 
 #[test]
-fn every_key_has_a_description_for_people_who_write_rules() {
+fn every_json_schema_property_has_description() {
     let schema = json_schema();
     for (name, definition) in schema["definitions"].as_object().unwrap() {
         for (key, property) in definition["properties"].as_object().unwrap() {
@@ -65,14 +65,14 @@ fn every_key_has_a_description_for_people_who_write_rules() {
 }
 
 #[test]
-fn all_examples_of_the_documentation_are_valid() {
+fn json_schema_accepts_all_documented_examples() {
     for example in EXAMPLES.iter() {
         assert_both_accept(&example.text, &example.source);
     }
 }
 
 #[test]
-fn every_form_of_a_file_is_accepted() {
+fn json_schema_accepts_every_file_layout() {
     let data = "data: { respond: {} }";
     for text in [
         "[]".to_owned(),
@@ -102,7 +102,7 @@ fn with_targets(more: &str) -> String {
 }
 
 #[test]
-fn every_spelling_of_a_value_is_accepted() {
+fn json_schema_accepts_alternative_value_formats() {
     for more in [
         "timeouts: { connect: 0s, request: 30s1h, idle: 1h0m5s7ms, total: 99999ms }",
         "limits: { maxRequestBody: 0B }, buffering: { request: 0064KiB }",
@@ -120,7 +120,7 @@ fn every_spelling_of_a_value_is_accepted() {
 }
 
 #[test]
-fn typical_mistakes_are_rejected() {
+fn json_schema_rejects_common_mistakes() {
     let in_data = [
         "timeout: { request: 1s }",
         "timeouts: { per_try: 1s }",
@@ -164,7 +164,7 @@ fn typical_mistakes_are_rejected() {
 /// accepts, and to reject what the reader rejects for a key, a type or a range.
 #[test]
 #[ignore = "slow"]
-fn the_schema_and_the_reader_agree_on_changed_rules() {
+fn json_schema_agrees_with_parser_on_mutated_rules() {
     for_each_pointer(|rule, pointer| {
         changed(rule, pointer).iter().for_each(|changed| assert_agreement(changed, pointer));
     });
@@ -220,7 +220,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(sized(25, 100)))]
 
     #[test]
-    fn arbitrary_valid_rules_are_accepted(data in any_rule()) {
+    fn json_schema_accepts_arbitrary_valid_rules(data in any_rule()) {
         prop_assert_eq!(by_schema(&json!({ "id": "a", "data": data })), Ok(()));
     }
 }

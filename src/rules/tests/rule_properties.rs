@@ -43,7 +43,7 @@ fn declared_fields(message: &MessageType, all: &mut BTreeSet<String>) {
 
 #[test]
 #[ignore = "slow"]
-fn every_field_of_a_rule_is_read_and_kept() {
+fn every_rule_field_is_validated_and_stored() {
     let (mut found, mut all) = (BTreeSet::new(), BTreeSet::new());
     declared_fields(rule_data(), &mut all);
     // `any_rule` makes no drains, because each is valid under one id only.
@@ -61,7 +61,7 @@ fn every_field_of_a_rule_is_read_and_kept() {
         "targets": [{ "url": "tcp://10.0.0.1:5432" }],
     });
     given_fields(rule_data(), &stored_tree(&read(&tcp).data).unwrap(), &mut found);
-    assert_eq!(fields_that_nobody_reads(&tcp), [""; 0]);
+    assert_eq!(unvalidated_fields(&tcp), [""; 0]);
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {
@@ -72,7 +72,7 @@ fn every_field_of_a_rule_is_read_and_kept() {
         let known = found.len();
         given_fields(rule_data(), &stored_tree(&rule.data).unwrap(), &mut found);
         if found.len() > known {
-            let unread = fields_that_nobody_reads(&document);
+            let unread = unvalidated_fields(&document);
             assert!(unread.is_empty(), "no code looks at {unread:?} of {document}");
         }
     }
@@ -81,7 +81,7 @@ fn every_field_of_a_rule_is_read_and_kept() {
 }
 
 /// Pointers where a value of no valid type is not noticed.
-fn fields_that_nobody_reads(document: &Value) -> Vec<String> {
+fn unvalidated_fields(document: &Value) -> Vec<String> {
     let mut pointers = pointers(document);
     pointers.retain(|pointer| {
         let mut wrong = document.clone();
@@ -128,7 +128,7 @@ fn any_json() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn a_rule_comes_back_as_it_was_from_every_form(data in any_rule()) {
+    fn rule_round_trips_through_protobuf_json_and_yaml(data in any_rule()) {
         let rule = read(&data);
         // The way of the bytes, which are those of every protobuf library: what a node reads.
         let message = proto::RuleData::decode(&rule.data[..]).unwrap();
@@ -146,7 +146,7 @@ proptest! {
 
     /// Protobuf leaves out what is empty, 0 or false.
     #[test]
-    fn what_may_be_empty_comes_back(document in any_rule()) {
+    fn empty_and_zero_values_survive_round_trip(document in any_rule()) {
         for pointer in pointers(&document) {
             let mut changed = document.clone();
             let value = changed.pointer_mut(&pointer).unwrap();
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn no_json_breaks_the_reader(document in any_json()) {
+    fn rule_parser_never_panics_on_arbitrary_json(document in any_json()) {
         let tree = Tree::from(&document);
         prop_assert_eq!(Value::from(tree), document.clone());
         let _ = rule_data_from_json("a", &document);
@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_breaks_the_reader(
+    fn rule_parser_never_panics_on_arbitrary_text(
         text in "[\\PC\n]{0,60}",
         yaml in "[-a-c:{}\\[\\],&*!|>%'\"# \n]{0,40}",
     ) {
@@ -185,13 +185,13 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_break_the_reader(bytes in vec(any::<u8>(), 0..200)) {
+    fn rule_decoder_never_panics_on_arbitrary_bytes(bytes in vec(any::<u8>(), 0..200)) {
         let _ = decode_rule_data(&bytes);
         let _ = rule_data_to_json(&bytes);
     }
 
     #[test]
-    fn damaged_bytes_are_read_as_protobuf_reads_them(
+    fn rule_decoder_agrees_with_prost_on_corrupt_bytes(
         data in any_rule(),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
@@ -214,7 +214,7 @@ fn assert_read_as_protobuf_reads(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn a_stray_field_key_at_any_position_is_read_as_protobuf_reads_it() {
+fn rule_decoder_agrees_with_prost_on_stray_field_tag() {
     let condition = json!({
         "headerText": [{ "contains": "bot", "name": "user-agent" }],
         "path": { "prefix": "/api" },

@@ -48,7 +48,7 @@ fn problems(text: &str) -> String {
 }
 
 #[test]
-fn yaml_json_and_protobuf_agree() {
+fn yaml_json_and_protobuf_parse_to_same_rule() {
     for name in WELL_FORMED {
         let yaml = one(&text(&format!("{name}.yaml")));
         assert_golden(&format!("{name}.hex"), &hexadecimal(&yaml.data));
@@ -63,7 +63,7 @@ fn yaml_json_and_protobuf_agree() {
 }
 
 #[test]
-fn what_is_shown_can_be_applied_again_unchanged() {
+fn exported_rule_can_be_reapplied_unchanged() {
     for name in WELL_FORMED {
         let rule = one(&text(&format!("{name}.yaml")));
         let shown = rule_to_yaml(&rule.id, &rule.data).unwrap();
@@ -77,19 +77,19 @@ fn what_is_shown_can_be_applied_again_unchanged() {
 }
 
 #[test]
-fn all_faults_are_told_at_once() {
+fn all_validation_errors_are_reported_together() {
     assert_golden("bad.problems", &(problems(&text("bad.yaml")) + "\n"));
 }
 
 #[test]
-fn what_a_later_release_does_is_refused_by_name() {
+fn features_of_newer_release_are_rejected_as_unsupported() {
     let problems = rules_from_yaml_or_json(&text("later.yaml")).unwrap_err();
     assert!(problems.list().iter().all(|problem| problem.code == ProblemCode::Unsupported));
     assert_golden("later.problems", &(problems.to_string() + "\n"));
 }
 
 #[test]
-fn a_text_may_hold_many_rules() {
+fn file_can_contain_multiple_rules() {
     let many: String = WELL_FORMED.map(|name| text(&format!("{name}.yaml"))).join("---\n");
     let ids = |rules: Vec<ParsedRule>| rules.into_iter().map(|rule| rule.id.to_string()).collect();
     let read: Vec<String> = ids(rules_from_yaml_or_json(&many).unwrap());
@@ -101,7 +101,7 @@ fn a_text_may_hold_many_rules() {
 }
 
 #[test]
-fn faults_in_a_text_of_many_rules_name_the_rule() {
+fn errors_in_multi_rule_file_include_rule_index() {
     let good = "{ id: a, data: { respond: {} } }";
     let bad = "{ id: b, data: { respond: { body: 1 } } }";
     let wanted = "/1/data/respond/body: wrong_type: expected text, found the number 1 \
@@ -113,7 +113,7 @@ fn faults_in_a_text_of_many_rules_name_the_rule() {
 }
 
 #[test]
-fn a_saved_configuration_may_hold_rules_named_like_its_keys() {
+fn saved_config_allows_rules_named_id_or_data() {
     let rule = json!({ "version": 1, "origin": "ledger", "data": { "respond": {} } });
     for names in [&["data"][..], &["id"], &["data", "id", "other"]] {
         let saved: serde_json::Map<_, _> =
@@ -128,7 +128,7 @@ fn a_saved_configuration_may_hold_rules_named_like_its_keys() {
 }
 
 #[test]
-fn what_a_rule_without_targets_would_not_do_is_refused() {
+fn static_response_rejects_forwarding_settings() {
     let needless = [
         "timeouts: { request: 1s }",
         "limits: { maxInFlight: 1 }",
@@ -142,7 +142,7 @@ fn what_a_rule_without_targets_would_not_do_is_refused() {
 }
 
 #[test]
-fn a_saved_configuration_can_be_applied() {
+fn parser_validates_ids_and_versions_in_saved_config() {
     let data = json!({ "respond": { "status": 204 } });
     let saved = json!({
         "shop/api": { "data": data },
@@ -160,7 +160,7 @@ fn a_saved_configuration_can_be_applied() {
 }
 
 #[test]
-fn what_commands_show_can_be_applied() {
+fn cli_output_can_be_reapplied() {
     let data = json!({ "respond": { "status": 204 } });
     let shown = json!({
         "id": "blog", "version": 7, "revision": 9, "changedMs": 1, "kind": "override",
@@ -178,7 +178,7 @@ fn what_commands_show_can_be_applied() {
 }
 
 #[test]
-fn what_is_no_document_is_told_with_its_place() {
+fn malformed_document_error_includes_location() {
     for (text, wanted) in [
         ("", "document: missing: there is no rule in this text"),
         ("# nothing\n", "document: missing: there is no rule in this text"),
@@ -211,7 +211,7 @@ fn what_is_no_document_is_told_with_its_place() {
 }
 
 #[test]
-fn no_text_unfolds_without_bounds() {
+fn parser_rejects_deep_nesting_and_yaml_bombs() {
     let deep = "[".repeat(100_000);
     let deep_keys = "{\"a\":".repeat(100_000);
     let mut laughs = String::from("a: &a0 [x, x, x, x, x, x, x, x, x, x]\n");
@@ -229,7 +229,7 @@ fn no_text_unfolds_without_bounds() {
 }
 
 #[test]
-fn a_rule_is_no_larger_than_can_be_carried() {
+fn oversized_rule_is_rejected() {
     let target = |index| json!({ "url": format!("http://{}.{index}.x", "a".repeat(63)) });
     let targets = |count| (0..count).map(target).collect::<Vec<Value>>();
     assert!(rule_data_from_json("a", &json!({ "targets": targets(4096) })).is_ok());
@@ -249,7 +249,7 @@ fn a_rule_is_no_larger_than_can_be_carried() {
 }
 
 #[test]
-fn bytes_from_elsewhere_are_judged_not_trusted() {
+fn rule_decoder_rejects_invalid_or_unsupported_protobuf() {
     assert!(decode_rule_data(b"\xff\xff\xff").is_err());
     assert!(decode_rule_data(b"").is_err());
     let mut bytes = one("{ id: a, data: { respond: {} } }").data.to_vec();
@@ -275,7 +275,7 @@ fn bytes_from_elsewhere_are_judged_not_trusted() {
 }
 
 #[test]
-fn a_rule_that_answers_by_itself_has_nothing_to_balance_or_rewrite() {
+fn static_response_rejects_balance_and_rewrite() {
     let data = json!({
         "filters": [{ "rewrite": { "host": "a" } }],
         "respond": {},
@@ -287,7 +287,7 @@ fn a_rule_that_answers_by_itself_has_nothing_to_balance_or_rewrite() {
 }
 
 #[test]
-fn what_a_hint_proposes_is_valid() {
+fn did_you_mean_suggestions_are_valid() {
     let mut proposed = 0;
     for (data, wrong) in [
         ("targets: [{ url: '@' }]", "10.0.0.1:8080"),
@@ -320,7 +320,7 @@ fn what_a_hint_proposes_is_valid() {
 }
 
 #[test]
-fn a_url_alone_is_a_target_without_other_settings() {
+fn bare_url_is_shorthand_for_target() {
     let data = |targets| rules_from_yaml_or_json(&format!("id: a\ndata: {{ {targets} }}"));
     for pool in ["", "pool: { name: shop }, "] {
         let short =

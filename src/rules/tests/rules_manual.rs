@@ -29,7 +29,7 @@ static MANUAL: LazyLock<String> = LazyLock::new(|| {
 });
 
 #[test]
-fn every_field_of_a_rule_is_documented_and_no_other() {
+fn manual_documents_exactly_those_fields_that_exist() {
     let mut fields = BTreeSet::new();
     collect_fields(rule_data(), "", &mut fields);
     // The manual refers to the same fields of `health.active`.
@@ -47,7 +47,7 @@ fn every_field_of_a_rule_is_documented_and_no_other() {
 }
 
 #[test]
-fn every_example_is_a_valid_rule_without_warnings() {
+fn manual_examples_validate_without_warnings() {
     for example in EXAMPLES.iter() {
         for rule in rules_of(example) {
             let found = warnings(&rule.data);
@@ -57,7 +57,7 @@ fn every_example_is_a_valid_rule_without_warnings() {
 }
 
 #[test]
-fn the_documented_defaults_are_those_of_the_schema() {
+fn documented_defaults_match_schema() {
     let mut rules = EXAMPLES.iter().flat_map(rules_of);
     let documented = rules.find(|rule| rule.id.as_str() == "defaults").unwrap();
     let bare = "{ id: a, data: { targets: [{ url: 'http://10.1.0.10:8080' }], \

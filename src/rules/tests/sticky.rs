@@ -33,7 +33,7 @@ fn read(values: &CookieValues, cookies: &[&str], is_usable: fn(usize) -> bool) -
 }
 
 #[test]
-fn a_value_depends_on_the_cluster_and_the_address_alone() {
+fn sticky_cookie_depends_only_on_fleet_and_target_address() {
     let own = value(&values(Some(1), &[address(80, None)]), 0);
     assert_eq!(own, value(&values(Some(1), &[address(81, None), address(80, None)]), 1));
     let others = [(Some(2), None), (None, None), (Some(1), Some("fra"))];
@@ -43,7 +43,7 @@ fn a_value_depends_on_the_cluster_and_the_address_alone() {
 }
 
 #[test]
-fn the_first_usable_cookie_counts_and_unreadable_ones_count_as_none() {
+fn first_usable_sticky_cookie_selects_target() {
     let values = values(None, &[80, 81, 82].map(|port| address(port, None)));
     let [a, b, c] = [0, 1, 2].map(|index| value(&values, index));
     assert_eq!(read(&values, &["x", &a, &c, &b], |index| index > 0).target, Some(2));
@@ -57,7 +57,7 @@ fn the_first_usable_cookie_counts_and_unreadable_ones_count_as_none() {
 }
 
 #[test]
-fn a_cookie_is_set_again_when_half_of_its_age_has_passed() {
+fn sticky_cookie_is_renewed_after_half_its_max_age() {
     let (values, hour) = (values(None, &[address(80, None)]), Duration::from_secs(3_600));
     let header = values.set_cookie(&settings(Some(hour)), 0, true, WallTime(7_000_500));
     let (cookie, attributes) = header[3..].split_once("; ").unwrap();
@@ -69,7 +69,7 @@ fn a_cookie_is_set_again_when_half_of_its_age_has_passed() {
 }
 
 #[test]
-fn a_cookie_wins_over_steps_and_sets_but_opens_no_standby_and_nothing_left_out() {
+fn sticky_cookie_overrides_region_preference_but_not_priority() {
     let targets = json!([
         { "region": "fra" },
         { "region": "ams", "weight": 5 },
@@ -94,7 +94,7 @@ fn a_cookie_wins_over_steps_and_sets_but_opens_no_standby_and_nothing_left_out()
 
 #[test]
 #[ignore = "slow"]
-fn new_visitors_get_a_near_target_and_are_not_used_to_explore_far_ones() {
+fn new_sessions_are_not_used_to_explore_distant_targets() {
     // The application takes so long that a far target might be faster.
     let took_ms = |target: usize| if target < 2 { 301.0 } else { 380.0 };
     let far_share = |balance, far: usize| {
@@ -113,7 +113,7 @@ fn new_visitors_get_a_near_target_and_are_not_used_to_explore_far_ones() {
 }
 
 #[test]
-fn new_visitors_go_far_when_the_near_targets_fail() {
+fn new_sessions_use_distant_target_when_nearby_one_fails() {
     let targets = json!([{ "latencyHint": "1ms" }, { "latencyHint": "80ms" }]);
     let mut node = Node::new("fra", targets, &json!({ "sticky": { "cookie": "a" } }));
     assert_eq!(node.serve(20, |_| 2.0), [20, 0]);

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_read_as_the_reader_of_whole_documents_does() {
+    fn streaming_parser_agrees_with_document_parser() {
         let texts = [
             r#"{"b": {"data": {"respond": {}}}, "a": {"version": 3, "data": {"respond": {}}}}"#,
             r#"{"id": "a", "data": {"respond": {}}}"#,
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_or_too_large_is_refused() {
+    fn streaming_parser_rejects_non_object_or_oversized_input() {
         assert!(matches!(ids("[1, 2]"), Err(JsonRulesError::NotAnObject)));
         assert!(matches!(ids("{"), Err(JsonRulesError::Syntax(_))));
         let many = (0..=COMMIT_RULES).map(|id| format!("\"{id}\":{{}}")).collect::<Vec<_>>();

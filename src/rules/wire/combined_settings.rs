@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn each_setting_has_the_place_that_it_comes_from() {
+    fn merged_settings_report_their_source_rule() {
         let header = |name: &str, value: &str| json!({ "name": name, "value": value });
         let edits = |headers: Value| json!({ "responseHeaders": { "set": headers } });
         let cors = |origin: &str| json!({ "cors": { "origins": [origin] } });

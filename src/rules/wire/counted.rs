@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn one_value_beyond_a_limit_is_refused() {
+    fn json_value_limits_are_enforced_exactly() {
         // The list, and a mapping with one value for each rule.
         let rules = |count: usize| format!("[{}{{}}]", "{},".repeat(count - 1));
         assert_eq!(count_json(&rules(DOCUMENT_NODES - 1)).unwrap(), DOCUMENT_NODES);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_told_with_its_line() {
+    fn malformed_or_deeply_nested_json_is_rejected() {
         for text in ["", "{\n\"a\": }", "{} {}", "[1 2]"] {
             assert!(matches!(count_json(text), Err(JsonRulesError::Syntax(_))), "{text}");
         }
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn requests_are_measured_as_they_are_decoded() {
+    fn protobuf_request_is_limited_by_decoded_size() {
         let targets = |count: usize| proto::RuleData {
             targets: vec![proto::Target::default(); count],
             ..Default::default()

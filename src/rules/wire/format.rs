@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_format_gets_no_new_fields() {
+    fn released_rule_formats_gain_no_new_fields() {
         let mut formats = BTreeMap::new();
         collect(rule_data(), 0, &mut formats);
         for (key, feature) in &*FEATURES {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_of_all_features_are_listed() {
+    fn lists_format_version_of_every_feature_used() {
         let rule = "{ id: a, data: { notify: false, retry: { hedge: true }, \
                     targets: [{ url: 'http://a', region: b, via: fallback }] } }";
         let data = rules_from_yaml_or_json(rule).unwrap().remove(0).data;
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_needs_the_newest_format_among_its_fields() {
+    fn rule_requires_format_version_of_its_newest_feature() {
         let data = |text: &str| {
             rules_from_yaml_or_json(&format!("{{ id: a, data: {text} }}")).unwrap().remove(0).data
         };

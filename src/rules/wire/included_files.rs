@@ -52,7 +52,7 @@ mod tests {
     use crate::wire::document::{read_file, rules_from_yaml_or_json};
 
     #[test]
-    fn a_page_may_stand_in_a_file_of_its_own() {
+    fn error_page_can_be_loaded_from_file() {
         let rule = |page: &str| {
             let errors = format!("errors: {{ pages: [{{ statuses: ['404'], {page} }}] }}");
             format!("id: a\ndata: {{ respond: {{}}, filters: [{{ {errors} }}] }}\n")

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_has_the_line_at_which_it_stands() {
+    fn validation_errors_include_line_numbers() {
         let one = "# a rule\nid: one\ndata:\n  match:\n    any:\n      - path: /api\n  \
                    targets:\n    - url: ftp://a\n      weigth: 1\n  timeouts:\n    request: 5\n";
         assert_eq!(lines(one), ["f:6:", "f:8:", "f:9:", "f:11:"]);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_no_break_space_is_named() {
+    fn parser_reports_non_breaking_space() {
         for text in ["id:\u{a0}a\ndata: {}\n", "id: a\ndata:\n  respond:\n    \u{a0}body: x\n"] {
             let problems = rules_from_yaml_or_json(text).unwrap_err();
             let said = problems_of_file("f", text, &problems).join("\n");

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_configuration_is_recognised_and_no_rule() {
+    fn detects_config_files_of_other_proxies() {
         for (text, proxy) in [
             (
                 "# a shop\nserver {\n  listen 80;\n  server_name shop.example;\n  location / {\n    \

@@ -200,7 +200,7 @@ mod tests {
     proptest! {
         /// Fails when a filter's `FilterEffect` and its `FilterSettings::protects` disagree.
         #[test]
-        fn an_outline_agrees_with_its_rule(document in any_rule()) {
+        fn rule_outline_agrees_with_parsed_rule(document in any_rule()) {
             let parsed = rule_data_from_json("a", &document).unwrap();
             let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
             prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_limit_protects_unless_it_is_a_dry_run() {
+    fn rate_limit_is_protective_unless_dry_run() {
         for (is_dry_run, protects) in [(true, false), (false, true)] {
             let filter = format!("{{ rateLimit: {{ rate: 1/s, dryRun: {is_dry_run} }} }}");
             let text = format!("{{ id: a, data: {{ site: {{}}, filters: [{filter}] }} }}");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_address_is_found_at_any_depth() {
+    fn detects_peer_address_in_nested_conditions() {
         let names = |alternative: Value| {
             let data = json!({ "match": { "any": [alternative] }, "respond": { "status": 403 } });
             RuleVersion::newest(&rule_data_from_json("a", &data).unwrap().data).names_peer()

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_come_back_and_readers_see_the_old_one() {
+    fn rollout_encoding_round_trips_and_is_backward_compatible() {
         for old in [Some(data("old")), None] {
             let staged = staged(old.clone());
             let bytes = encode(&staged);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_of_an_unclear_stage_is_read_as_it_is_written() {
+    fn parses_action_for_inconclusive_rollout_stage() {
         let after = Duration::from_secs(1_800);
         let words = [
             ("wait", Some(Unclear::Wait)),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollout_of_a_later_release_is_refused() {
+    fn rollout_from_newer_release_is_rejected() {
         let bytes = encode(&staged(Some(data("old"))));
         let end = end_of_old(&bytes).unwrap();
         let content = [&message_bytes(&bytes[end..])[..], &[0xa0, 0x38, 0x01]].concat();

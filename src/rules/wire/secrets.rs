@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_without_its_passwords_can_be_shown_and_cannot_be_written() {
+    fn rule_with_redacted_passwords_cannot_be_applied() {
         let mut shown = rule_data_to_json(&protected()).unwrap();
         hide_json(&mut shown);
         assert_eq!(shown["filters"][0]["basicAuth"]["users"], json!(["anna:…", "bob:…"]));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_found_in_either_version_of_a_rollout() {
+    fn detects_passwords_in_either_version_of_rollout() {
         let open = rule_data_from_json("a", &json!({ "respond": {} })).unwrap().data;
         let staged = |old: &[u8], next: &Bytes| {
             let rollout = proto::Rollout { next: next.clone(), ..proto::Rollout::default() };
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_health_checks_send_is_hidden_and_cannot_be_written_back() {
+    fn health_check_secrets_are_redacted() {
         use crate::wire::document::{
             decode_rule_data, rule_data_from_json, rules_from_yaml_or_json,
         };

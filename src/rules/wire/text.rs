@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_unquoted_numbers_leave_a_file_readable() {
+    fn yaml_parser_accepts_very_long_unquoted_numbers() {
         let key = "0x0123456789abcdef0123456789abcdef";
         let expected = Tree::Map(vec![("key".to_owned(), Tree::text(key))]);
         assert_eq!(parse_text(&format!("key: {key}")).unwrap(), [expected]);

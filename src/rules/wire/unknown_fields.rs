@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn every_unknown_field_is_found_where_it_stands() {
+    fn unknown_fields_are_reported_with_their_path() {
         let target = nested(3, &LATER);
         let labels = nested(11, &nested(2, &nested(3, b"x")));
         let matching = nested(1, &nested(2, &nested(1, &LATER)));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_of_this_release_has_none_and_nonsense_ends_the_walk() {
+    fn unknown_field_scan_handles_valid_and_malformed_input() {
         let rule = proto::RuleData {
             targets: vec![proto::Target { weight: Some(7), ..Default::default() }],
             timeouts: Some(proto::Timeouts { idle: "5m".into(), ..Default::default() }),

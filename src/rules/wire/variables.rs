@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_gets_a_warning_whose_proposal_gets_none() {
+    fn foreign_variable_warning_suggests_valid_template() {
         let header = "requestHeaders: { set: [{ name: a, @ }] }";
         let key = "rateLimit: { rate: 1/s, key: { @ } }";
         for (filter, wrong, right) in [
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_without_a_counterpart_gets_the_way_to_one() {
+    fn warning_explains_variable_without_equivalent() {
         for (filter, at, says) in [
             ("rewrite: { path: /new/$1 }", "rewrite/path", "pathTemplate"),
             ("redirect: { path: /new/$1 }", "redirect/path", "pathTemplate"),

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn reader_chooses_the_version_of_a_rollout() {
+    fn rollout_exposes_old_and_new_rule_versions() {
         let old = data("{ respond: {} }");
         let next = data("{ site: {} }");
 
@@ -234,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn flags_agree_with_the_parsed_rule(document in any_rule()) {
+        fn summary_flags_agree_with_parsed_rule(document in any_rule()) {
             let parsed = rule_data_from_json("a", &document).unwrap();
             let rule = parsed.rule;
 

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn hedging_that_can_send_no_copy_is_reported() {
+    fn warns_if_hedging_can_never_trigger() {
         for (given, cause) in [
             ("retry: { hedge: true, attempts: 1 }", "attempts"),
             ("retry: { hedge: true }, balance: { policy: first }", "policy"),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_never_reached_is_told_of_and_not_refused() {
+    fn warns_about_unreachable_timeout() {
         let twice = "retry: { attempts: 2, on: ['504'] }";
         for (given, at) in [
             ("timeouts: { perTry: 10s, request: 10s }", vec!["timeouts/perTry"]),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn get_alone_is_reported_since_it_does_not_include_head() {
+    fn warns_if_methods_include_get_without_head() {
         let found = |methods: &str| {
             let data = format!("match: {{ any: [{{}}, {{ methods: [{methods}] }}] }}");
             warnings(&rule(&data).data)
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_one_attempt_is_for_those_that_are_followed_by_another() {
+    fn warns_about_per_try_timeout_without_retry() {
         let told =
             |retry: &str| warnings(&rule(&format!("timeouts: {{ perTry: 5s }}{retry}")).data);
         assert!(told(", retry: { attempts: 1 }")[0].detail.contains("retry.attempts is 1"));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_cuts_off_nothing_that_is() {
+    fn default_timeouts_never_shorten_explicit_ones() {
         let none = Timeouts::NO_LIMIT;
         assert_eq!(timeouts("request: 90s").per_try, none);
         assert_eq!(timeouts("request: 90s").grpc, Duration::from_secs(90));

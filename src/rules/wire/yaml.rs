@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_with_invisible_characters_have_the_same_value_again() {
+    fn yaml_output_escapes_invisible_characters() {
         for text in [
             "a\u{202e}b",
             "two\nlines \u{2066}here\n",

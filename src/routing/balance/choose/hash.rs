@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_spread_by_weight() {
+    fn hash_spreads_keys_by_weight() {
         let cells = cells(3);
         let all = candidates(&cells, &[1, 2, 5]);
         let mut counts = [0u64; 3];
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_leaves_moves_its_own_keys_only() {
+    fn removing_target_moves_only_its_keys() {
         let cells = cells(10);
         let all = candidates(&cells, &[1; 10]);
         let (mut moved, mut had) = (0, 0);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_targets_does_not_matter() {
+    fn hash_is_independent_of_target_order() {
         let cells = cells(5);
         let all = candidates(&cells, &[1; 5]);
         let turned: Vec<Candidate<'_>> = all.iter().rev().copied().collect();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn one_hot_key_is_bounded_and_goes_on_to_its_next() {
+    fn bounded_load_spills_hot_key_to_other_targets() {
         let cells = cells(4);
         let all = candidates(&cells, &[1; 4]);
         let first = owner(&all, 7);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn few_requests_under_way_bound_nothing() {
+    fn bounded_load_does_not_spill_at_low_concurrency() {
         let cells = cells(4);
         let all = candidates(&cells, &[1; 4]);
         let first = owner(&all, 7);

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_client_at_a_failed_path_can_show_that_its_errors_are_the_targets() {
+    fn errors_of_single_client_are_confirmed_only_on_failed_paths() {
         for (errors, client, path, expected) in
             [(15, 1, 3, true), (14, 1, 3, false), (200, 2, 3, false), (200, 1, 99, false)]
         {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_whose_paths_never_repeat_still_leaves_a_broken_target() {
+    fn errors_on_many_distinct_paths_implicate_target() {
         let next = Witness::new(1, 999);
         assert!(failed_at(0..2).are_confirmed_by(next, Stake::Steering));
         assert!(!failed_at([7; 9].into_iter()).are_confirmed_by(next, Stake::Steering));

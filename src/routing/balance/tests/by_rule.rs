@@ -9,16 +9,16 @@ use crate::balance::handicap::Handicap;
 const UNAVAILABLE: AttemptFault = AttemptFault::Unavailable { retry_after: None };
 
 /// A target of two rules.
-struct Shared {
+struct SharedTarget {
     cell: TargetCell,
     rules: [Selector; 2],
     now: Moment,
 }
 
-impl Shared {
-    fn new() -> Shared {
+impl SharedTarget {
+    fn new() -> SharedTarget {
         let (cell, _, now) = trained(&[10.0; 20]);
-        Shared { cell, rules: Default::default(), now }
+        SharedTarget { cell, rules: Default::default(), now }
     }
 
     fn cell(&self, rule: usize) -> TargetCell {
@@ -45,7 +45,7 @@ impl Shared {
         [0, 1].map(|rule| self.cell(rule).standing(self.now))
     }
 
-    fn keeps_visitors(&self) -> bool {
+    fn keeps_sessions(&self) -> bool {
         let cells = [self.cell(0), TargetCell::new(None)];
         let candidate = |at: usize| Candidate::new(&cells[at]);
         keeps_client(None, 0, 2, candidate, &Outlier::default(), self.now)
@@ -53,7 +53,7 @@ impl Shared {
 }
 
 #[test]
-fn only_failures_to_connect_eject_a_target_for_other_rules() {
+fn only_connect_failures_eject_target_for_all_rules() {
     for fault in [
         AttemptFault::Unreachable,
         AttemptFault::NoResponse,
@@ -61,7 +61,7 @@ fn only_failures_to_connect_eject_a_target_for_other_rules() {
         AttemptFault::Application,
         UNAVAILABLE,
     ] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         target.eject(fault);
         let other =
             if fault == AttemptFault::Unreachable { Standing::Ejected } else { Standing::Ready };
@@ -70,8 +70,8 @@ fn only_failures_to_connect_eject_a_target_for_other_rules() {
 }
 
 #[test]
-fn a_trial_does_not_wait_for_other_rules_and_the_fault_is_forgotten_after_it() {
-    let mut target = Shared::new();
+fn ejected_target_recovers_while_busy_with_other_rules() {
+    let mut target = SharedTarget::new();
     target.eject(UNAVAILABLE);
     let _busy = target.cell.begin(&target.rules[1], None, target.now);
     target.now = target.now + Duration::from_secs(2);
@@ -85,9 +85,9 @@ fn a_trial_does_not_wait_for_other_rules_and_the_fault_is_forgotten_after_it() {
 }
 
 #[test]
-fn failures_after_good_heads_eject_unless_whole_responses_come_between_them() {
+fn consecutive_failures_after_response_headers_eject_target() {
     for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         for client in 0..5 {
             target.request(Some(client), true, RequestOutcome::Failed(AttemptFault::Application));
             if succeeds_too {
@@ -99,36 +99,36 @@ fn failures_after_good_heads_eject_unless_whole_responses_come_between_them() {
 }
 
 #[test]
-fn refusals_eject_nobody_and_are_no_latency_samples() {
-    let mut target = Shared { cell: TargetCell::new(None), ..Shared::new() };
+fn rejected_requests_neither_eject_target_nor_affect_latency() {
+    let mut target = SharedTarget { cell: TargetCell::new(None), ..SharedTarget::new() };
     (0..50).for_each(|client| target.request(Some(client), false, RequestOutcome::Refused));
     assert_eq!(target.standings(), [Standing::Ready; 2], "it has had its first request");
     assert_eq!(target.cell.readings(target.now), None);
 }
 
 #[test]
-fn sticky_visitors_leave_an_ejected_target_only_if_it_fails_for_everybody() {
+fn sticky_sessions_move_only_if_target_fails_many_clients() {
     for (clients, stay) in [(1, true), (2, true), (5, false)] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         for request in 0..5 {
             target.request(Some(request % clients), false, RequestOutcome::Failed(UNAVAILABLE));
         }
-        assert_eq!((target.standings()[0], target.keeps_visitors()), (Standing::Ejected, stay));
+        assert_eq!((target.standings()[0], target.keeps_sessions()), (Standing::Ejected, stay));
         target.now = target.now + Duration::from_secs(2);
         target.request(Some(0), false, RequestOutcome::Failed(UNAVAILABLE));
-        assert_eq!(target.keeps_visitors(), clients == 1, "after a failed trial");
+        assert_eq!(target.keeps_sessions(), clients == 1, "after a failed trial");
     }
     for fault in [AttemptFault::Unreachable, AttemptFault::TimedOut] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         target.eject(fault);
-        assert!(!target.keeps_visitors(), "{fault:?}");
+        assert!(!target.keeps_sessions(), "{fault:?}");
     }
 }
 
 #[test]
-fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_connections() {
+fn health_check_recovery_ends_ejection() {
     for fault in [AttemptFault::Unreachable, UNAVAILABLE] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         target.eject(fault);
         target.now = target.now + ms(1.0);
         target.cell.passed_check(false, target.now);
@@ -144,9 +144,9 @@ fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_
 }
 
 #[test]
-fn a_check_that_passes_ends_a_few_failures_to_connect_but_not_errors_of_the_application() {
+fn passing_health_check_clears_only_connect_failures() {
     for (fault, is_failing) in [(AttemptFault::Unreachable, false), (UNAVAILABLE, true)] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         target.request(None, false, RequestOutcome::Failed(fault));
         assert!(target.cell(0).is_failing());
         target.cell.passed_check(false, target.now);
@@ -155,9 +155,9 @@ fn a_check_that_passes_ends_a_few_failures_to_connect_but_not_errors_of_the_appl
 }
 
 #[test]
-fn errors_of_many_quiet_rules_count_for_all_unless_another_rule_succeeds_between_them() {
+fn consecutive_errors_across_rules_eject_target_for_all() {
     for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         for _ in 0..5 {
             assert_eq!(target.standings()[1], Standing::Ready);
             target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
@@ -171,8 +171,8 @@ fn errors_of_many_quiet_rules_count_for_all_unless_another_rule_succeeds_between
 }
 
 #[test]
-fn a_rule_that_keeps_failing_leaves_the_trial_of_the_address_to_the_others() {
-    let mut target = Shared::new();
+fn failing_rule_does_not_block_recovery_for_other_rules() {
+    let mut target = SharedTarget::new();
     for _ in 0..5 {
         target.rules[0] = Selector::default();
         target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
@@ -186,9 +186,9 @@ fn a_rule_that_keeps_failing_leaves_the_trial_of_the_address_to_the_others() {
 }
 
 #[test]
-fn refusals_make_a_target_suspect_for_a_new_rule_only_if_several_rules_have_met_them() {
+fn rejections_affect_new_rule_only_if_seen_by_several_rules() {
     for are_several in [false, true] {
-        let mut target = Shared::new();
+        let mut target = SharedTarget::new();
         for client in 0..10 {
             target.request(Some(client), false, RequestOutcome::Refused);
             if are_several {
@@ -214,10 +214,10 @@ fn siblings(first_outcome: RequestOutcome) -> ([TargetCell; 2], Selector, Moment
 }
 
 #[test]
-fn visitors_who_give_up_leave_a_hanging_target_but_cancellations_and_long_polls_move_nobody() {
+fn client_timeouts_move_sessions_unlike_cancellations_and_long_polls() {
     for (patience_ms, stay) in [(3_000.0, false), (5.0, true), (30_000.0, true)] {
         let ([cell, _], rule, now) = siblings(RequestOutcome::Good);
-        let mut target = Shared { cell, rules: [rule, Selector::default()], now };
+        let mut target = SharedTarget { cell, rules: [rule, Selector::default()], now };
         let has_stayed = (0..15).all(|_| {
             let (cell, rule) = (target.cell(0), &target.rules[0]);
             let attempt = cell.begin(rule, None, target.now);
@@ -230,14 +230,14 @@ fn visitors_who_give_up_leave_a_hanging_target_but_cancellations_and_long_polls_
                 &Outlier::default(),
                 0.5,
             );
-            target.keeps_visitors()
+            target.keeps_sessions()
         });
         assert_eq!(has_stayed, stay, "{patience_ms} ms");
     }
 }
 
 #[test]
-fn a_reduced_share_has_a_reason() {
+fn explanation_reports_target_that_rejects_requests() {
     for (outcome, reason) in
         [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(Handicap::Refusing))]
     {

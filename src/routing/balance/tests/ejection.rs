@@ -91,7 +91,7 @@ impl Target {
 }
 
 #[test]
-fn every_event_in_every_state_leads_where_the_table_says() {
+fn ejection_state_machine_follows_transition_table() {
     use At::{Cleared, Ejected, HalfOpen, InService, OnTrial};
     let table = [
         (Event::Picked, [InService, Ejected, Cleared, OnTrial, OnTrial]),
@@ -113,7 +113,7 @@ fn every_event_in_every_state_leads_where_the_table_says() {
 }
 
 #[test]
-fn errors_of_an_application_count_once_more_than_one_client_has_met_them() {
+fn application_errors_eject_target_only_when_confirmed() {
     let outlier = Outlier::default();
     let meets = |ejection: &Ejection, client, path| {
         let witness = Some(Witness::new(client, path));
@@ -155,7 +155,7 @@ fn usable(outlier: &Outlier, candidates: &[Candidate<'_>], now: Moment) -> Vec<u
 }
 
 #[test]
-fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed() {
+fn ejections_respect_max_percentage_and_duration() {
     let mut most_ejected = 0;
     for seed in 0..100 {
         println!("seed {seed}");
@@ -244,7 +244,7 @@ fn of_ten(max_ejected: f64, ejected: &[u64], down: usize) -> Vec<usize> {
 }
 
 #[test]
-fn beyond_the_bound_those_ejected_longest_stay_out() {
+fn ejection_cap_keeps_longest_ejections() {
     assert_eq!(of_ten(0.3, &[9, 9, 9], 0), [3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(of_ten(0.3, &[9, 5, 8, 7], 0), [1, 4, 5, 6, 7, 8, 9]);
     assert_eq!(of_ten(0.3, &[5, 9, 5, 9, 5], 0), [2, 4, 5, 6, 7, 8, 9], "the first of equals");
@@ -253,14 +253,14 @@ fn beyond_the_bound_those_ejected_longest_stay_out() {
 }
 
 #[test]
-fn one_may_always_be_kept_out_but_where_none_shall_be() {
+fn nonzero_ejection_cap_always_allows_one_ejection() {
     assert_eq!(served(0.3, &[Some(9), None, None], 0), [1, 2]);
     assert_eq!(of_ten(0.01, &[9], 0), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(of_ten(0.0, &[9], 0), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
 }
 
 #[test]
-fn above_half_or_the_bound_if_that_is_higher_ejection_is_ignored() {
+fn ejections_are_ignored_above_panic_threshold() {
     assert_eq!(of_ten(0.5, &[9; 5], 0), [5, 6, 7, 8, 9]);
     assert_eq!(of_ten(0.5, &[9; 6], 0).len(), 10);
     assert_eq!(of_ten(0.5, &[9; 3], 3).len(), 7);
@@ -273,7 +273,7 @@ fn above_half_or_the_bound_if_that_is_higher_ejection_is_ignored() {
 }
 
 #[test]
-fn an_ejection_is_reported_once_however_many_trials_fail() {
+fn ejection_is_reported_once_despite_failed_trials() {
     let cell = TargetCell::new(None);
     let rule = Selector::default();
     let mut now = start();

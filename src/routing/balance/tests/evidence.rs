@@ -6,16 +6,16 @@ use crate::balance::explain::{BalanceExplanation, explain};
 use crate::balance::handicap::Handicap;
 
 /// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
-struct Regions {
+struct TwoRegions {
     cells: [TargetCell; 2],
     selector: Selector,
     now: Moment,
 }
 
-impl Regions {
-    fn new() -> Regions {
+impl TwoRegions {
+    fn new() -> TwoRegions {
         let cells = [TargetCell::new(None), TargetCell::new(Some(ms(250.0)))];
-        let mut regions = Regions { cells, selector: Selector::default(), now: start() };
+        let mut regions = TwoRegions { cells, selector: Selector::default(), now: start() };
         regions.cells[0].observe_connect(ms(1.0), regions.now);
         regions.cells[1].observe_connect(ms(90.0), regions.now);
         for _ in 0..200 {
@@ -76,13 +76,14 @@ impl Regions {
 }
 
 #[test]
-fn the_share_is_that_of_the_last_requests_and_without_any_the_expected_one() {
-    let mut regions = Regions::new();
+fn reported_traffic_share_reflects_recent_requests() {
+    let mut regions = TwoRegions::new();
     for number in 0..1_000 {
         let cell = &regions.cells[usize::from(number % 4 == 0)];
         exchange(cell, &regions.selector, &mut regions.now, cell.net_ms() + 20.0, SUCCESS);
     }
-    let shares = |regions: &Regions| regions.explain().places.iter().map(|it| it.share).collect();
+    let shares =
+        |regions: &TwoRegions| regions.explain().places.iter().map(|it| it.share).collect();
     let real: Vec<f64> = shares(&regions);
     assert!((real[0] - 0.75).abs() < 0.02 && (real[1] - 0.25).abs() < 0.02, "{real:?}");
     regions.now = regions.now + Duration::from_secs(120);
@@ -90,17 +91,17 @@ fn the_share_is_that_of_the_last_requests_and_without_any_the_expected_one() {
 }
 
 #[test]
-fn before_the_first_request_the_unknown_near_target_has_the_share() {
+fn unmeasured_target_is_initially_preferred_to_distant_one() {
     let cells = [TargetCell::new(None), TargetCell::new(Some(ms(250.0)))];
     let BalanceExplanation { targets, places } =
-        Regions { cells, selector: Selector::default(), now: start() }.explain();
+        TwoRegions { cells, selector: Selector::default(), now: start() }.explain();
     assert_eq!((targets[0].share, targets[1].share), (1.0, 0.0));
     assert!(places.iter().all(|place| place.is_time_assumed && place.is_distance_assumed));
 }
 
 #[test]
-fn slow_requests_raise_the_cost_of_a_place_also_if_the_median_is_usual() {
-    let mut regions = Regions::new();
+fn tail_latency_raises_cost_despite_normal_median() {
+    let mut regions = TwoRegions::new();
     for took in [1_001.0, 1_001.0, 21.0, 21.0, 21.0].repeat(8) {
         regions.next();
         regions.answer(took);
@@ -110,8 +111,8 @@ fn slow_requests_raise_the_cost_of_a_place_also_if_the_median_is_usual() {
 }
 
 #[test]
-fn long_polls_that_a_rule_is_known_to_have_say_nothing() {
-    let mut regions = Regions::new();
+fn known_long_polls_do_not_penalise_target() {
+    let mut regions = TwoRegions::new();
     for is_known in [false, true] {
         let mut poll_and_pages = |_| {
             let poll = regions.begin(1_000.0);
@@ -127,8 +128,8 @@ fn long_polls_that_a_rule_is_known_to_have_say_nothing() {
 }
 
 #[test]
-fn three_overdue_requests_are_a_hang_until_a_later_one_is_answered() {
-    let mut regions = Regions::new();
+fn three_overdue_requests_mark_target_as_stalled() {
+    let mut regions = TwoRegions::new();
     let mut lost = vec![regions.begin(500.0)];
     assert_eq!(regions.handicap(), None);
     lost.push(regions.begin(500.0));
@@ -142,9 +143,9 @@ fn three_overdue_requests_are_a_hang_until_a_later_one_is_answered() {
 }
 
 #[test]
-fn clients_that_give_up_only_make_a_target_look_worse() {
-    let mut regions = Regions::new();
-    let give_up = |regions: &mut Regions, after| {
+fn abandoned_requests_penalise_target_without_ejecting_it() {
+    let mut regions = TwoRegions::new();
+    let give_up = |regions: &mut TwoRegions, after| {
         let attempt = regions.begin(after);
         regions.end(attempt, ABANDONED);
     };
@@ -157,8 +158,8 @@ fn clients_that_give_up_only_make_a_target_look_worse() {
 }
 
 #[test]
-fn timeouts_of_a_hang_that_is_over_do_not_count() {
-    let mut regions = Regions::new();
+fn timeouts_are_ignored_once_target_has_recovered() {
+    let mut regions = TwoRegions::new();
     let lost: Vec<Attempt> = (0..8).map(|_| regions.begin(50.0)).collect();
     regions.now = regions.now + Duration::from_secs(30);
     assert_eq!(regions.next(), 0, "an exploration");
@@ -169,8 +170,8 @@ fn timeouts_of_a_hang_that_is_over_do_not_count() {
 }
 
 #[test]
-fn timeouts_of_a_hang_that_goes_on_eject_the_target() {
-    let mut regions = Regions::new();
+fn timeouts_eject_target_that_still_hangs() {
+    let mut regions = TwoRegions::new();
     let lost: Vec<Attempt> = (0..8).map(|_| regions.begin(50.0)).collect();
     regions.now = regions.now + Duration::from_secs(30);
     assert_eq!(regions.next(), 0, "an exploration");
@@ -180,8 +181,8 @@ fn timeouts_of_a_hang_that_goes_on_eject_the_target() {
 }
 
 #[test]
-fn failures_are_named_as_the_reason() {
-    let mut regions = Regions::new();
+fn failures_are_reported_as_penalty_reason() {
+    let mut regions = TwoRegions::new();
     for (expected, successes) in [(Handicap::Failing, true), (Handicap::Ejected, false)] {
         for _ in 0..15 {
             let attempt = regions.begin(1.0);
@@ -195,15 +196,15 @@ fn failures_are_named_as_the_reason() {
 }
 
 #[test]
-fn long_requests_over_kept_connections_do_not_make_a_target_far() {
-    let mut regions = Regions::new();
+fn slow_responses_do_not_inflate_rtt_estimate() {
+    let mut regions = TwoRegions::new();
     (0..100).for_each(|_| regions.answer(10_000.0));
     assert_eq!(regions.cells[0].net_ms(), 1.0);
 }
 
 #[test]
-fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
-    let regions = Regions::new();
+fn distant_target_is_remeasured_with_exponential_backoff() {
+    let regions = TwoRegions::new();
     let due = |seconds| {
         let now = regions.now + Duration::from_secs(seconds);
         unmeasured((2, |at| regions.candidates()[at]), 0, &regions.selector, now)

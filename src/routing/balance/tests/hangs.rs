@@ -77,7 +77,7 @@ impl Clients {
 
 #[test]
 #[ignore = "slow"]
-fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_them_back() {
+fn frozen_target_is_avoided_until_it_recovers() {
     for balance in &POLICIES {
         for (replicas, frozen) in [(3, 1), (1, 1), (3, 3), sized((10, 10), (50, 50))] {
             for patience in [2, 30] {
@@ -98,7 +98,7 @@ fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_th
 }
 
 #[test]
-fn long_polls_end_no_first_wake_no_standby_and_move_no_visitor() {
+fn long_polls_do_not_trigger_failover() {
     for balance in &POLICIES {
         for patience in [10, 25] {
             let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
@@ -111,14 +111,14 @@ fn long_polls_end_no_first_wake_no_standby_and_move_no_visitor() {
 }
 
 #[test]
-fn a_pause_of_a_few_seconds_ends_no_first() {
+fn brief_pause_does_not_trigger_failover() {
     let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 30);
     assert!(!clients.send(4, "/orders", |_| true).contains(&1));
     assert!(!clients.send(40, "/orders", |_| false).contains(&1));
 }
 
 #[test]
-fn a_burst_of_reports_at_a_path_that_also_has_quick_answers_ends_no_first() {
+fn burst_of_slow_requests_does_not_trigger_failover() {
     let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 15);
     clients.ending = SUCCESS;
     clients.send(1, "/orders", |_| true);
@@ -129,7 +129,7 @@ fn a_burst_of_reports_at_a_path_that_also_has_quick_answers_ends_no_first() {
 }
 
 #[test]
-fn a_hang_is_noticed_at_paths_that_never_repeat_and_keeps_sticky_visitors_away() {
+fn hang_is_detected_even_if_paths_never_repeat() {
     let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 60);
     clients.send(10, "/wiki/*", |_| false);
     assert!(!clients.send(15, "/polls/*", |_| true).contains(&1));
@@ -142,7 +142,7 @@ fn a_hang_is_noticed_at_paths_that_never_repeat_and_keeps_sticky_visitors_away()
 }
 
 #[test]
-fn a_target_that_passes_its_tests_is_left_early_only_if_clients_give_up_or_little_is_at_stake() {
+fn stuck_target_fails_over_early_if_clients_leave_or_failover_is_cheap() {
     for balance in &POLICIES {
         for (patience, stake, is_left) in
             [(50, Stake::Moving, false), (10, Stake::Moving, true), (50, Stake::Steering, true)]
@@ -159,7 +159,7 @@ fn a_target_that_passes_its_tests_is_left_early_only_if_clients_give_up_or_littl
 /// Clients leave after 30 s, or never, as with gRPC calls without a deadline.
 #[test]
 #[ignore = "slow"]
-fn a_stuck_target_that_passes_its_tests_is_left_after_the_timeout_even_if_no_request_reaches_it() {
+fn stuck_target_that_passes_probes_fails_over_after_timeout() {
     for balance in &POLICIES {
         for (patience, timeout, wait) in
             [(30, 60, 60), (3_600, 60, 60), (30, 120, 120), (25, 30, 60)]
@@ -185,7 +185,7 @@ fn a_stuck_target_that_passes_its_tests_is_left_after_the_timeout_even_if_no_req
 }
 
 #[test]
-fn long_polls_that_outlast_the_timeout_wake_no_standby() {
+fn long_polls_past_timeout_do_not_trigger_failover() {
     for balance in &POLICIES {
         let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), 30);
         clients.loses_comparisons = false;
@@ -194,7 +194,7 @@ fn long_polls_that_outlast_the_timeout_wake_no_standby() {
 }
 
 #[test]
-fn a_hang_that_all_clients_have_left_does_not_count_against_later_ones() {
+fn old_hang_does_not_trigger_later_failover() {
     let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 25);
     clients.loses_comparisons = false;
     clients.send(20, "/orders", |_| true);
@@ -210,7 +210,7 @@ fn a_hang_that_all_clients_have_left_does_not_count_against_later_ones() {
 }
 
 #[test]
-fn a_target_that_passes_its_tests_is_reported_from_a_lasting_hang_until_its_next_answer() {
+fn hanging_target_is_reported_until_it_responds() {
     let mut clients = Clients::new(Service::new(&POLICIES[0], &[1, 1], &[0, 1]), 50);
     clients.loses_comparisons = false;
     for (seconds, is_silent, is_stalled) in [(4, true, false), (6, true, true), (1, false, false)] {

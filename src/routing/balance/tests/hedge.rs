@@ -19,7 +19,7 @@ fn warm_at(round_trip_ms: f64, responses: usize) -> (TargetCell, Selector, Momen
 }
 
 #[test]
-fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
+fn hedge_delay_ignores_latency_of_losing_attempts() {
     let (cell, selector, _) = warm(49);
     assert_eq!(Hedging(&selector).delay(&cell), None);
     for (has_lost, expected_ms) in [(true, 180..220), (false, 2_000..3_500)] {
@@ -38,7 +38,7 @@ fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
 }
 
 #[test]
-fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
+fn hedging_adds_at_most_five_percent_load() {
     for (copy_ms, expected) in
         [(1.0, 48_000..52_000), (100.0, 48_000..52_000), (4_000.0, 1_240..1_260)]
     {
@@ -56,7 +56,7 @@ fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
 }
 
 #[test]
-fn pages_earn_their_copies_also_where_most_responses_are_quick_files() {
+fn slow_pages_earn_hedge_budget_among_fast_responses() {
     let (cell, selector, mut now) = warm(0);
     let (hedging, mut copies) = (Hedging(&selector), 0);
     for service_ms in [2.0, 2.0, 2.0, 200.0].repeat(1_000) {
@@ -71,7 +71,7 @@ fn pages_earn_their_copies_also_where_most_responses_are_quick_files() {
 }
 
 #[test]
-fn savings_are_limited_and_stay_unused_while_all_responses_are_slow() {
+fn hedge_budget_is_capped_and_paused_during_slowdown() {
     let (cell, selector, _) = warm(2_000);
     let hedging = Hedging(&selector);
     (0..13).for_each(|_| hedging.earn(&cell, ms(400.0)));
@@ -81,7 +81,7 @@ fn savings_are_limited_and_stay_unused_while_all_responses_are_slow() {
 }
 
 #[test]
-fn a_copy_goes_to_the_least_loaded_healthy_target_nearby() {
+fn hedge_goes_to_least_loaded_nearby_target() {
     let (_, selector, now) = warm(50);
     let cells = [0.1, 0.1, 0.1, 60.0, 0.1].map(|round_trip_ms| warm_at(round_trip_ms, 50).0);
     let (busy, idle, down) = (1, 2, 4);

@@ -66,14 +66,14 @@ impl Pool {
 const SPREADING: [Balance; 3] = [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin];
 
 #[test]
-fn the_few_near_targets_of_a_long_list_are_found() {
+fn balancer_finds_nearest_targets_in_large_pool() {
     let distances = (0..1_000).map(|index| if index % 200 == 7 { 5.0 } else { 80.0 });
     let counts = Pool::new(Balance::Latency, distances).send(1_000);
     assert_eq!(counts.iter().skip(7).step_by(200).sum::<usize>(), 1_000);
 }
 
 #[test]
-fn all_of_a_long_list_of_equal_targets_get_requests() {
+fn every_target_in_large_pool_gets_traffic() {
     for policy in SPREADING {
         let distances = (0..100).map(|index| 0.5 + f64::from(index) / 500.0);
         let counts = Pool::new(policy.clone(), distances).send(5_000);
@@ -82,7 +82,7 @@ fn all_of_a_long_list_of_equal_targets_get_requests() {
 }
 
 #[test]
-fn a_choice_among_a_thousand_targets_looks_at_fewer_than_ten() {
+fn pick_from_large_pool_inspects_few_targets() {
     for policy in SPREADING {
         let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 1_000));
         pool.send(10_000);
@@ -91,7 +91,7 @@ fn a_choice_among_a_thousand_targets_looks_at_fewer_than_ten() {
 }
 
 #[test]
-fn targets_that_are_down_get_no_request_and_return_at_once() {
+fn large_pool_skips_unhealthy_targets_until_they_recover() {
     for policy in SPREADING {
         let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 200));
         pool.send(100);
@@ -104,7 +104,7 @@ fn targets_that_are_down_get_no_request_and_return_at_once() {
 }
 
 #[test]
-fn sets_of_a_long_list_keep_their_shares_while_some_of_their_targets_are_down() {
+fn canary_in_large_pool_keeps_share_when_partly_down() {
     for policy in SPREADING {
         let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 200));
         let set = |number| Some(SetNumber(std::num::NonZeroU16::new(number).unwrap()));

@@ -196,7 +196,7 @@ impl Service {
 
 #[test]
 #[ignore = "slow"]
-fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_each() {
+fn dns_changes_do_not_affect_balancing_between_hostnames() {
     let (mut ejections, mut failovers) = (0, 0);
     for seed in seeds(30, 5_000) {
         let [mut plain, mut named] = [seed; 2].map(Service::draw);
@@ -243,7 +243,7 @@ fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_e
 
 #[test]
 #[ignore = "slow"]
-fn a_failing_name_costs_about_as_many_requests_as_one_address_however_many_come_and_go() {
+fn failing_hostname_is_ejected_despite_changing_addresses() {
     for balance in &POLICIES {
         for (count, priority) in [(1, 0), (3, 0), (3, 1), (sized(20, 200), 0), (sized(20, 200), 1)]
         {
@@ -268,7 +268,7 @@ fn a_failing_name_costs_about_as_many_requests_as_one_address_however_many_come_
 }
 
 #[test]
-fn a_name_keeps_its_share_and_wakes_no_standby_while_one_replica_works() {
+fn hostname_keeps_its_share_while_one_replica_works() {
     for balance in &POLICIES {
         let mut service = Service::new(balance, &[1, 1, 1], &[0, 0, 1]);
         service.resolve(0, 0.0, 4);
@@ -281,7 +281,7 @@ fn a_name_keeps_its_share_and_wakes_no_standby_while_one_replica_works() {
 
 #[test]
 #[ignore = "slow"]
-fn a_name_with_very_many_replicas_has_the_share_of_its_weight() {
+fn hostname_share_is_independent_of_replica_count() {
     for balance in &POLICIES[..4] {
         let mut service = Service::new(balance, &[1, 1], &[]);
         service.resolve(0, 0.0, 200);
@@ -292,7 +292,7 @@ fn a_name_with_very_many_replicas_has_the_share_of_its_weight() {
 }
 
 #[test]
-fn a_retry_goes_to_another_name_unless_the_replica_is_known_to_be_faulty_or_there_is_none() {
+fn retry_prefers_other_hostname_unless_replica_is_ejected() {
     for balance in &POLICIES {
         let mut service = Service::new(balance, &[1, 1], &[0, 1]);
         service.resolve(0, 0.0, 2);
@@ -305,7 +305,7 @@ fn a_retry_goes_to_another_name_unless_the_replica_is_known_to_be_faulty_or_ther
 }
 
 #[test]
-fn a_relay_takes_no_turn_of_its_own_clients_when_it_chooses_a_replica() {
+fn choosing_replica_on_relay_does_not_advance_round_robin() {
     for weights in [[1, 1], [1, 4]] {
         let mut service = Service::new(&Balance::RoundRobin, &weights, &[]);
         service.resolve(0, 0.0, 2);

@@ -4,7 +4,7 @@ use super::*;
 use crate::balance::prior::Prior;
 
 #[test]
-fn who_says_when_to_come_back_is_ejected_no_sooner_than_others_but_for_as_long() {
+fn retry_after_sets_ejection_duration() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
     let failed = retry_after(20);
     for _ in 0..4 {
@@ -19,7 +19,7 @@ fn who_says_when_to_come_back_is_ejected_no_sooner_than_others_but_for_as_long()
 }
 
 #[test]
-fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_trial() {
+fn uploads_from_before_ejection_do_not_delay_trial() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
     let sending = |count, now| {
         let mut calls: Vec<Attempt> =
@@ -45,7 +45,7 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
 }
 
 #[test]
-fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
+fn trial_request_to_slow_target_gets_short_timeout() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
     let place = selector.add_place(cell.location(None), now);
     let explore =
@@ -73,7 +73,7 @@ fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
 }
 
 #[test]
-fn least_requests_goes_where_least_is_under_way() {
+fn least_requests_picks_least_loaded_target() {
     let cells = [trained(&[10.0; 20]).0, trained(&[10.0; 20]).0];
     let (selector, now) = (Selector::default(), start() + Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -93,7 +93,7 @@ fn least_requests_goes_where_least_is_under_way() {
 }
 
 #[test]
-fn a_target_that_is_back_is_got_to_know_slowly_by_every_policy_that_spreads() {
+fn recovered_target_gets_slow_start() {
     for policy in [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin] {
         let cells = [trained(&[10.0; 20]).0, trained(&[10.0; 20]).0];
         let (selector, mut now) = (Selector::default(), start() + Duration::from_secs(1));
@@ -115,8 +115,7 @@ fn a_target_that_is_back_is_got_to_know_slowly_by_every_policy_that_spreads() {
 }
 
 #[test]
-fn a_slow_first_connection_of_a_peer_is_corrected_within_seconds_even_if_measurements_fail_at_first()
- {
+fn inflated_peer_rtt_is_corrected_within_seconds() {
     let cell = TargetCell::new(None);
     let begun = Moment::START + ms(1_000.0);
     cell.import(&Prior { net_ms: 42.0, svc_ms: 1.0, err: 0.0, age: Duration::ZERO }, begun);

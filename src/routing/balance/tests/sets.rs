@@ -29,7 +29,7 @@ fn target(at: usize, weight: u32, group: Option<&str>) -> Target {
 }
 
 /// A rule's targets and what is known of them.
-struct World {
+struct WeightedPool {
     weights: Vec<u32>,
     sets: Vec<Option<SetNumber>>,
     cells: Vec<TargetCell>,
@@ -40,16 +40,19 @@ struct World {
     rng: ChaCha8Rng,
 }
 
-impl World {
-    fn new(weights: &[u32], seed: u64) -> World {
-        World::grouped(&weights.iter().map(|weight| (*weight, None)).collect::<Vec<_>>(), seed)
+impl WeightedPool {
+    fn new(weights: &[u32], seed: u64) -> WeightedPool {
+        WeightedPool::grouped(
+            &weights.iter().map(|weight| (*weight, None)).collect::<Vec<_>>(),
+            seed,
+        )
     }
 
-    fn grouped(targets: &[(u32, Option<&str>)], seed: u64) -> World {
+    fn grouped(targets: &[(u32, Option<&str>)], seed: u64) -> WeightedPool {
         println!("seed {seed}, targets {targets:?}");
         let targets: Vec<Target> =
             targets.iter().enumerate().map(|(at, one)| target(at, one.0, one.1)).collect();
-        World {
+        WeightedPool {
             weights: targets.iter().map(|target| target.weight).collect(),
             sets: number(&targets),
             cells: targets.iter().map(|_| TargetCell::new(None)).collect(),
@@ -157,15 +160,15 @@ fn assert_shares(counts: &[usize], sets: &[&[usize]], weights: &[f64], within: f
 
 #[test]
 #[ignore = "slow"]
-fn weights_are_shares_at_any_concurrency_and_for_any_latencies() {
+fn weights_hold_at_any_concurrency_and_latency() {
     let latencies = [[20.0, 5.0, 1.0], [5.0, 20.0, 400.0]];
     for weights in [&[900, 90, 10][..], &[95, 5], &[1, 2, 3]].into_iter().take(sized(1, 3)) {
         for (seed, balance) in (1..).zip(&SPREADING) {
             for clients in [2, 300] {
                 for took in latencies {
-                    let mut world = World::new(weights, seed);
+                    let mut pool = WeightedPool::new(weights, seed);
                     let answer = |target: usize, luck| (took[target] * luck, SUCCESS);
-                    let counts = world.serve(balance, clients, 10_000, answer);
+                    let counts = pool.serve(balance, clients, 10_000, answer);
                     let sets: Vec<[usize; 1]> = (0..weights.len()).map(|at| [at]).collect();
                     let sets: Vec<&[usize]> = sets.iter().map(|set| &set[..]).collect();
                     let fair: Vec<f64> = weights.iter().copied().map(f64::from).collect();
@@ -179,40 +182,39 @@ fn weights_are_shares_at_any_concurrency_and_for_any_latencies() {
 
 #[test]
 #[ignore = "slow"]
-fn three_regions_have_a_canary_each_and_use_their_nearest() {
+fn canary_split_uses_targets_in_nearest_region() {
     let weights = [95, 5, 95, 5, 95, 5];
     let distance = [4.0, 4.0, 40.0, 40.0, 90.0, 90.0];
     for clients in [1, 8, 40] {
-        let mut world = World::new(&weights, 7);
+        let mut pool = WeightedPool::new(&weights, 7);
         let answer = |target: usize, luck| (distance[target] + luck, SUCCESS);
-        let counts = world.serve(&Balance::Latency, clients, 10_000, answer);
+        let counts = pool.serve(&Balance::Latency, clients, 10_000, answer);
         assert_shares(&counts, &[&[0, 2, 4], &[1, 3, 5]], &[95.0, 5.0], 0.1, "regions");
         assert!(counts[0] * 10 > 9 * (counts[0] + counts[2] + counts[4]), "{counts:?}");
         assert!(counts[1] * 10 > 9 * (counts[1] + counts[3] + counts[5]), "{counts:?}");
-        assert_eq!(world.shares(&Balance::Latency), [95, 5, 0, 0, 0, 0]);
-        assert_eq!(world.shares(&Balance::RoundRobin), [32, 2, 32, 2, 32, 2]);
+        assert_eq!(pool.shares(&Balance::Latency), [95, 5, 0, 0, 0, 0]);
+        assert_eq!(pool.shares(&Balance::RoundRobin), [32, 2, 32, 2, 32, 2]);
     }
 }
 
 #[test]
-fn shares_are_those_of_all_threads_together() {
+fn weights_hold_across_threads() {
     for balance in &SPREADING {
-        let world = World::new(&[90, 10], 3);
+        let pool = WeightedPool::new(&[90, 10], 3);
         let counts = [AtomicUsize::new(0), AtomicUsize::new(0)];
         std::thread::scope(|scope| {
             for thread in 0..4u64 {
-                let (world, counts) = (&world, &counts);
+                let (pool, counts) = (&pool, &counts);
                 scope.spawn(move || {
                     let mut rng = ChaCha8Rng::seed_from_u64(thread);
-                    let criteria = Criteria { balance, outlier: &world.outlier, key: None };
-                    let all = world.candidates();
+                    let criteria = Criteria { balance, outlier: &pool.outlier, key: None };
+                    let all = pool.candidates();
                     for _ in 0..2_500 {
-                        let picked =
-                            pick(criteria, &all, &world.selector, world.now, &mut rng, &[]);
+                        let picked = pick(criteria, &all, &pool.selector, pool.now, &mut rng, &[]);
                         let Picked::Target(index) = picked else { panic!("{picked:?}") };
-                        let attempt = world.begin(index);
+                        let attempt = pool.begin(index);
                         counts[index].fetch_add(1, Relaxed);
-                        world.end(index, attempt, SUCCESS);
+                        pool.end(index, attempt, SUCCESS);
                     }
                 });
             }
@@ -224,13 +226,13 @@ fn shares_are_those_of_all_threads_together() {
 
 #[test]
 #[ignore = "slow"]
-fn a_set_in_a_long_list_has_its_share_and_its_nearest_targets() {
+fn weighted_groups_in_large_pool_prefer_nearest_targets() {
     let weights: Vec<u32> = (0..120).map(|at| if at % 3 == 0 { 5 } else { 50 }).collect();
-    let mut world = World::new(&weights, 5);
+    let mut pool = WeightedPool::new(&weights, 5);
     let near = |target: usize| target < 12;
     let answer = |target: usize, luck| (if near(target) { 5.0 } else { 80.0 } + luck, SUCCESS);
-    world.serve(&Balance::Latency, 8, 2_000, answer);
-    let counts = world.serve(&Balance::Latency, 8, 10_000, answer);
+    pool.serve(&Balance::Latency, 8, 2_000, answer);
+    let counts = pool.serve(&Balance::Latency, 8, 10_000, answer);
     let of_set = |canary: bool| (0..120).filter(|at| (at % 3 == 0) == canary).collect::<Vec<_>>();
     let (stable, canaries) = (of_set(false), of_set(true));
     assert_shares(&counts, &[&stable, &canaries], &[4_000.0, 200.0], 0.1, "long lists");
@@ -244,22 +246,22 @@ fn a_set_in_a_long_list_has_its_share_and_its_nearest_targets() {
 
 #[test]
 #[ignore = "slow"]
-fn a_set_without_an_available_target_leaves_its_share_to_the_others_in_proportion() {
+fn share_of_unavailable_group_is_redistributed_proportionally() {
     for balance in &SPREADING {
         for by_check in [true, false] {
-            let mut world = World::new(&[60, 30, 5, 5, 0], 11);
+            let mut pool = WeightedPool::new(&[60, 30, 5, 5, 0], 11);
             let answer = |_, luck| (5.0 * luck, SUCCESS);
-            world.serve(balance, 4, 100, answer);
-            assert_eq!(world.shares(balance)[..2], [60, 30]);
+            pool.serve(balance, 4, 100, answer);
+            assert_eq!(pool.shares(balance)[..2], [60, 30]);
             for target in [2, 3] {
                 if by_check {
-                    world.down[target] = true;
+                    pool.down[target] = true;
                 } else {
-                    world.eject(target, 3_600);
+                    pool.eject(target, 3_600);
                 }
             }
-            assert_eq!(world.shares(balance), [67, 33, 0, 0, 0]);
-            let counts = world.serve(balance, 8, 10_000, answer);
+            assert_eq!(pool.shares(balance), [67, 33, 0, 0, 0]);
+            let counts = pool.serve(balance, 8, 10_000, answer);
             assert_eq!(counts[2..], [0, 0, 0]);
             assert_shares(&counts, &[&[0], &[1]], &[60.0, 30.0], 0.1, &format!("{balance:?}"));
         }
@@ -268,116 +270,116 @@ fn a_set_without_an_available_target_leaves_its_share_to_the_others_in_proportio
 
 #[test]
 #[ignore = "slow"]
-fn a_canary_that_fails_is_out_and_its_trials_are_paid_from_its_own_share() {
+fn failing_canary_is_ejected_until_it_recovers() {
     for balance in &SPREADING {
-        let mut world = World::new(&[95, 5], 13);
-        world.outlier.max_ejected = 0.1;
-        world.outlier.eject_for = Duration::from_secs(2);
+        let mut pool = WeightedPool::new(&[95, 5], 13);
+        pool.outlier.max_ejected = 0.1;
+        pool.outlier.eject_for = Duration::from_secs(2);
         let answer =
             |target: usize, luck| (5.0 * luck, if target == 1 { FAILURE } else { SUCCESS });
-        let counts = world.serve(balance, 8, 10_000, answer);
+        let counts = pool.serve(balance, 8, 10_000, answer);
         assert!((5..=20).contains(&counts[1]), "{balance:?}: {counts:?}");
         // It is well again, and has what it had before.
-        world.now = world.now + Duration::from_secs(3);
+        pool.now = pool.now + Duration::from_secs(3);
         let well = |_, luck| (5.0 * luck, SUCCESS);
-        world.serve(balance, 8, 1_000, well);
-        let counts = world.serve(balance, 8, 10_000, well);
+        pool.serve(balance, 8, 1_000, well);
+        let counts = pool.serve(balance, 8, 10_000, well);
         assert_shares(&counts, &[&[0], &[1]], &[95.0, 5.0], 0.1, &format!("{balance:?}"));
     }
 }
 
 #[test]
-fn after_an_ejection_a_set_gets_no_more_at_once_than_it_has_shown_to_bear() {
+fn weighted_group_gets_slow_start_after_ejection() {
     for balance in &SPREADING {
-        let mut world = World::new(&[50, 49], 17);
-        world.serve(balance, 8, 200, |_, luck| (5.0 * luck, SUCCESS));
-        world.eject(0, 1);
-        world.now = world.now + Duration::from_secs(2);
-        let begin = |world: &mut World, requests: usize| {
+        let mut pool = WeightedPool::new(&[50, 49], 17);
+        pool.serve(balance, 8, 200, |_, luck| (5.0 * luck, SUCCESS));
+        pool.eject(0, 1);
+        pool.now = pool.now + Duration::from_secs(2);
+        let begin = |pool: &mut WeightedPool, requests: usize| {
             let targets: Vec<usize> = (0..requests)
                 .map(|_| {
-                    let target = world.target(balance, None, &[]);
-                    let _ = world.begin(target);
+                    let target = pool.target(balance, None, &[]);
+                    let _ = pool.begin(target);
                     target
                 })
                 .collect();
             targets.iter().filter(|target| **target == 0).count()
         };
-        assert_eq!(begin(&mut world, 20), 1, "{balance:?}: one trial");
-        let attempt = world.begin(0);
-        world.end(0, attempt, SUCCESS);
-        assert_eq!(begin(&mut world, 20), 1, "{balance:?}: two at once after it");
+        assert_eq!(begin(&mut pool, 20), 1, "{balance:?}: one trial");
+        let attempt = pool.begin(0);
+        pool.end(0, attempt, SUCCESS);
+        assert_eq!(begin(&mut pool, 20), 1, "{balance:?}: two at once after it");
     }
 }
 
 #[test]
-fn where_the_rest_could_not_bear_it_ejections_are_ignored() {
+fn ejections_are_ignored_if_too_little_weight_remains() {
     for balance in &SPREADING {
         // Servers of different size: each is a set of its own.
-        let mut world = World::new(&[4, 3, 2, 1], 19);
-        world.serve(balance, 4, 100, |_, luck| (5.0 * luck, SUCCESS));
-        world.eject(0, 60);
-        assert_eq!(world.shares(balance), [0, 50, 33, 17]);
-        world.eject(3, 60);
-        assert_eq!(world.shares(balance), [0, 60, 40, 0], "half may be out");
-        world.eject(2, 60);
-        assert_eq!(world.shares(balance), [40, 30, 20, 10], "not seven of ten");
-        world.down[1] = true;
-        assert_eq!(world.shares(balance), [57, 0, 29, 14], "better than nobody");
-        world.down = vec![true; 4];
-        assert_eq!(world.pick(balance, None, &[]), Picked::NoneReady(NoneReady::AllDown));
+        let mut pool = WeightedPool::new(&[4, 3, 2, 1], 19);
+        pool.serve(balance, 4, 100, |_, luck| (5.0 * luck, SUCCESS));
+        pool.eject(0, 60);
+        assert_eq!(pool.shares(balance), [0, 50, 33, 17]);
+        pool.eject(3, 60);
+        assert_eq!(pool.shares(balance), [0, 60, 40, 0], "half may be out");
+        pool.eject(2, 60);
+        assert_eq!(pool.shares(balance), [40, 30, 20, 10], "not seven of ten");
+        pool.down[1] = true;
+        assert_eq!(pool.shares(balance), [57, 0, 29, 14], "better than nobody");
+        pool.down = vec![true; 4];
+        assert_eq!(pool.pick(balance, None, &[]), Picked::NoneReady(NoneReady::AllDown));
 
-        let mut world = World::new(&[95, 5], 19);
-        world.eject(0, 60);
-        assert_eq!(world.shares(balance), [0, 100], "one set may always be out");
+        let mut pool = WeightedPool::new(&[95, 5], 19);
+        pool.eject(0, 60);
+        assert_eq!(pool.shares(balance), [0, 100], "one set may always be out");
     }
 }
 
 #[test]
-fn within_a_set_ejections_count_as_in_a_rule() {
+fn panic_threshold_applies_within_each_group() {
     let names = ["old", "old", "old", "old", "new", "new", "new"].map(Some);
     let targets: Vec<(u32, Option<&str>)> = names.iter().map(|name| (1, *name)).collect();
-    let mut world = World::grouped(&targets, 23);
-    (4..6).for_each(|target| world.eject(target, 60));
-    assert_eq!(world.shares(&Balance::RoundRobin), [14; 7], "one of three need not do for all");
-    world.eject(6, 60);
-    assert_eq!(world.shares(&Balance::RoundRobin), [25, 25, 25, 25, 0, 0, 0], "a bad release");
+    let mut pool = WeightedPool::grouped(&targets, 23);
+    (4..6).for_each(|target| pool.eject(target, 60));
+    assert_eq!(pool.shares(&Balance::RoundRobin), [14; 7], "one of three need not do for all");
+    pool.eject(6, 60);
+    assert_eq!(pool.shares(&Balance::RoundRobin), [25, 25, 25, 25, 0, 0, 0], "a bad release");
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_repeat_stays_in_its_set_while_that_has_another_target() {
+fn retry_stays_in_group_until_all_its_targets_are_tried() {
     for balance in &SPREADING {
-        let mut world = World::new(&[95, 95, 5, 5], 29);
+        let mut pool = WeightedPool::new(&[95, 95, 5, 5], 29);
         for key in 0..200 {
             for first in 0..4 {
-                let second = world.target(balance, Some(key), &[first]);
+                let second = pool.target(balance, Some(key), &[first]);
                 assert_eq!(second, first ^ 1, "{balance:?}");
-                let third = world.target(balance, Some(key), &[first, second]);
+                let third = pool.target(balance, Some(key), &[first, second]);
                 assert_ne!(third / 2, first / 2, "{balance:?}");
-                let fourth = world.target(balance, Some(key), &[first, second, third]);
+                let fourth = pool.target(balance, Some(key), &[first, second, third]);
                 assert_eq!(fourth, third ^ 1, "{balance:?}");
-                let _ = world.target(balance, Some(key), &[first, second, third, fourth]);
+                let _ = pool.target(balance, Some(key), &[first, second, third, fourth]);
             }
         }
         // A repeat takes no other request's turn.
         let mut counts = [0; 4];
         for _ in 0..10_000 {
-            let first = world.target(balance, None, &[]);
+            let first = pool.target(balance, None, &[]);
             counts[first] += 1;
-            let _ = world.target(balance, None, &[first]);
+            let _ = pool.target(balance, None, &[first]);
         }
         assert_shares(&counts, &[&[0, 1], &[2, 3]], &[95.0, 5.0], 0.1, &format!("{balance:?}"));
     }
 }
 
 #[test]
-fn a_client_with_a_key_stays_in_its_set_under_load_too() {
+fn hashed_client_stays_in_its_weighted_group() {
     let by_address = Balance::Hash(HashKey::ClientIp);
-    let mut world = World::new(&[40, 40, 10, 10], 31);
+    let mut pool = WeightedPool::new(&[40, 40, 10, 10], 31);
     let key = |client: u64| Some(identity(&client.to_le_bytes()));
     let before: Vec<usize> =
-        (0..10_000).map(|client| world.target(&by_address, key(client), &[])).collect();
+        (0..10_000).map(|client| pool.target(&by_address, key(client), &[])).collect();
     let mut counts = [0; 4];
     before.iter().for_each(|target| counts[*target] += 1);
     assert_shares(&counts, &[&[0, 1], &[2, 3]], &[80.0, 20.0], 1.5, "keys, by chance");
@@ -386,32 +388,32 @@ fn a_client_with_a_key_stays_in_its_set_under_load_too() {
     let hot = (0..).find(|client| before[*client] == 2).expect("one of a fifth");
     let mut used = BTreeSet::new();
     for _ in 0..200 {
-        let target = world.target(&by_address, key(hot as u64), &[]);
+        let target = pool.target(&by_address, key(hot as u64), &[]);
         used.insert(target);
-        let _ = world.begin(target);
+        let _ = pool.begin(target);
     }
     assert_eq!(used, BTreeSet::from([2]));
 
-    let mut world = World::new(&[40, 40, 10, 10], 31);
-    world.eject(2, 60);
+    let mut pool = WeightedPool::new(&[40, 40, 10, 10], 31);
+    pool.eject(2, 60);
     for (client, before) in (0..).zip(&before) {
-        let now = world.target(&by_address, key(client), &[]);
+        let now = pool.target(&by_address, key(client), &[]);
         assert_eq!(now, if *before == 2 { 3 } else { *before }, "client {client}");
     }
-    world.eject(3, 60);
+    pool.eject(3, 60);
     for (client, before) in (0..).zip(&before) {
-        let now = world.target(&by_address, key(client), &[]);
+        let now = pool.target(&by_address, key(client), &[]);
         assert!(if *before > 1 { now < 2 } else { now == *before }, "client {client}");
     }
 }
 
 #[test]
-fn sets_are_groups_or_equal_weights_and_one_of_them_is_none() {
+fn targets_are_grouped_by_name_or_equal_weight() {
     let sets = |targets: &[(u32, Option<&str>)]| -> Vec<usize> {
-        let world = World::grouped(targets, 0);
-        let of = |set| world.sets.iter().position(|other| *other == set).unwrap();
-        assert_eq!(world.sets[0].is_some(), BTreeSet::from_iter(&world.sets).len() > 1);
-        world.sets.iter().copied().map(of).collect()
+        let pool = WeightedPool::grouped(targets, 0);
+        let of = |set| pool.sets.iter().position(|other| *other == set).unwrap();
+        assert_eq!(pool.sets[0].is_some(), BTreeSet::from_iter(&pool.sets).len() > 1);
+        pool.sets.iter().copied().map(of).collect()
     };
     assert_eq!(sets(&[(1, None), (1, None), (0, None)]), [0, 0, 0]);
     assert_eq!(sets(&[(5, Some("a")), (7, Some("a")), (0, Some("b"))]), [0, 0, 0]);
@@ -421,22 +423,22 @@ fn sets_are_groups_or_equal_weights_and_one_of_them_is_none() {
 }
 
 #[test]
-fn first_has_no_sets() {
-    let mut world = World::new(&[1, 99], 37);
-    assert!((0..100).all(|_| world.target(&Balance::First, None, &[]) == 0));
-    assert_eq!(world.shares(&Balance::First), [100, 0]);
-    world.eject(0, 60);
-    assert!((0..100).all(|_| world.target(&Balance::First, None, &[]) == 1));
+fn first_policy_ignores_weights() {
+    let mut pool = WeightedPool::new(&[1, 99], 37);
+    assert!((0..100).all(|_| pool.target(&Balance::First, None, &[]) == 0));
+    assert_eq!(pool.shares(&Balance::First), [100, 0]);
+    pool.eject(0, 60);
+    assert!((0..100).all(|_| pool.target(&Balance::First, None, &[]) == 1));
 }
 
 #[test]
-fn many_nodes_with_few_requests_each_have_the_shares_together() {
-    let mut world = World::new(&[95, 5], 41);
+fn weights_hold_across_many_low_traffic_nodes() {
+    let mut pool = WeightedPool::new(&[95, 5], 41);
     let mut counts = [0; 2];
     for _ in 0..2_000 {
-        world.selector = Selector::default();
-        world.selector.start_at(world.rng.random());
-        (0..5).for_each(|_| counts[world.target(&Balance::RoundRobin, None, &[])] += 1);
+        pool.selector = Selector::default();
+        pool.selector.start_at(pool.rng.random());
+        (0..5).for_each(|_| counts[pool.target(&Balance::RoundRobin, None, &[])] += 1);
     }
     assert_shares(&counts, &[&[0], &[1]], &[95.0, 5.0], 1.0, "seeded");
 }

@@ -46,7 +46,7 @@ impl TwoTargets {
 }
 
 #[test]
-fn costlier_tests_are_rarer() {
+fn slower_targets_are_explored_less_often() {
     let [twice, fiftyfold] = [40.0, 1_000.0].map(|slow_ms| {
         let mut rule = TwoTargets::new();
         rule.send(1_000, [slow_ms, 20.0]);
@@ -58,7 +58,7 @@ fn costlier_tests_are_rarer() {
 }
 
 #[test]
-fn recovered_target_returns_within_thousand_requests() {
+fn recovered_target_regains_traffic_within_thousand_requests() {
     let mut rule = TwoTargets::new();
     rule.send(3_000, [2_000.0, 20.0]);
 
@@ -87,7 +87,7 @@ fn restarted_target_gets_requests_to_warm_up() {
 }
 
 #[test]
-fn target_that_turns_cold_unnoticed_warms_up() {
+fn cold_target_warms_up_after_undetected_restart() {
     let mut rule = TwoTargets::new();
     rule.interval = ms(100.0);
 
@@ -101,7 +101,7 @@ fn target_that_turns_cold_unnoticed_warms_up() {
 }
 
 #[test]
-fn burst_of_quiet_rule_stays_near() {
+fn burst_after_idle_period_stays_on_nearby_target() {
     let mut rule = TwoTargets::new();
     rule.cells[0] = TargetCell::new(Some(ms(170.0)));
     rule.now = rule.now + Duration::from_secs(3_600);
@@ -113,7 +113,7 @@ fn burst_of_quiet_rule_stays_near() {
 }
 
 #[test]
-fn slow_requests_of_bound_client_leave_target_in_use() {
+fn slow_requests_with_affinity_do_not_penalise_target() {
     let mut rule = TwoTargets::new();
 
     for _ in 0..20 {
@@ -127,7 +127,7 @@ fn slow_requests_of_bound_client_leave_target_in_use() {
 }
 
 #[test]
-fn common_slowdown_leaves_no_target_marked_slow() {
+fn shared_slowdown_does_not_penalise_any_target() {
     for requests in [1, 3, 10, 30] {
         let mut rule = TwoTargets::new();
 
@@ -140,7 +140,7 @@ fn common_slowdown_leaves_no_target_marked_slow() {
 }
 
 #[test]
-fn explanation_names_slow_target_and_expects_no_traffic() {
+fn explanation_reports_slow_target_as_unused() {
     let mut rule = TwoTargets::new();
     rule.send(300, [200.0, 20.0]);
     let later = rule.now + Duration::from_secs(60);
@@ -155,7 +155,7 @@ fn explanation_names_slow_target_and_expects_no_traffic() {
 }
 
 #[test]
-fn measured_far_target_needs_no_request() {
+fn distant_target_with_known_rtt_gets_no_requests() {
     let mut rule = TwoTargets::new();
     rule.cells[0] = TargetCell::new(None);
     rule.cells[0].observe_connect(ms(170.0), rule.now);
@@ -164,7 +164,7 @@ fn measured_far_target_needs_no_request() {
 }
 
 #[test]
-fn new_target_has_distance_of_its_region() {
+fn new_target_inherits_rtt_of_its_region() {
     let mut rule = TwoTargets::new();
     let in_region = |cell: &TargetCell| cell.set_region(7);
     rule.cells[0] = TargetCell::new(Some(ms(170.0)));

@@ -104,28 +104,28 @@ fn stuck_primary_is_ejected_soon_after_clients_leave() {
 }
 
 #[test]
-fn primary_stays_if_standby_is_stuck_too() {
+fn no_failover_if_standby_is_stuck_too() {
     let mut site = Site::new(&Balance::Latency, PAGES, 5.0);
 
     assert_eq!(site.seconds_until_ejection(&[PRIMARY, STANDBY]), None);
 }
 
 #[test]
-fn primary_stays_if_rule_has_one_path() {
+fn stuck_primary_is_kept_if_all_requests_share_one_path() {
     let mut site = Site::new(&Balance::Latency, &["/graphql"], 5.0);
 
     assert_eq!(site.seconds_until_ejection(&[PRIMARY]), None);
 }
 
 #[test]
-fn primary_stays_if_few_clients_leave() {
+fn stuck_primary_is_kept_if_few_clients_disconnect() {
     let mut site = Site { clients: 3, ..Site::new(&Balance::Latency, PAGES, 5.0) };
 
     assert_eq!(site.seconds_until_ejection(&[PRIMARY]), None);
 }
 
 #[test]
-fn primary_stays_if_paths_were_never_fast() {
+fn no_failover_if_requested_paths_were_never_fast() {
     let paths = &["/events", "/poll"];
     let mut site = Site { paths, ..Site::new(&Balance::Latency, PAGES, 5.0) };
 
@@ -133,7 +133,7 @@ fn primary_stays_if_paths_were_never_fast() {
 }
 
 #[test]
-fn primary_stays_if_it_answers_just_after_standby() {
+fn no_failover_if_primary_responds_just_after_standby() {
     let mut site = Site::new(&Balance::Latency, PAGES, 20.0);
     while site.request(&[PRIMARY]) == PRIMARY {}
 
@@ -145,7 +145,7 @@ fn primary_stays_if_it_answers_just_after_standby() {
 }
 
 #[test]
-fn quiet_primary_stays_if_requests_become_cheap() {
+fn no_failover_if_low_traffic_primary_responds_again() {
     let mut site = Site::new(&Balance::Latency, PAGES, 0.5);
     while site.request(&[PRIMARY]) == PRIMARY {}
 
@@ -153,7 +153,7 @@ fn quiet_primary_stays_if_requests_become_cheap() {
 }
 
 #[test]
-fn request_without_session_tests_nothing_for_those_with_one() {
+fn sessionless_requests_are_not_diverted_to_test_stuck_sessions() {
     let mut site = Site::new(&Balance::Latency, PAGES, 5.0);
     (0..140).for_each(|_| _ = site.request(&[PRIMARY]));
 
@@ -163,7 +163,7 @@ fn request_without_session_tests_nothing_for_those_with_one() {
 }
 
 #[test]
-fn second_stuck_target_needs_no_further_departures() {
+fn second_stuck_target_is_ejected_without_more_disconnects() {
     let mut site = Site::new(&Balance::First, PAGES, 5.0);
     site.service = Service::new(&Balance::First, &[1, 1, 1], &[0, 1, 0]);
     (0..60).for_each(|_| _ = site.request(&[]));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_request_that_is_still_sent_says_nothing_of_its_target() {
+fn slow_upload_does_not_penalise_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
     let place = selector.add_place(cell.location(None), begun);
@@ -31,7 +31,7 @@ fn a_request_that_is_still_sent_says_nothing_of_its_target() {
 }
 
 #[test]
-fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_time_out() {
+fn hanging_target_is_avoided_when_clients_disconnect_early() {
     let (well, selector, now) = trained(&[7.0; 40]);
     let cells = [well, TargetCell::new(None)];
     cells[1].observe_connect(ms(2.0), now);
@@ -53,7 +53,7 @@ fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_t
 }
 
 #[test]
-fn a_repeat_takes_nobodys_turn() {
+fn retry_does_not_advance_round_robin() {
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let candidates = cells.each_ref().map(Candidate::new);
     let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));
@@ -74,7 +74,7 @@ fn a_repeat_takes_nobodys_turn() {
 }
 
 #[test]
-fn a_target_that_has_to_prove_itself_is_not_sent_every_upload() {
+fn unproven_target_gets_at_most_four_concurrent_uploads() {
     let (well, selector, now) = trained(&[7.0; 40]);
     let cells = [well, TargetCell::new(None)];
     // With these transfers, the new target is the less loaded one as long as it may be chosen.
@@ -91,7 +91,7 @@ fn a_target_that_has_to_prove_itself_is_not_sent_every_upload() {
 }
 
 #[test]
-fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
+fn hang_is_reported_only_while_requests_avoid_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     selector.add_place(cell.location(None), begun);
     let after = |seconds| begun + Duration::from_secs(seconds);
@@ -107,7 +107,7 @@ fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
 }
 
 #[test]
-fn a_target_that_closes_each_connection_at_once_gets_no_more_than_its_share() {
+fn closing_connections_immediately_does_not_attract_more_traffic() {
     for balance in [Balance::Latency, Balance::LeastRequests] {
         let mut service = super::names::Service::new(&balance, &[1, 1], &[]);
         let mut closed = 0;
@@ -136,7 +136,7 @@ fn a_target_that_closes_each_connection_at_once_gets_no_more_than_its_share() {
 }
 
 #[test]
-fn only_much_later_answers_show_that_a_target_has_outlived_a_connection() {
+fn later_successes_clear_target_of_blame_for_stuck_connection() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let stuck = cell.begin(&selector, None, begun);
     for (second, has_worked) in [(1, false), (21, true)] {

@@ -22,7 +22,7 @@ fn measure(distances: &mut Distances, direct: Option<u64>, to_target: [Option<u6
 }
 
 #[test]
-fn the_rule_determines_the_region_where_it_can() {
+fn parent_cache_region_follows_rule_settings() {
     use RegionChoice::{Direct, Nearest, Region};
     let named = |region: &str| ParentChoice::Region(region.into());
     for (choice, target_region, via, expected) in [
@@ -46,7 +46,7 @@ fn the_rule_determines_the_region_where_it_can() {
 }
 
 #[test]
-fn the_nearest_region_changes_only_for_a_gain_of_a_fifth() {
+fn parent_cache_region_changes_only_for_significant_gain() {
     let mut distances = Distances::default();
     for (to_target, expected) in [
         ([Some(90), Some(50)], "fra"),
@@ -63,7 +63,7 @@ fn the_nearest_region_changes_only_for_a_gain_of_a_fifth() {
 }
 
 #[test]
-fn a_detour_of_over_a_fifth_and_five_milliseconds_is_avoided_except_in_the_own_region() {
+fn remote_parent_cache_is_skipped_if_detour_is_long() {
     let mut distances = Distances::default();
     measure(&mut distances, Some(100), [Some(25), None]);
     assert_eq!(distances.nearest("sin", REGIONS), Ok("ams"));
@@ -73,7 +73,7 @@ fn a_detour_of_over_a_fifth_and_five_milliseconds_is_avoided_except_in_the_own_r
 }
 
 #[test]
-fn only_own_region_is_used_until_measurement_ends() {
+fn only_local_parent_cache_is_used_until_rtts_are_measured() {
     let mut distances = Distances::default();
     assert_eq!(distances.begin_measuring(REGIONS, at(0)).len(), 2);
     assert!(distances.begin_measuring(REGIONS, at(0)).is_empty());
@@ -89,7 +89,7 @@ fn only_own_region_is_used_until_measurement_ends() {
 }
 
 #[test]
-fn keys_are_spread_and_those_of_a_missing_parent_go_to_their_second_one() {
+fn cache_keys_are_hashed_consistently_across_parents() {
     let parents: Vec<u64> = (0..16).map(|at| identity(format!("fra{at}").as_bytes())).collect();
     let mut counts = BTreeMap::new();
     for key in 0..4_000 {

@@ -4,7 +4,7 @@ use super::*;
 use crate::cache::{conditions, stored_head};
 
 #[test]
-fn a_client_gets_a_304_only_for_the_response_that_it_has() {
+fn returns_304_only_if_validator_matches() {
     let stored = fields(&format!("etag: \"a,b\" | last-modified: {NOW}"));
     for (sent, expected) in [
         (String::new(), false),
@@ -22,7 +22,7 @@ fn a_client_gets_a_304_only_for_the_response_that_it_has() {
 }
 
 #[test]
-fn a_range_needs_a_strong_validator() {
+fn if_range_requires_strong_validator() {
     for (condition, stored, expected) in [
         ("\"a\"", "etag: \"a\"".to_owned(), true),
         ("\"a\"", "etag: W/\"a\"".to_owned(), false),
@@ -37,7 +37,7 @@ fn a_range_needs_a_strong_validator() {
 }
 
 #[test]
-fn a_304_confirms_only_the_response_with_its_tag() {
+fn revalidation_fails_if_304_has_different_etag() {
     for (stored, named, expected) in [
         ("etag: \"a\"", "", true),
         ("etag: W/\"a\"", "etag: \"a\"", true),
@@ -49,7 +49,7 @@ fn a_304_confirms_only_the_response_with_its_tag() {
 }
 
 #[test]
-fn a_304_replaces_fields_but_not_those_of_the_body() {
+fn revalidation_updates_headers_except_content_length_and_encoding() {
     let received = "a: 1 | a: 2 | b: 1 | b: 2 | age: 9 | content-length: 5 | x-request-id: 1";
     let stored = stored_head::copy(&fields(received), WALL);
     let kept = "a: 1 | a: 2 | content-length: 5";

@@ -13,7 +13,7 @@ fn end(holds: impl Fn(Moment) -> bool) -> u64 {
 }
 
 #[test]
-fn a_response_is_fresh_for_its_lifetime_less_its_age() {
+fn response_is_fresh_for_lifetime_minus_age() {
     for (response, lifetime) in [
         ("cc: max-age=60".to_owned(), 60),
         ("cc: MAX-AGE=\"060\"".to_owned(), 60),
@@ -39,7 +39,7 @@ fn a_response_is_fresh_for_its_lifetime_less_its_age() {
 }
 
 #[test]
-fn only_a_response_from_another_cache_ages_on_its_way() {
+fn transit_time_is_added_only_if_age_header_is_present() {
     let timing = Timing { requested: after(0), received: after(3), wall: WALL };
     for (response, age) in [("cc: max-age=60", 2), ("cc: max-age=60 | age: 10", 15)] {
         let sent = HeaderMap::new();
@@ -49,7 +49,7 @@ fn only_a_response_from_another_cache_ages_on_its_way() {
 }
 
 #[test]
-fn a_stale_response_is_used_only_as_response_and_rule_allow() {
+fn serving_stale_respects_directives_and_rule_settings() {
     for (directives, rule, while_revalidating, on_error) in [
         ("max-age=10", None, 10, 3_610),
         ("max-age=10", Some(0), 10, 10),
@@ -72,7 +72,7 @@ fn a_stale_response_is_used_only_as_response_and_rule_allow() {
 }
 
 #[test]
-fn a_soft_purge_ends_the_lifetime_and_begins_the_stale_time() {
+fn soft_purge_marks_response_stale() {
     let stored = freshness("cc: max-age=1000, stale-while-revalidate=5");
     let purged = stored.into_stale(after(20));
     assert!(!purged.is_fresh(after(20)) && purged.ttl_seconds(after(20)) < 0);
@@ -81,7 +81,7 @@ fn a_soft_purge_ends_the_lifetime_and_begins_the_stale_time() {
 }
 
 #[test]
-fn a_node_that_is_alone_revalidates_after_a_minute_but_still_hides_failures() {
+fn isolated_node_revalidates_after_one_minute() {
     let stored = freshness("cc: max-age=1000, stale-while-revalidate=5, stale-if-error=0");
     assert_eq!(end(|now| stored.while_alone(now).is_fresh(now)), 61);
     assert_eq!(end(|now| stored.while_alone(now).may_serve_while_revalidating(now)), 61);
@@ -89,7 +89,7 @@ fn a_node_that_is_alone_revalidates_after_a_minute_but_still_hides_failures() {
 }
 
 #[test]
-fn a_changed_ttl_applies_only_to_the_responses_that_had_the_ttl() {
+fn ttl_change_does_not_affect_explicit_max_age() {
     let from_rule = decide("", Some(300), 200, "").unwrap().freshness;
     assert_eq!(from_rule.with_ttl(Some(seconds(5))).unwrap().ttl_seconds(after(0)), 5);
     assert_eq!(from_rule.with_ttl(None), None);
@@ -98,7 +98,7 @@ fn a_changed_ttl_applies_only_to_the_responses_that_had_the_ttl() {
 }
 
 #[test]
-fn nothing_is_fresh_for_longer_than_purges_are_kept() {
+fn freshness_is_capped_at_purge_retention() {
     let stored = freshness("cc: max-age=99999999999");
     assert!(stored.is_fresh(after(MAX_UNCONFIRMED.as_secs() - 1)));
     assert!(!stored.is_fresh(after(MAX_UNCONFIRMED.as_secs())));

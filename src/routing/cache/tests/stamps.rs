@@ -48,7 +48,7 @@ fn any_resource() -> impl Strategy<Value = Resource> {
 
 proptest! {
     #[test]
-    fn the_table_covers_exactly_what_the_later_purges_cover(
+    fn purge_table_matches_reference_model(
         batches in prop::collection::vec(prop::collection::vec(any_purge(), 1..3), 0..5),
         responses in prop::collection::vec((any_resource(), "[tuv ]{0,3}", 0..5usize), 8),
         forgotten in 0..3usize,
@@ -101,7 +101,7 @@ fn is_covered(scopes: Vec<PurgeScope>, stored: &str, ignored: &[&str]) -> bool {
 }
 
 #[test]
-fn a_purge_covers_every_spelling_of_its_url() {
+fn purge_matches_equivalent_url_encodings() {
     for (one, other, expected) in [
         ("/img/d", "//img//d", true),
         ("/img/d", "/img%2Fd", true),
@@ -131,7 +131,7 @@ fn a_purge_covers_every_spelling_of_its_url() {
 }
 
 #[test]
-fn a_url_with_ignored_parameters_covers_the_entry_that_it_is_served_from() {
+fn purge_skips_ignored_query_parameters() {
     let ignored = ["utm_*", "fbclid", "f%5Bx%5D"];
     for (purged, stored, expected) in [
         ("/a?utm_source=x", "/a", true),
@@ -153,7 +153,7 @@ fn a_url_with_ignored_parameters_covers_the_entry_that_it_is_served_from() {
 }
 
 #[test]
-fn emptying_and_revoking_cover_only_what_began_before() {
+fn cache_flush_and_parent_revocation_affect_only_older_entries() {
     let (resource, tags) = (page(), Tags::default());
     let parents = ["p1", "p2"].map(|name| NodeId::parse(name).unwrap());
     let from = |range: std::ops::Range<usize>| Subject {
@@ -172,7 +172,7 @@ fn emptying_and_revoking_cover_only_what_began_before() {
 }
 
 #[test]
-fn a_repeated_purge_has_one_row_which_goes_after_a_sweep() {
+fn repeated_purges_share_one_row_until_swept() {
     let mut stamps = Stamps::default();
     stamps.apply(&[purge_of(PurgeScope::Tag("t".to_owned()))], after(0));
     for _ in 0..100 {

@@ -8,7 +8,7 @@ use crate::cache::tags;
 use crate::cache::tags::MAX_TAGS;
 
 #[test]
-fn each_response_that_must_not_be_stored_has_its_reason() {
+fn uncacheable_response_reports_reason() {
     for (response, reason) in [
         ("", Unstored::NoLifetime),
         ("cc: public | last-modified: Sat, 01 Jan 2000 00:00:00 GMT", Unstored::NoLifetime),
@@ -54,7 +54,7 @@ fn each_response_that_must_not_be_stored_has_its_reason() {
 }
 
 #[test]
-fn any_status_is_stored_unless_it_answers_only_one_request() {
+fn any_status_is_cacheable_unless_request_specific() {
     for status in [200, 204, 302, 404, 503, 599] {
         assert!(decide("", None, status, "cc: max-age=60").is_ok(), "{status}");
     }
@@ -65,7 +65,7 @@ fn any_status_is_stored_unless_it_answers_only_one_request() {
 }
 
 #[test]
-fn the_ttl_of_a_rule_is_only_for_plain_responses_to_anonymous_requests() {
+fn default_ttl_applies_only_to_plain_anonymous_responses() {
     let lifetime = |sent, status, response| {
         decide(sent, Some(300), status, response).map(|it| it.freshness.ttl_seconds(after(0)))
     };
@@ -80,7 +80,7 @@ fn the_ttl_of_a_rule_is_only_for_plain_responses_to_anonymous_requests() {
 }
 
 #[test]
-fn credentials_decide_who_stores_and_who_uses_a_response() {
+fn cache_control_decides_caching_for_requests_with_credentials() {
     for (response, audience) in [
         ("", Audience::Anonymous),
         ("cc: public", Audience::Anonymous),
@@ -108,7 +108,7 @@ fn credentials_decide_who_stores_and_who_uses_a_response() {
 }
 
 #[test]
-fn tags_come_from_three_fields_up_to_a_limit() {
+fn cache_tags_are_read_from_three_headers() {
     let response = r#"cc: max-age=9 | surrogate-key: b  a | cache-tag: c d, a, | cache-groups: "e,\"f";p=1, "g""#;
     let terms = terms_of(response).unwrap();
     assert_eq!(terms.tags.iter().collect::<Vec<_>>(), ["a", "b", "c d", "e,\"f", "g"]);
@@ -139,7 +139,7 @@ const DIRECTIVES: [&str; 10] = [
 
 proptest! {
     #[test]
-    fn a_response_to_credentials_is_stored_only_if_its_target_shares_it(
+    fn response_to_authenticated_request_is_cached_only_if_public(
         directives in prop::sample::subsequence(DIRECTIVES.to_vec(), 0..5).prop_shuffle(),
         separator in prop::sample::select(vec![",", " , ", " | cc: "]),
         is_upper_case in any::<bool>(),
@@ -156,13 +156,13 @@ proptest! {
     }
 
     #[test]
-    fn nothing_around_private_hides_it(before in "[ -{]{0,20}", behind in "[ -{]{0,20}") {
+    fn private_directive_is_found_in_malformed_cache_control(before in "[ -{]{0,20}", behind in "[ -{]{0,20}") {
         let response = format!("cc: max-age=60, {before}, private, {behind}");
         prop_assert_eq!(terms_of(&response), Err(Unstored::Private));
     }
 
     #[test]
-    fn no_value_of_a_field_causes_a_panic(
+    fn arbitrary_cache_headers_do_not_panic(
         name in prop::sample::select(
             vec!["cc", "cdn", "expires", "date", "age", "vary", "cache-groups"]
         ),

@@ -4,7 +4,7 @@ use super::*;
 use crate::cache::vary::reduce_accept_encoding;
 
 #[test]
-fn a_variant_answers_only_requests_with_the_same_values() {
+fn cached_variant_requires_matching_vary_headers() {
     for (vary, first, second, is_same) in [
         ("a", "a: 1 | b: 1", "a: 1 | b: 2", true),
         ("A, b", "a: 1 | b: 1", "a: 1 | b: 2", false),
@@ -28,7 +28,7 @@ fn a_variant_answers_only_requests_with_the_same_values() {
 }
 
 #[test]
-fn a_compressed_response_varies_by_accept_encoding_without_saying_so() {
+fn compressed_response_implicitly_varies_by_accept_encoding() {
     let variant = |more: &str| {
         let response = format!("cc: max-age=9 | {more}");
         decide("accept-encoding: gzip", None, 200, &response).unwrap().variant
@@ -42,7 +42,7 @@ fn a_compressed_response_varies_by_accept_encoding_without_saying_so() {
 }
 
 #[test]
-fn cookies_and_long_lists_of_names_make_no_variants() {
+fn vary_on_cookie_or_too_many_headers_is_uncacheable() {
     let response = "cc: s-maxage=9 | vary: Cookie";
     assert_eq!(decide("cookie: a=b", None, 200, response), Err(Unstored::VaryCookie));
     let with = |count: usize| {
@@ -53,7 +53,7 @@ fn cookies_and_long_lists_of_names_make_no_variants() {
 }
 
 #[test]
-fn targets_are_offered_only_codings_that_the_client_accepts() {
+fn accept_encoding_is_normalised_before_forwarding() {
     for (sent, reduced) in [
         ("gzip, deflate, br, zstd", "zstd, br, gzip"),
         ("br;q=0.1, gzip ; Q=0.000", "br"),

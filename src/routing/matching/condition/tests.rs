@@ -40,7 +40,7 @@ fn headers(fields: &[(&'static str, &'static [u8])]) -> HeaderMap {
 }
 
 #[test]
-fn a_header_is_compared_by_any_of_its_values_whatever_bytes_they_have() {
+fn header_condition_matches_any_value_of_repeated_header() {
     use TextCondition::{Absent, Contains, Exact, Present, Regex};
     let sent = headers(&[
         ("user-agent", b"Mozilla/5.0"),
@@ -72,7 +72,7 @@ fn a_header_is_compared_by_any_of_its_values_whatever_bytes_they_have() {
 }
 
 #[test]
-fn a_parameter_is_compared_as_it_is_meant() {
+fn query_condition_matches_decoded_parameters() {
     let of = |condition: TextCondition, query| {
         let query_conditions = vec![text("q", condition)];
         let further = FurtherConditions { query: query_conditions, ..Default::default() };
@@ -88,7 +88,7 @@ fn a_parameter_is_compared_as_it_is_meant() {
 }
 
 #[test]
-fn all_conditions_have_to_hold_and_none_of_those_in_not() {
+fn match_requires_all_conditions_and_no_negated_ones() {
     let networks = |text: &str| vec![Network::parse(text).unwrap()];
     let none = HeaderMap::new();
     let from = |text: &str| FurtherConditions {

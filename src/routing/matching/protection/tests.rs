@@ -34,7 +34,7 @@ const POSSIBLY: [bool; 2] = [true, false];
 const CERTAINLY: [bool; 2] = [true, true];
 
 #[test]
-fn a_path_has_a_reading_for_each_thing_that_a_target_may_do() {
+fn ambiguous_path_expands_to_all_interpretations() {
     for (sent, expected) in [
         ("/a/B.c/", &["/a/B.c/"][..]),
         ("//a", &["//a", "/a"]),
@@ -49,7 +49,7 @@ fn a_path_has_a_reading_for_each_thing_that_a_target_may_do() {
 }
 
 #[test]
-fn hidden_dot_segments_are_found() {
+fn detects_obfuscated_path_traversal() {
     for sent in ["/a/..;/b", "/a/..;x=1", "/a/..%3B/b", "/a%5C..%5Cb", "/a;x%5C..%5Cb"] {
         assert!(climbs(sent), "{sent}");
     }
@@ -59,7 +59,7 @@ fn hidden_dot_segments_are_found() {
 }
 
 #[test]
-fn a_path_matches_possibly_in_any_spelling_and_certainly_in_all() {
+fn access_rule_matches_obfuscated_paths() {
     for (condition, sent, expected) in [
         ("prefix /admin", "/admin/a%2Fb;c//d%20e", CERTAINLY),
         ("prefix /admin", "//admin", POSSIBLY),
@@ -102,7 +102,7 @@ fn a_path_matches_possibly_in_any_spelling_and_certainly_in_all() {
 }
 
 #[test]
-fn an_exception_holds_only_if_it_does_in_every_reading() {
+fn path_exemption_must_match_every_interpretation() {
     let not = FurtherConditions { not: vec![path("prefix /public")], ..Default::default() };
     let others = Alternative { further: Some(Box::new(not)), ..Alternative::default() };
     for (sent, expected) in [
@@ -116,7 +116,7 @@ fn an_exception_holds_only_if_it_does_in_every_reading() {
 }
 
 #[test]
-fn methods_and_repeated_values_are_read_in_every_way() {
+fn access_rule_matches_ambiguous_methods_and_repeated_values() {
     let check = |alternative: &Alternative, request: MatchInput<'_>| {
         senses(alternative, &request, RegexMode::Compiled)
     };
@@ -150,7 +150,7 @@ fn methods_and_repeated_values_are_read_in_every_way() {
 }
 
 #[test]
-fn what_is_not_known_counts_against_the_request() {
+fn undecidable_path_condition_fails_closed() {
     let expression = path("regex /admin/[0-9]+");
     for (sent, expected) in [("/admin/1", POSSIBLY), ("//ADMIN/a", POSSIBLY), ("/shop", NEVER)] {
         assert_eq!(senses(&expression, &get(sent), RegexMode::Omitted), expected, "{sent}");

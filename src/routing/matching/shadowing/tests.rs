@@ -51,7 +51,7 @@ fn found(rules: &[(&str, Rule)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_rule_that_asks_for_what_an_older_one_takes_never_matches() {
+fn older_rule_shadows_duplicate_match() {
     let pair = |one, other| found(&[("old", one), ("new", other)]);
     let yes = [("new".to_owned(), "old".to_owned())];
     let api = || rule(&["a"], vec![prefix("/api")]);
@@ -75,7 +75,7 @@ fn a_rule_that_asks_for_what_an_older_one_takes_never_matches() {
 }
 
 #[test]
-fn a_path_that_takes_precedence_over_an_expression_hides_it() {
+fn prefix_or_exact_path_shadows_narrower_regex() {
     let hidden = |path: Alternative, pattern: &str| {
         let (path, regex) = (rule(&["a"], vec![path]), rule(&["a"], vec![regex(pattern)]));
         // The order of their creation does not matter.
@@ -98,7 +98,7 @@ fn a_path_that_takes_precedence_over_an_expression_hides_it() {
 }
 
 #[test]
-fn a_rule_matches_again_once_the_other_one_is_gone() {
+fn rule_is_unshadowed_when_older_rule_changes() {
     let (mut shadowing, one) = (Shadowing::default(), rule(&["a"], vec![prefix("/api")]));
     shadowing.insert(&id("old"), &one, WallTime(1));
     shadowing.insert(&id("new"), &one, WallTime(2));
@@ -112,7 +112,7 @@ fn a_rule_matches_again_once_the_other_one_is_gone() {
 
 /// What is found agrees with the table that serves requests.
 #[test]
-fn no_request_finds_a_rule_that_never_matches() {
+fn shadowed_rule_never_matches_any_request() {
     let paths = ["/", "/api", "/api/v1", "/api/v1/x", "/other"];
     let alternatives = || {
         let all = paths.iter().flat_map(|path| [prefix(path), exact(path), regex(path)]);

@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn a_path_meets_few_of_many_expressions_whatever_they_have_in_common() {
+    fn regex_index_narrows_lookup_to_few_candidates() {
         for shape in [
             "/[a-z]{2}/productNUMBER/[a-z-]+",
             "(?i)/[a-z]{2}/PRODUCTNUMBER/.*",
@@ -189,7 +189,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(256))]
 
         #[test]
-        fn the_same_expressions_match_in_the_same_order_as_when_all_are_tried(
+        fn regex_index_agrees_with_linear_scan(
             patterns in prop::collection::vec((pattern(), any::<bool>()), 8..16),
             paths in prop::collection::vec("[/abABéÉ]{0,5}", 40),
         ) {

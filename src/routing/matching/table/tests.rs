@@ -138,7 +138,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn the_table_agrees_with_the_order_as_it_is_written(
+    fn route_table_matches_reference_precedence(
         rules in prop::collection::vec((hosts(), alternatives(), 0u64..3, 0u8..4), 1..12),
         removed in prop::collection::vec(any::<prop::sample::Index>(), 0..4),
         backwards in any::<bool>(),
@@ -201,7 +201,7 @@ proptest! {
 }
 
 #[test]
-fn a_change_to_one_host_shares_every_other_branch() {
+fn route_update_does_not_copy_other_routes() {
     let mut table = Table::new(7);
     for number in 0..1_000 {
         let host = HostPattern::Exact(format!("h{number}.example"));
@@ -228,7 +228,7 @@ fn a_change_to_one_host_shares_every_other_branch() {
 }
 
 #[test]
-fn very_many_alternatives_of_one_path_come_and_go_in_their_order() {
+fn route_table_handles_thousand_rules_on_one_path() {
     let mut table = Table::new(7);
     let one = |number: usize| {
         let headers = vec![("h".to_string(), number.to_string())];
@@ -260,7 +260,7 @@ fn very_many_alternatives_of_one_path_come_and_go_in_their_order() {
 }
 
 #[test]
-fn rules_that_only_age_tells_apart_are_conflicts() {
+fn rules_with_identical_conditions_are_reported_as_conflicts() {
     let mut table = Table::new(7);
     for number in 0..3 {
         let path = if number < 2 { "/same" } else { "/other" };
@@ -294,7 +294,7 @@ fn rules_that_only_age_tells_apart_are_conflicts() {
 }
 
 #[test]
-fn a_path_of_slashes_costs_no_more_than_the_longest_prefix() {
+fn prefix_lookup_is_bounded_by_longest_prefix() {
     let hostile = "/".repeat(60_000);
     assert!(prefixes(&hostile, 12).count() <= 13);
     let cuts = |path: &'static str, longest| prefixes(path, longest).collect::<Vec<_>>();
@@ -306,7 +306,7 @@ fn a_path_of_slashes_costs_no_more_than_the_longest_prefix() {
 }
 
 #[test]
-fn lengths_of_prefixes_follow_what_is_in_force() {
+fn longest_prefix_is_updated_as_routes_change() {
     let mut table = Table::new(7);
     let with = |path: &str| {
         let path = Some(PathMatch::Prefix(path.to_string()));
@@ -344,7 +344,7 @@ fn lengths_of_prefixes_follow_what_is_in_force() {
 }
 
 #[test]
-fn a_prefix_of_everything_hides_nobody() {
+fn root_prefix_does_not_shadow_more_specific_rules() {
     let path = |path| Alternative { path, ..Alternative::default() };
     let slash = Some(PathMatch::Prefix("/".to_string()));
     let mut table = Table::new(7);
@@ -371,7 +371,7 @@ fn a_prefix_of_everything_hides_nobody() {
 }
 
 #[test]
-fn a_rule_whose_expressions_do_not_fit_leaves_its_last_version_in_force() {
+fn oversized_regex_update_keeps_previous_rule_active() {
     let with = |pattern: &str| {
         let path = Some(PathMatch::Regex(pattern.to_string()));
         rule(vec![], vec![Alternative { path, ..Alternative::default() }])

@@ -363,7 +363,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
 
         #[test]
-        fn it_holds_what_a_sorted_map_holds_however_texts_collide(
+        fn trie_matches_btree_map_despite_hash_collisions(
             changes in prop::collection::vec(("[ab\0]{0,3}(x{40})?", 0u32..3), 0..120),
             seed in prop_oneof![
                 any::<u64>().prop_map(Seed::new),
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_look_alike_are_scattered_evenly() {
+    fn trie_distributes_similar_keys_evenly() {
         let seed = Seed::new(7);
         let mut trie = Trie::default();
         for number in 1..=100_000 {
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_copies_the_forks_on_its_way_alone() {
+    fn trie_update_copies_only_nodes_on_its_path() {
         let seed = Seed::new(7);
         let mut trie = Trie::default();
         for number in 1..=10_000 {

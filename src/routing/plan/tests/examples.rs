@@ -35,7 +35,7 @@ fn blames(request: &Request<'_>) -> Vec<Blame> {
 }
 
 #[test]
-fn an_unsent_post_tries_connections_then_paths_then_replicas_and_then_the_standby() {
+fn unsent_post_exhausts_paths_and_replicas_before_standby() {
     let targets = &[(0, 2), (1, 1)];
     let rule = Rule::new(Setup {
         targets,
@@ -54,7 +54,7 @@ fn an_unsent_post_tries_connections_then_paths_then_replicas_and_then_the_standb
 }
 
 #[test]
-fn a_stale_connection_is_excused_and_leaves_the_retry_for_the_standby() {
+fn stale_connection_does_not_consume_retry() {
     let rule = Rule::new(PLAIN);
     let request = &mut rule.request();
 
@@ -64,7 +64,7 @@ fn a_stale_connection_is_excused_and_leaves_the_retry_for_the_standby() {
 }
 
 #[test]
-fn the_last_relay_gets_three_new_connections_before_a_detour() {
+fn last_relay_gets_three_reconnects_before_detour() {
     let rule = Rule::new(Setup { detours: 1, ..RELAYED });
     let request = &mut rule.request();
 
@@ -75,7 +75,7 @@ fn the_last_relay_gets_three_new_connections_before_a_detour() {
 }
 
 #[test]
-fn relays_that_lack_a_new_rule_are_asked_again_for_three_seconds() {
+fn relays_missing_new_rule_are_retried_for_three_seconds() {
     let rule = Rule::new(Setup { relays: 4, detours: 3, ..RELAYED });
     let request = &mut rule.request();
 
@@ -85,7 +85,7 @@ fn relays_that_lack_a_new_rule_are_asked_again_for_three_seconds() {
 }
 
 #[test]
-fn a_target_that_all_relays_report_as_down_is_replaced_without_a_retry() {
+fn skips_target_that_all_relays_report_down() {
     let rule = Rule::new(Setup { attempts: Some(1), ..RELAYED });
     let request = &mut rule.request();
     assert_eq!(after(request, FailureCause::CheckFails, Unsent), (0, relay(1)));
@@ -98,7 +98,7 @@ fn a_target_that_all_relays_report_as_down_is_replaced_without_a_retry() {
 }
 
 #[test]
-fn a_target_is_not_blamed_while_a_path_to_it_is_untried() {
+fn target_is_not_blamed_until_all_paths_are_tried() {
     let rule = Rule::new(Setup { relays: 3, ..RELAYED });
     let request = &mut rule.request();
 
@@ -108,7 +108,7 @@ fn a_target_is_not_blamed_while_a_path_to_it_is_untried() {
 }
 
 #[test]
-fn a_fetch_asks_two_parents_and_then_the_target() {
+fn cache_fetch_tries_two_parents_before_origin() {
     let rule = Rule::new(Setup { parents: 3, attempts: Some(1), ..PLAIN });
     let request = &mut rule.request();
 
@@ -118,7 +118,7 @@ fn a_fetch_asks_two_parents_and_then_the_target() {
 }
 
 #[test]
-fn a_plan_says_why_it_stops() {
+fn retry_plan_reports_why_it_stops() {
     let on_503 = Setup { on: &[RetryOn::Status(503)], ..PLAIN };
     let closed = (FailureCause::Closed, PossiblyDelivered);
     let status = |pushback| (FailureCause::Status(pushback), Answered);
@@ -153,7 +153,7 @@ fn a_plan_says_why_it_stops() {
 }
 
 #[test]
-fn a_hedged_request_that_its_relay_has_not_sent_is_retried_like_a_refused_stream() {
+fn hedged_request_is_retried_if_relay_never_sent_it() {
     let rule = Rule::new(Setup {
         reach: TargetReach::Relays,
         relays: 1,
@@ -176,7 +176,7 @@ fn a_hedged_request_that_its_relay_has_not_sent_is_retried_like_a_refused_stream
 }
 
 #[test]
-fn a_comparison_decides_where_a_late_connection_leads() {
+fn probe_result_decides_retry_after_connect_timeout() {
     for (blame, proven_path, expected) in [
         (Blame::Connection, None, Some((0, Some(relay(0))))),
         (Blame::Path, Some(relay(1)), Some((0, Some(relay(1))))),
@@ -198,7 +198,7 @@ fn a_comparison_decides_where_a_late_connection_leads() {
 }
 
 #[test]
-fn a_proven_path_repeats_a_read_but_no_post() {
+fn retries_get_but_not_post_on_working_path() {
     for (kind, is_repeated) in [(RequestKind::Read, true), (RequestKind::Write, false)] {
         let rule = Rule::new(Setup { kind, ..RELAYED });
         let mut request = rule.request();
@@ -211,7 +211,7 @@ fn a_proven_path_repeats_a_read_but_no_post() {
 }
 
 #[test]
-fn only_an_unsent_request_waits_for_a_target_and_only_after_the_standby() {
+fn unsent_request_waits_for_target_after_trying_standby() {
     let waiting = Setup { waits_for_target: true, kind: RequestKind::Write, ..PLAIN };
     let refused = (FailureCause::ConnectRefused, RequestDelivery::Unsent);
     let waits = |setup, failures: &[(FailureCause, RequestDelivery)]| {
@@ -230,7 +230,7 @@ fn only_an_unsent_request_waits_for_a_target_and_only_after_the_standby() {
 }
 
 #[test]
-fn waiting_request_is_bounded_by_its_sends() {
+fn waiting_request_makes_bounded_number_of_attempts() {
     let rule = Rule::new(Setup { waits_for_target: true, ..PLAIN });
     let mut request = rule.request();
 
@@ -244,7 +244,7 @@ fn waiting_request_is_bounded_by_its_sends() {
 }
 
 #[test]
-fn delivered_request_gets_no_retry_after_waiting() {
+fn waiting_for_target_does_not_reset_retry_limit() {
     let rule = Rule::new(Setup { waits_for_target: true, ..PLAIN });
     let mut request = rule.request();
     request.fail(FailureCause::Closed, PossiblyDelivered);

@@ -45,14 +45,14 @@ fn request_returns_to_locality_when_no_other_remains() {
 }
 
 #[test]
-fn standby_comes_after_all_primaries() {
+fn standby_is_tried_after_all_primaries() {
     let targets = &[(0, 1), (0, 1), (0, 1), (1, 1)];
 
     assert_eq!(tried_targets(Setup { targets, ..REGIONS }), [0, 1, 2, 3]);
 }
 
 #[test]
-fn host_name_counts_as_one_target() {
+fn replicas_of_hostname_use_one_attempt() {
     let setup = Setup { targets: &[(0, 3), (0, 3), (0, 3)], localities: &[], ..REGIONS };
 
     assert_eq!(tried_targets(setup).len(), 9);
@@ -66,7 +66,7 @@ fn ejected_target_gets_no_extra_attempt() {
 }
 
 #[test]
-fn explicit_retry_settings_remain_limits() {
+fn explicit_retry_settings_limit_extra_attempts() {
     assert_eq!(tried_targets(Setup { attempts: Some(2), ..REGIONS }), [0, 1]);
     assert_eq!(tried_targets(Setup { on: &[RetryOn::Status(503)], ..REGIONS }), [0]);
     assert_eq!(tried_targets(Setup { retries_per_second: 0, ..REGIONS }), [0]);
@@ -86,7 +86,7 @@ fn extra_attempts_end_within_twenty_seconds() {
 }
 
 #[test]
-fn read_survives_one_broken_connection_among_refusals() {
+fn get_is_retried_after_mix_of_closed_and_refused_connections() {
     let refused = (FailureCause::ConnectRefused, Unsent);
     let closed = (FailureCause::Closed, PossiblyDelivered);
     for failures in [[closed, refused, refused], [refused, closed, refused]] {
@@ -100,7 +100,7 @@ fn read_survives_one_broken_connection_among_refusals() {
 }
 
 #[test]
-fn read_gets_third_delivery_only_to_leave_failing_locality() {
+fn get_is_sent_third_time_only_to_another_locality() {
     let read = Setup { kind: RequestKind::Read, ..REGIONS };
     for (setup, expected) in [
         (read, &[0, 1, 3][..]),

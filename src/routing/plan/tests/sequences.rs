@@ -32,18 +32,18 @@ const REQUESTS: [(RequestKind, BodyState, Binding); 6] = [
 ];
 
 #[test]
-fn direct_requests_keep_the_invariants() {
+fn retry_invariants_hold_for_direct_requests() {
     enumerate(PLAIN);
 }
 
 #[test]
 #[ignore = "slow"]
-fn relayed_requests_keep_the_invariants() {
+fn retry_invariants_hold_for_relayed_requests() {
     enumerate(Setup { reach: TargetReach::Relays, relays: 2, detours: 1, ..PLAIN });
 }
 
 #[test]
-fn requests_with_one_relay_or_none_keep_the_invariants() {
+fn retry_invariants_hold_with_at_most_one_relay() {
     for relays in [0, 1] {
         enumerate(Setup { reach: TargetReach::Relays, relays, ..PLAIN });
     }
@@ -51,20 +51,20 @@ fn requests_with_one_relay_or_none_keep_the_invariants() {
 
 #[test]
 #[ignore = "slow"]
-fn requests_with_a_fallback_keep_the_invariants() {
+fn retry_invariants_hold_with_fallback_path() {
     for reach in [TargetReach::DirectFirst, TargetReach::RelaysFirst] {
         enumerate(Setup { reach, relays: 2, ..PLAIN });
     }
 }
 
 #[test]
-fn fetches_over_parents_keep_the_invariants() {
+fn retry_invariants_hold_for_parent_cache_fetches() {
     enumerate(Setup { parents: 2, ..PLAIN });
     enumerate(Setup { parents: 1, reach: TargetReach::Relays, relays: 1, ..PLAIN });
 }
 
 #[test]
-fn relays_and_hedged_attempts_keep_the_invariants() {
+fn retry_invariants_hold_for_relays_and_hedged_attempts() {
     enumerate(Setup { scope: PlanScope::Target, ..PLAIN });
     enumerate(Setup {
         scope: PlanScope::Attempt,
@@ -76,7 +76,7 @@ fn relays_and_hedged_attempts_keep_the_invariants() {
 
 #[test]
 #[ignore = "slow"]
-fn waiting_requests_keep_the_invariants() {
+fn retry_invariants_hold_while_waiting_for_target() {
     let waiting = Setup { waits_for_target: true, ..PLAIN };
     enumerate(waiting);
     enumerate(Setup { scope: PlanScope::Target, ..waiting });
@@ -84,7 +84,7 @@ fn waiting_requests_keep_the_invariants() {
 }
 
 #[test]
-fn requests_in_several_localities_keep_the_invariants() {
+fn retry_invariants_hold_across_localities() {
     let targets = &[(0, 1), (0, 1), (0, 1), (0, 2), (1, 1), (1, 1), (1, 1)];
     for (kind, body, binding) in REQUESTS {
         let setup = Setup { targets, localities: &[1, 1, 1, 2, 2], kind, body, binding, ..PLAIN };
@@ -93,7 +93,7 @@ fn requests_in_several_localities_keep_the_invariants() {
 }
 
 #[test]
-fn the_largest_rules_reach_the_limit_of_sends_and_end_there() {
+fn retries_stop_at_send_limit_for_largest_rules() {
     let large = Setup { targets: &[(0, 40); 10], attempts: Some(10), on: EVERYTHING, ..PLAIN };
     let relayed = Setup { reach: TargetReach::Relays, relays: 16, detours: 3, parents: 2, ..large };
     for setup in [large, relayed] {

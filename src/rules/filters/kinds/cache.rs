@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_are_refused_with_their_cause() {
+    fn invalid_cache_settings_are_rejected() {
         let targets = "targets: [{ url: 'http://10.0.0.1' }]";
         for valid in [
             "{}",

@@ -187,7 +187,7 @@ mod tests {
     use crate::wire::document::rule_data_from_json;
 
     #[test]
-    fn wrong_settings_are_refused_with_their_cause() {
+    fn invalid_client_certificate_settings_are_rejected() {
         let pem = |body: &str| {
             format!("-----BEGIN CERTIFICATE-----\r\n{body}\r\n-----END CERTIFICATE-----\r\n")
         };

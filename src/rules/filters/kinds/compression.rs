@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_suitable_responses_are_compressed() {
+    fn only_eligible_responses_are_compressed() {
         let usual = Compression {
             types: Vec::new(),
             least: DEFAULT_MIN_BYTES,

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_has_what_is_known_and_keeps_its_other_braces() {
+    fn error_page_fills_placeholders_and_preserves_other_braces() {
         let html = "<style>p { color: red }</style><p>{status} {reason}: {detail} {requestId}{x}";
         let body = error("<b>'7'").filled(html).body;
         let expected = "<style>p { color: red }</style><p>502 Bad Gateway: the target closed the \
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_page_for_a_status_counts_and_errors_of_targets_only_where_that_is_said() {
+    fn first_matching_error_page_is_used() {
         let errors = ErrorPages(vec![
             page(ErrorStatuses::One(502), "one", false),
             page(ErrorStatuses::Server, "all", true),

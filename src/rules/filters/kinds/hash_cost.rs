@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cost_is_read_from_the_hash_and_has_a_limit() {
+    fn password_hash_cost_is_parsed_and_limited() {
         for (hash, kind, work, is_allowed) in [
             ("$2y$17$abc", HashKind::Bcrypt, 17, true),
             ("$2b$18$abc", HashKind::Bcrypt, 18, false),

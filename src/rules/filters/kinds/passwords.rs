@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_of_other_programs_are_known() {
+    fn verifies_openssl_and_bcrypt_password_hashes() {
         // Made with `openssl passwd`.
         for (password, hash) in [
             ("secret", "$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi."),
@@ -225,12 +225,12 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_is_no_part_of_the_hash() {
+    fn htpasswd_comment_is_ignored() {
         assert_eq!(read_line("anna:$apr1$a$b:Anna Müller: sales").unwrap().hash, "$apr1$a$b");
     }
 
     #[test]
-    fn only_hashes_are_taken() {
+    fn htpasswd_rejects_plaintext_and_unsupported_hashes() {
         assert_eq!(read_line(" anna:$apr1$a$b ").unwrap().name, "anna");
         for (line, cause) in [
             ("anna:secret", "neither bcrypt"),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_read_from_the_header() {
+    fn parses_basic_auth_header() {
         let read = |header: &str| credentials(header.as_bytes());
         assert_eq!(read("Basic YW5uYTpzOmU="), Some(("anna".to_owned(), "s:e".to_owned())));
         assert_eq!(read("basic YW5uYTpz").unwrap().1, "s");

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_read_and_others_are_explained() {
+    fn rate_parser_suggests_fix_for_invalid_rates() {
         for text in ["10/s", "5/min", "1000/h", "5000/day"] {
             assert_eq!(rate(text).unwrap().normal(), text);
         }

@@ -57,7 +57,7 @@ mod tests {
     use crate::wire::document::rules_from_yaml_or_json;
 
     #[test]
-    fn settings_that_would_have_no_effect_or_publish_a_key_are_refused() {
+    fn invalid_target_tls_settings_are_rejected_without_leaking_key() {
         let (route, any) = ("targets: [{ url: 'https://a' }]", "{ insecureSkipVerify: true }");
         let key = r#"{ ca: "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----" }"#;
         for (action, settings, message) in [

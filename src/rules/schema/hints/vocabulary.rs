@@ -386,7 +386,7 @@ mod tests {
     use crate::schema::descriptor::MESSAGES;
 
     #[test]
-    fn the_tables_name_messages_and_fields_that_exist() {
+    fn hint_tables_refer_to_existing_fields() {
         let shorthands = SHORTHANDS.iter().map(|(message, key, _)| (*message, *key));
         for (name, path) in shorthands.chain(ALIASES.iter().map(|(name, _, path)| (*name, *path))) {
             let mut message = MESSAGES.named(name);

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_read_in_both_forms_and_shown_as_a_list() {
+    fn region_preference_accepts_list_or_mapping() {
         let plain = read("http://a", "regions: [{ use: [[OWN], [fra, ams]] }]").unwrap();
         let mapped = read("http://a", "regions: [{ use: [{ regions: [own] }, [fra, ams]] }]");
         assert_eq!(plain.data, mapped.unwrap().data);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_refused_with_their_cause() {
+    fn invalid_balance_settings_are_rejected() {
         for (balance, cause) in [
             ("regions: [{ use: [own, any] }]", "expected lists in the list"),
             ("regions: [{ use: [] }]", "has no step"),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn spilling_without_levels_is_warned_of() {
+    fn warns_about_spill_threshold_without_priorities() {
         for (url, balance, count) in [
             ("http://shop.internal", "sticky: { cookie: a }", 0),
             ("http://a", "spillBelow: 50%", 1),

@@ -233,7 +233,7 @@ mod tests {
     use crate::wire::document::rules_from_yaml_or_json;
 
     #[test]
-    fn a_check_without_a_name_for_its_target_is_warned_of() {
+    fn warns_if_health_check_has_no_server_name() {
         for (host, count) in [("'*.example'", 1), ("shop.example", 0)] {
             let target = "{ url: 'https://10.0.0.1', serverName: '{host}' }";
             let rule = format!(
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_checks_and_retries_that_cannot_work_are_refused_with_a_next_step() {
+    fn invalid_health_check_and_retry_options_are_rejected() {
         for (fields, message) in [
             ("health: { active: { path: /, statuses: [200-299] } }", "such as [2xx, 401]"),
             ("health: { active: { path: /, statuses: [1xx] } }", "from 200 to 599"),

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_applies_to_connections_is_accepted() {
+    fn passthrough_accepts_connection_level_settings() {
         assert_eq!(read(&json!({}), &[]), Ok(Duration::from_secs(3_600)));
         let fields = json!({
             "balance": { "policy": "hash", "hash": { "clientIp": true } },
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tcp_rule_needs_a_named_port_or_a_server_name_and_targets_for_tcp() {
+    fn tcp_rule_validates_ports_hosts_and_targets() {
         let (port, host) = (json!({ "ports": ["ssh"] }), json!({ "hosts": ["a.example"] }));
         let (plain, secured) = (json!({ "tcp": {} }), json!({ "tcp": { "terminateTls": true } }));
         let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_request_is_refused_at_its_place() {
+    fn passthrough_rejects_http_only_settings() {
         let any = json!({ "hosts": ["db.example"], "any": [{ "path": { "prefix": "/a" } }] });
         for (fields, pointer) in [
             (json!({ "match": {} }), "match"),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_needs_a_request_is_refused_in_the_rule_and_closes_in_a_site_if_it_protects() {
+    fn http_only_filter_fails_closed_for_passthrough() {
         let by_path = json!([{ "not": [{ "path": { "prefix": "/open" } }] }]);
         for (filter, closing) in [
             (json!({ "access": { "deny": by_path } }), Some("access")),

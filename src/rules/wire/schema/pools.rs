@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_has_a_name_and_only_targets() {
+    fn pool_allows_only_valid_name_and_targets() {
         let named = |length: usize| format!("pool: {{ name: {} }}", "a".repeat(length));
         assert_eq!(problems(&named(253)), "");
         assert_eq!(problems(&format!("pool: {{ name: a/b }}, targets: [{{ {URL} }}]")), "");
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_pool_is_read_back_as_a_pool() {
+    fn empty_pool_round_trips() {
         let text = "{ id: a, data: { pool: { name: a }, targets: [] } }";
         let parsed = rules_from_yaml_or_json(text).unwrap().remove(0);
         assert!(matches!(&parsed.rule.action, Action::Pool(pool) if pool.targets.is_empty()));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_names_a_pool_once_and_has_only_weight_and_priority() {
+    fn invalid_pool_references_are_rejected() {
         let pools = |count: usize| {
             let entries: Vec<String> = (0..count).map(|n| format!("{{ pool: p{n} }}")).collect();
             format!("targets: [{}]", entries.join(","))

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_rule_has_exact_paths_at_most_16_rules_and_only_access_filters() {
+    fn readiness_rule_rejects_unsupported_settings() {
         let rules =
             |count: usize| (0..count).map(|n| format!("r{n}")).collect::<Vec<_>>().join(",");
         let access = "filters: [{ access: { allow: [{ clientAddress: [10.0.0.0/8] }] } }]";
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_stands_alone_under_the_id_of_its_region() {
+    fn drain_rule_requires_region_id_and_no_other_settings() {
         let id = "tradewind.drain.sin";
         assert_eq!(problems(id, "drain: { region: SIN, message: power work }"), "");
         for (id, invalid, cause) in [

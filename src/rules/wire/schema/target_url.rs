@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_scheme_host_and_port() {
+    fn target_urls_are_normalised() {
         for (text, shown) in [
             ("http://A.example", "http://a.example:80"),
             ("https://a.example/", "https://a.example:443"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn link_local_and_metadata_addresses_are_refused_in_every_disguise() {
+    fn link_local_and_metadata_targets_are_rejected() {
         for bad in [
             "169.254.169.254",
             "[fe80::1]",

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn jwt_without_issuer_or_audience_is_reported() {
+    fn warns_about_jwt_without_issuer_or_audience() {
         for (settings, missing) in [
             ("", vec!["issuer", "audience"]),
             ("issuer: a", vec!["audience"]),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_the_user_before_authentication_is_reported() {
+    fn warns_if_user_header_is_read_before_authentication() {
         for (filter, field) in [
             ("{ compression: {}, when: [{ headers: { NAME: anna } }] }", "when"),
             ("access: { deny: [{ not: [{ headerText: [{ name: NAME, exact: a }] }] }] }", "access"),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_the_auth_service_does_not_see_is_reported() {
+    fn warns_if_rewrite_can_bypass_forward_auth() {
         let count = |template: &str| {
             let rewrite = format!("rewrite: {{ pathTemplate: '{template}' }}");
             found(&format!("forwardAuth: {{ rule: sso, path: / }}, {rewrite}")).len()

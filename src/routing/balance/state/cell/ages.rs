@@ -66,7 +66,7 @@ mod tests {
     use crate::samples::ms;
 
     #[test]
-    fn several_old_requests_add_no_more_than_one() {
+    fn several_overdue_requests_add_same_load_as_one() {
         let ages = Ages::default();
         for begun in [1.0, 2.0, 3.0] {
             ages.add(Moment::START + ms(begun), 100.0);
