@@ -208,7 +208,7 @@ fn probe_port(address: SocketAddr) -> std::io::Result<TcpSocket> {
 }
 
 #[test]
-fn a_probe_finds_a_listener_but_blocks_none() {
+fn port_probe_detects_listener_without_blocking_bind() {
     let address = free_ports(1)[0];
     let _copy_in_another_process = probe_port(address).unwrap();
     let _listener = TcpListener::bind(address).unwrap();

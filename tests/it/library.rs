@@ -53,7 +53,7 @@ fn exported(module: &str) -> Vec<String> {
 }
 
 #[test]
-fn exactly_the_released_paths_are_exported() {
+fn crate_exports_exactly_released_api() {
     // A former name of `model::overrides`.
     let mut released = BTreeSet::from(["model::manual::*".to_owned()]);
     for line in include_str!("../data/released/paths.txt").lines() {
@@ -67,7 +67,7 @@ fn exactly_the_released_paths_are_exported() {
 }
 
 #[test]
-fn an_embedded_orchestrator_takes_rules_and_explains_them() {
+fn embedded_orchestrator_accepts_and_explains_rules() {
     let data = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let orchestrator =
@@ -124,7 +124,7 @@ impl Balancer {
 }
 
 #[test]
-fn a_nearer_target_is_preferred_until_it_is_ejected_and_again_once_it_works() {
+fn balancer_prefers_near_target_unless_ejected() {
     let mut balancer = Balancer {
         cells: [None, None].map(TargetCell::new),
         selector: Selector::default(),

@@ -11,7 +11,7 @@ use tradewind_engine::fleet::problem_kind::ProblemKind;
 const GENERATED: [&str; 3] = ["target", "dist", "__pycache__"];
 
 #[test]
-fn every_relative_link_leads_to_a_file_and_a_heading() {
+fn relative_markdown_links_resolve() {
     let mut broken = Vec::new();
     let mut checked = 0;
     for page in pages(&root()) {
@@ -27,7 +27,7 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
 }
 
 #[test]
-fn the_core_mechanisms_name_files_and_tests_that_exist() {
+fn architecture_doc_references_existing_files_and_tests() {
     let page = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let section = page.split("\n## ").nth(1).unwrap();
 
@@ -49,7 +49,7 @@ fn the_core_mechanisms_name_files_and_tests_that_exist() {
 }
 
 #[test]
-fn every_path_of_the_manual_that_a_file_names_exists() {
+fn referenced_documentation_paths_exist() {
     let mut broken = Vec::new();
     let mut checked = 0;
     // This file has broken paths as examples.
@@ -68,7 +68,7 @@ fn every_path_of_the_manual_that_a_file_names_exists() {
 }
 
 #[test]
-fn the_index_links_to_every_page_or_to_its_folder() {
+fn docs_index_links_to_every_page() {
     let index = root().join("docs/README.md");
     let links = links(&fs::read_to_string(&index).unwrap());
     let linked: BTreeSet<PathBuf> =
@@ -81,7 +81,7 @@ fn the_index_links_to_every_page_or_to_its_folder() {
 }
 
 #[test]
-fn the_page_of_problems_lists_exactly_the_kinds_that_the_program_has() {
+fn documented_problem_kinds_match_code() {
     let page = fs::read_to_string(root().join("docs/reference/problems.md")).unwrap();
     let first_cells = page.lines().filter_map(|row| row.strip_prefix("| `")?.split('|').next());
     let listed: BTreeSet<&str> = first_cells.flat_map(|cell| cell.split('`').step_by(2)).collect();
@@ -93,14 +93,14 @@ fn the_page_of_problems_lists_exactly_the_kinds_that_the_program_has() {
 }
 
 #[test]
-fn links_are_found_outside_of_code_only() {
+fn link_checker_ignores_links_in_code() {
     let page = "[a](a.md#b) ![`c`](c.png) [d](https://d.example) `[e](e.md)` [f\ng](#h)\n\
                 ```sh\n[i](i.md)\n```\n[j]: j.md\n";
     assert_eq!(links(page), ["a.md#b", "c.png", "#h", "j.md"]);
 }
 
 #[test]
-fn a_missing_file_and_a_missing_heading_are_reported() {
+fn link_checker_reports_missing_file_or_heading() {
     let folder = tempfile::tempdir().unwrap();
     let page = folder.path().join("a.md");
     let text = "# Let's split `serve`: 1.2\n## Again\n## Again\n```sh\n# comment\n```\n";
@@ -114,7 +114,7 @@ fn a_missing_file_and_a_missing_heading_are_reported() {
 }
 
 #[test]
-fn paths_of_the_manual_are_told_from_paths_of_urls() {
+fn link_checker_distinguishes_doc_paths_from_urls() {
     let text = r#"See docs/a.md#b, "/docs/c.md" and ../docs/examples. Not "/docs/guide/" or
                   "docs/examples/{name}.service" or docs/e-* or https://x.example/docs/d.md"#;
     assert_eq!(manual_paths(text), ["docs/a.md#b", "docs/c.md", "docs/examples", "docs/examples/"]);

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use crate::harness::{Fleet, binary, isolated};
 
 #[test]
-fn a_script_of_the_first_release_runs_unchanged() {
+fn script_for_first_release_runs_unchanged() {
     let fleet = Fleet::start(1);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/released/commands.sh");
     let expected = include_str!("../data/released/expected.txt");

@@ -62,7 +62,7 @@ const GENERATED: [&str; 8] = [
 const CYCLE: usize = 6;
 
 #[test]
-fn deciding_layers_do_no_io() {
+fn deterministic_crates_do_no_io() {
     let mut wrong = Vec::new();
     let deciding = |path: &ItemPath| path.first().is_some_and(|l| DETERMINISTIC.contains(&&**l));
     for (path, module) in MODULES.iter().filter(|(path, _)| deciding(path)) {
@@ -79,7 +79,7 @@ fn deciding_layers_do_no_io() {
 }
 
 #[test]
-fn generated_types_stay_at_the_edges() {
+fn protobuf_types_stay_in_boundary_modules() {
     let elsewhere = MODULES
         .iter()
         .filter(|(_, module)| !GENERATED.iter().any(|folder| module.file.starts_with(folder)));
@@ -91,7 +91,7 @@ fn generated_types_stay_at_the_edges() {
 }
 
 #[test]
-fn only_the_released_paths_use_compatibility_code() {
+fn only_released_api_uses_compatibility_code() {
     let is_compat = |path: &[String]| path.iter().any(|name| name == "compat");
     let users = MODULES.iter().filter(|(path, _)| {
         !is_compat(path) && MODULES.named(path).iter().any(|named| is_compat(named))
@@ -104,13 +104,13 @@ fn only_the_released_paths_use_compatibility_code() {
 }
 
 #[test]
-fn import_cycles_are_small_and_within_a_folder() {
+fn import_cycles_are_small_and_local() {
     let wrong: Vec<String> = found_cycles(&MODULES).into_iter().map(|(_, text)| text).collect();
     assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
 }
 
 #[test]
-fn no_log_field_has_the_name_of_a_key_that_each_json_line_has() {
+fn log_fields_do_not_shadow_reserved_json_keys() {
     for (_, module) in MODULES.iter() {
         for call in module.text.split("tracing::").skip(1) {
             let Some((_, fields)) = call.split(['"', ';']).next().unwrap().split_once("!(") else {
@@ -145,7 +145,7 @@ fn header_values_are_built_from_bytes() {
 
 /// `tests/all.sh` selects ignored tests by their names, because it cannot see the reasons.
 #[test]
-fn name_prefix_matches_the_reason_for_ignoring() {
+fn only_nightly_tests_have_nightly_prefix() {
     let mut files = Vec::new();
     for top in ["src", "tests"] {
         imports::walk(&tradewind_test_support::repository_path(top), &mut files);
@@ -163,7 +163,7 @@ fn name_prefix_matches_the_reason_for_ignoring() {
 }
 
 #[test]
-fn files_open_with_their_purpose() {
+fn source_files_start_with_module_doc() {
     let silent = MODULES.iter().filter(|(_, module)| !module.text.starts_with("//!"));
     let silent: Vec<&str> = silent.map(|(_, module)| module.file.as_str()).collect();
     assert!(silent.is_empty(), "no `//!` in the first line of {}", silent.join(", "));
@@ -229,7 +229,7 @@ fn cycles_of(files: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn a_cycle_between_folders_is_found() {
+fn import_cycle_between_folders_is_detected() {
     let one_way = [
         ("a/mod.rs", "pub mod x;\npub use x::X;"),
         ("a/x.rs", "use crate::b::y::Y;\npub struct X;"),
@@ -249,7 +249,7 @@ fn a_cycle_between_folders_is_found() {
 }
 
 #[test]
-fn a_cycle_inside_a_member_crate_is_found() {
+fn import_cycle_inside_member_crate_is_detected() {
     let files = [
         ("m/lib.rs", "mod a;\nmod b;"),
         ("m/a/mod.rs", "pub mod x;"),
@@ -260,7 +260,7 @@ fn a_cycle_inside_a_member_crate_is_found() {
 }
 
 #[test]
-fn a_cycle_of_many_files_is_found() {
+fn large_import_cycle_is_detected() {
     let ring = |size: usize| {
         let texts: Vec<(String, String)> = (0..size)
             .map(|n| (format!("a/f{n}.rs"), format!("use super::f{}::F;", (n + 1) % size)))

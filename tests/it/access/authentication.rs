@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const SECRET_HASH: &str = "$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.";
 
 #[test]
-fn a_token_is_verified_with_the_keys_from_a_url() {
+fn jwt_is_verified_with_keys_from_url() {
     let issuer = Issuer::with_key("issuer.pem");
     let keys = issuer.key_set();
     let server = start_server(move |head| match head.split(' ').nth(1) {
@@ -36,7 +36,7 @@ fn a_token_is_verified_with_the_keys_from_a_url() {
 }
 
 #[test]
-fn a_token_is_verified_with_the_keys_from_a_file() {
+fn jwt_is_verified_with_keys_from_file() {
     let issuer = Issuer::with_key("issuer.pem");
     let filter = jwt_filter("keysFile", "keys.json");
     let node = Node::start(&filter, &[("keys.json", &issuer.key_set())]);
@@ -44,7 +44,7 @@ fn a_token_is_verified_with_the_keys_from_a_file() {
 }
 
 #[test]
-fn the_target_gets_copied_claims_and_never_the_clients_own_values() {
+fn copied_jwt_claims_replace_spoofed_headers() {
     let issuer = Issuer::with_key("issuer.pem");
     let filter = jwt_filter("keysFile", "keys.json");
     let node = Node::start(&filter, &[("keys.json", &issuer.key_set())]);
@@ -59,7 +59,7 @@ fn the_target_gets_copied_claims_and_never_the_clients_own_values() {
 }
 
 #[test]
-fn a_token_in_a_header_or_a_cookie_needs_its_scope_and_its_nested_role() {
+fn jwt_in_header_or_cookie_requires_scope_and_role() {
     let issuer = Issuer::with_key("issuer.pem");
     let filter = json!({ "jwt": {
         "keysFile": "keys.json",
@@ -92,7 +92,7 @@ fn a_token_in_a_header_or_a_cookie_needs_its_scope_and_its_nested_role() {
 }
 
 #[test]
-fn no_token_passes_while_the_keys_cannot_be_loaded() {
+fn jwt_auth_returns_503_when_keys_fail_to_load() {
     let issuer = Issuer::with_key("issuer.pem");
     let keys = issuer.key_set();
     // The body of an error response is not used, even if it is a valid key set.
@@ -107,7 +107,7 @@ fn no_token_passes_while_the_keys_cannot_be_loaded() {
 }
 
 #[test]
-fn users_of_a_file_and_of_the_rule_pass_with_their_password() {
+fn basic_auth_accepts_inline_users_and_password_file() {
     let filter = json!({ "basicAuth": {
         "realm": "Staff",
         "users": [format!("ben:{SECRET_HASH}")],
@@ -132,7 +132,7 @@ fn users_of_a_file_and_of_the_rule_pass_with_their_password() {
 }
 
 #[test]
-fn a_removed_user_is_refused_whatever_happens_to_the_users_file() {
+fn basic_auth_rejects_user_removed_from_password_file() {
     let filter = json!({ "basicAuth": { "usersFile": "staff" } });
     let node = Node::start(&filter, &[("staff", &format!("anna:{SECRET_HASH}\n"))]);
     let anna = basic("anna", "secret");
@@ -152,7 +152,7 @@ fn a_removed_user_is_refused_whatever_happens_to_the_users_file() {
 }
 
 #[test]
-fn only_users_of_the_rule_pass_while_the_users_file_is_missing() {
+fn only_inline_users_pass_when_password_file_is_missing() {
     let users = [format!("ben:{SECRET_HASH}")];
     let node = Node::start(&json!({ "basicAuth": { "users": users, "usersFile": "staff" } }), &[]);
     assert_eq!(node.get(&[]).status, 401, "browsers have to ask for the password");
@@ -164,7 +164,7 @@ fn only_users_of_the_rule_pass_while_the_users_file_is_missing() {
 }
 
 #[test]
-fn a_key_is_not_kept_when_its_file_is_damaged_or_deleted() {
+fn jwt_auth_fails_closed_when_key_file_is_unusable() {
     let issuer = Issuer::with_key("issuer.pem");
     let token = issuer.bearer(&claims());
     let node =

@@ -22,7 +22,7 @@ fn verifies(at: SocketAddr, name: &str, trusted: &Path) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
+fn custom_control_certificate_is_selected_by_server_name() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ops.pem");
     write_certificate(&file, "ops.example");
@@ -50,7 +50,7 @@ fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
 
 #[test]
 #[ignore = "slow"]
-fn a_certificate_names_the_advertised_address_only_if_the_node_calls_from_there() {
+fn node_certificate_includes_advertised_address_only_if_verified() {
     let cluster = Cluster::start();
     let (ca, data) =
         (cluster.home.path().join("orchestrator/ca.pem"), cluster.home.path().join("a"));
@@ -76,7 +76,7 @@ fn a_certificate_names_the_advertised_address_only_if_the_node_calls_from_there(
 }
 
 #[test]
-fn a_node_without_a_cluster_serves_the_file_and_does_not_start_with_a_missing_one() {
+fn standalone_node_requires_and_serves_configured_control_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ops.pem");
     let flag = ["--control-certificate", file.to_str().unwrap()];

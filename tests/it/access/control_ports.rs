@@ -12,7 +12,7 @@ fn status(at: SocketAddr, line: &str) -> u16 {
 }
 
 #[test]
-fn health_checks_of_load_balancers_need_no_host() {
+fn health_endpoints_accept_requests_without_host_header() {
     let fleet = Fleet::start(1);
     for port in [fleet.http, fleet.nodes[0].peer] {
         for method in ["GET", "HEAD", "OPTIONS"] {
@@ -31,7 +31,7 @@ fn health_checks_of_load_balancers_need_no_host() {
 }
 
 #[test]
-fn an_unknown_path_lists_the_endpoints_of_that_port() {
+fn not_found_response_lists_available_endpoints() {
     let fleet = Fleet::start(1);
     let (rules, configuration) = ("GET /v1/rules", "GET /v1/configuration");
     for (port, own, other) in
@@ -46,7 +46,7 @@ fn an_unknown_path_lists_the_endpoints_of_that_port() {
 }
 
 #[test]
-fn a_wrong_path_or_method_is_named_also_if_the_request_has_a_body() {
+fn unknown_path_or_method_is_reported_despite_request_body() {
     let fleet = Fleet::start(1);
     for (port, path, status, code) in [
         (fleet.http, "/v1/rules/shop", 404, "not_found"),
@@ -61,7 +61,7 @@ fn a_wrong_path_or_method_is_named_also_if_the_request_has_a_body() {
 }
 
 #[test]
-fn a_malformed_digest_is_answered_with_the_expected_fields() {
+fn malformed_digest_error_lists_expected_fields() {
     let fleet = Fleet::start(1);
     let post = |body: &str| {
         http(fleet.nodes[0].peer, "POST", "/v1/configuration-update", Some(body)).unwrap()

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use crate::harness::{DEADLINE, RulesNode, eventually, http};
 
 #[test]
-fn a_name_or_a_pool_that_leads_to_the_orchestrator_is_no_target() {
+fn node_never_proxies_to_orchestrator_port() {
     // It counts proxied requests; the node itself speaks HTTP/2 there.
     let orchestrator = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = orchestrator.local_addr().unwrap().port();

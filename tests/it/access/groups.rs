@@ -83,7 +83,7 @@ fn call(cluster: &Cluster, at: SocketAddr, method: &str, path: &str, body: Optio
 
 #[test]
 #[ignore = "slow"]
-fn nodes_join_with_one_token_and_those_that_leave_are_forgotten() {
+fn group_nodes_are_forgotten_after_clean_shutdown() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &["--from", "127.0.0.0/8"]);
     let revision = status(&cluster)["revision"].clone();
@@ -112,7 +112,7 @@ fn nodes_join_with_one_token_and_those_that_leave_are_forgotten() {
 
 #[test]
 #[ignore = "slow"]
-fn a_group_that_lost_all_nodes_is_an_error_until_it_is_forgotten() {
+fn check_fails_when_group_loses_all_nodes() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let node = start(&cluster, "a", &token);
@@ -133,7 +133,7 @@ fn a_group_that_lost_all_nodes_is_an_error_until_it_is_forgotten() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_of_a_group_write_only_what_their_token_allows() {
+fn group_token_limits_which_rules_nodes_can_write() {
     let mut cluster = Cluster::start();
     let reader = start(&cluster, "a", &group_token(&cluster, &[]));
     let writer = start(&cluster, "b", &group_token(&cluster, &["--write", "shop-"]));
@@ -158,7 +158,7 @@ fn nodes_of_a_group_write_only_what_their_token_allows() {
 
 #[test]
 #[ignore = "slow"]
-fn a_revoked_group_loses_its_tokens_and_then_its_nodes() {
+fn group_revocation_invalidates_tokens_and_disconnects_nodes() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let node = start(&cluster, "a", &token);
@@ -183,7 +183,7 @@ fn a_revoked_group_loses_its_tokens_and_then_its_nodes() {
 }
 
 #[test]
-fn a_group_without_known_nodes_is_revoked_only_with_force() {
+fn revoking_unknown_group_requires_force() {
     let cluster = Cluster::start();
     let _node = start(&cluster, "a", &group_token(&cluster, &[]));
     let unused = cluster.ok(&["join-token", "--group", "spare"]);
@@ -199,7 +199,7 @@ fn a_group_without_known_nodes_is_revoked_only_with_force() {
 }
 
 #[test]
-fn a_token_for_another_region_than_that_of_the_running_nodes_gets_a_warning() {
+fn join_token_warns_when_region_differs_from_group() {
     let cluster = Cluster::start();
     let _node = start(&cluster, "a", &group_token(&cluster, &[]));
     let warns = |group: &str, region: &str| {
@@ -212,7 +212,7 @@ fn a_token_for_another_region_than_that_of_the_running_nodes_gets_a_warning() {
 
 #[test]
 #[ignore = "slow"]
-fn the_neighbours_of_a_revoked_group_drop_its_nodes_and_give_them_no_rules() {
+fn revoked_group_nodes_are_dropped_by_neighbours() {
     let cluster = Cluster::start();
     let revoked = start(&cluster, "a", &group_token(&cluster, &[]));
     let other = start(&cluster, "b", &cluster.ok(&["join-token", "--id", "fra1"]));
@@ -228,7 +228,7 @@ fn the_neighbours_of_a_revoked_group_drop_its_nodes_and_give_them_no_rules() {
 }
 
 #[test]
-fn a_write_does_not_wait_for_a_machine_that_was_switched_off() {
+fn apply_does_not_wait_for_unresponsive_group_node() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let [_stays, silent] = ["a", "b"].map(|directory| start(&cluster, directory, &token));
@@ -240,7 +240,7 @@ fn a_write_does_not_wait_for_a_machine_that_was_switched_off() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rollout_goes_on_at_another_node_when_its_first_one_is_scaled_away() {
+fn rollout_continues_when_canary_node_shuts_down() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let mut nodes = Vec::from(["a", "b"].map(|directory| start(&cluster, directory, &token)));
@@ -257,7 +257,7 @@ fn a_rollout_goes_on_at_another_node_when_its_first_one_is_scaled_away() {
 }
 
 #[test]
-fn a_node_that_has_left_is_revoked_as_a_node_and_a_group_is_drained_with_its_revocation() {
+fn revoke_handles_departed_node_and_drains_running_group() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let Member { name, process, .. } = start(&cluster, "gone", &token);
@@ -274,7 +274,7 @@ fn a_node_that_has_left_is_revoked_as_a_node_and_a_group_is_drained_with_its_rev
 }
 
 #[test]
-fn the_advice_for_draining_a_revoked_group_works() {
+fn suggested_command_drains_already_revoked_group() {
     let cluster = Cluster::start();
     let running = start(&cluster, "running", &group_token(&cluster, &[]));
     let readiness = || http(running.peer, "GET", "/readyz", None).unwrap().status;

@@ -148,7 +148,7 @@ pub fn rule(id: &str) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_join_once_and_persons_do_what_their_role_allows() {
+fn fleet_enforces_single_use_join_tokens_and_user_roles() {
     let cluster = Cluster::start();
     let wait = Duration::from_secs(20);
     let token = cluster.ok(&["join-token", "--id", "fra1", "--region", "fra"]);
@@ -213,7 +213,7 @@ fn nodes_join_once_and_persons_do_what_their_role_allows() {
 
 #[test]
 #[ignore = "slow"]
-fn in_an_outage_a_node_takes_only_rules_that_an_orchestrator_will_adopt() {
+fn node_write_permissions_are_enforced_during_outage() {
     let mut cluster = Cluster::start();
     let wait = Duration::from_secs(30);
     let limited = cluster.ok(&["join-token", "--id", "fra1", "--write", "shop-"]);
@@ -257,7 +257,7 @@ fn in_an_outage_a_node_takes_only_rules_that_an_orchestrator_will_adopt() {
 }
 
 #[test]
-fn what_somebody_writes_during_an_outage_names_them() {
+fn history_records_author_of_write_during_outage() {
     let mut cluster = Cluster::start();
     let wait = Duration::from_secs(30);
     let (_fra1, at) = cluster.node("fra1", &cluster.ok(&["join-token", "--id", "fra1"]));
@@ -280,7 +280,7 @@ fn what_somebody_writes_during_an_outage_names_them() {
 }
 
 #[test]
-fn a_revoked_token_of_the_own_machine_is_replaced() {
+fn local_operator_token_is_regenerated_after_revocation() {
     let cluster = Cluster::start();
     let path = cluster.home.path().join("orchestrator").join("operator.token");
     let leaked = cluster.file("leaked", &std::fs::read_to_string(&path).unwrap());
@@ -308,7 +308,7 @@ fn log_in(at: std::net::SocketAddr, token: &str) -> Option<String> {
 }
 
 #[test]
-fn the_page_shows_nothing_without_a_login_and_allows_what_the_role_does() {
+fn dashboard_requires_login_and_enforces_roles() {
     let cluster = Cluster::start();
     let at = cluster.http;
     for id in ["shop-a", "blog"] {
@@ -344,7 +344,7 @@ fn the_page_shows_nothing_without_a_login_and_allows_what_the_role_does() {
 }
 
 #[test]
-fn the_page_offers_only_what_its_reader_may_do() {
+fn dashboard_hides_actions_that_role_cannot_perform() {
     let cluster = Cluster::start();
     let offered = |arguments: &[&str]| {
         let authorization = format!("Bearer {}", cluster.ok(arguments));
@@ -364,7 +364,7 @@ fn the_page_offers_only_what_its_reader_may_do() {
 
 #[test]
 #[ignore = "slow"]
-fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() {
+fn prometheus_scrapes_tls_fleet_with_documented_config() {
     if std::process::Command::new("prometheus").arg("--version").output().is_err() {
         crate::harness::skip_without("Prometheus", "prometheus");
         return;

@@ -39,7 +39,7 @@ fn move_to_other_machine(data: &Path) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_of_a_group_is_named_after_its_key_and_keeps_the_name_with_its_disk() {
+fn group_node_keeps_generated_name_until_disk_is_wiped() {
     let cluster = Cluster::start();
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mut for_host: serde_json::Value = serde_json::from_str(&rule("here")).unwrap();
@@ -70,7 +70,7 @@ fn a_node_of_a_group_is_named_after_its_key_and_keeps_the_name_with_its_disk() {
 }
 
 #[test]
-fn a_bad_token_or_a_conflicting_flag_ends_the_node_and_changes_nothing() {
+fn node_exits_on_invalid_token_or_conflicting_flag() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let expired = group_token(&cluster, &["--valid", "1ms"]);
@@ -101,7 +101,7 @@ fn a_bad_token_or_a_conflicting_flag_ends_the_node_and_changes_nothing() {
 }
 
 #[test]
-fn a_node_waits_unready_for_an_orchestrator_and_tells_systemd_why() {
+fn node_notifies_systemd_while_waiting_for_orchestrator() {
     let mut cluster = Cluster::start();
     let token = cluster.ok(&["join-token", "--id", "fra1"]);
     cluster.stop_orchestrator();
@@ -134,7 +134,7 @@ fn a_node_waits_unready_for_an_orchestrator_and_tells_systemd_why() {
 }
 
 #[test]
-fn a_node_joins_at_another_orchestrator_while_that_of_its_token_is_frozen() {
+fn join_fails_over_when_orchestrator_is_unresponsive() {
     let mut cluster = Cluster::start();
     let tokens = [cluster.ok(&["join-token", "--id", "fra1"]), group_token(&cluster, &[])];
     cluster.stop_orchestrator();
@@ -156,7 +156,7 @@ fn a_node_joins_at_another_orchestrator_while_that_of_its_token_is_frozen() {
 }
 
 #[test]
-fn a_copied_disk_joins_anew_and_without_a_valid_token_renews_nothing() {
+fn cloned_node_needs_valid_token_to_get_new_identity() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let mut original = Node::start(&cluster, "original", &token, &[]);
@@ -192,7 +192,7 @@ fn a_copied_disk_joins_anew_and_without_a_valid_token_renews_nothing() {
 
 #[test]
 #[ignore = "slow"]
-fn a_hand_over_and_a_moved_node_with_a_name_of_its_own_are_no_copies() {
+fn hot_restart_or_moved_node_is_not_treated_as_clone() {
     let cluster = Cluster::start();
     let socket = cluster.home.path().join("hand-over").display().to_string();
     let mut node =
@@ -215,7 +215,7 @@ fn a_hand_over_and_a_moved_node_with_a_name_of_its_own_are_no_copies() {
 }
 
 #[test]
-fn a_running_node_reads_its_token_again_and_serves_on_while_that_is_refused() {
+fn node_keeps_serving_when_reloaded_token_is_rejected() {
     let cluster = Cluster::start();
     let node = Node::start(&cluster, "one", &group_token(&cluster, &[]), &[]);
     let name = node.member();
@@ -239,7 +239,7 @@ fn a_running_node_reads_its_token_again_and_serves_on_while_that_is_refused() {
 }
 
 #[test]
-fn a_revoked_node_joins_anew_only_with_a_newer_token() {
+fn revoked_node_rejoins_only_with_newer_token() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let [mut running, mut stopped] =
@@ -261,7 +261,7 @@ fn a_revoked_node_joins_anew_only_with_a_newer_token() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_moves_to_a_new_cluster_only_when_its_own_is_gone() {
+fn node_switches_fleet_only_when_old_fleet_is_unreachable() {
     let [mut old, mut new] = [(); 2].map(|()| Cluster::start());
     new.ok(&["apply", "-f", &new.file("rule.json", &rule("new"))]);
     let old_token = group_token(&old, &[]);

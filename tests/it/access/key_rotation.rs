@@ -80,7 +80,7 @@ fn write(cluster: &Cluster, id: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_restart_join_and_return_after_each_of_three_rotations() {
+fn nodes_keep_serving_across_repeated_key_rotations() {
     let mut cluster = Cluster::start();
     let (mut restarting, mut away) = (Node::join(&cluster, "a"), Node::join(&cluster, "b"));
     write(&cluster, "rule-0");
@@ -113,7 +113,7 @@ fn nodes_restart_join_and_return_after_each_of_three_rotations() {
 
 #[test]
 #[ignore = "slow"]
-fn a_restarted_node_accepts_a_former_key_until_it_is_retired() {
+fn restarted_node_accepts_old_key_until_retired() {
     let mut cluster = Cluster::start();
     let mut node = Node::join(&cluster, "a");
     let former = cluster.ok(&["token", "anna", "--role", "writer"]);
@@ -151,7 +151,7 @@ fn a_restarted_node_accepts_a_former_key_until_it_is_retired() {
 }
 
 #[test]
-fn a_certificate_of_a_retired_key_is_refused_from_the_first_moment_of_a_start() {
+fn restarted_orchestrator_rejects_certificate_from_retired_key() {
     let mut cluster = Cluster::start();
     let mut node = Node::join(&cluster, "a");
     write(&cluster, "rule-0");

@@ -47,7 +47,7 @@ fn mail_rule(cluster: &Cluster) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn a_limited_operator_manages_the_certificates_of_its_own_hosts_only() {
+fn scoped_operator_cannot_manage_certificates_of_other_hosts() {
     // Nothing listens there, so the names stay without certificates.
     let directory = format!("https://{}/directory", free_ports(1)[0]);
     let acme = ["--acme", &directory, "--acme-unchecked", "--acme-dns-hook", "/bin/false"];
@@ -86,7 +86,7 @@ fn a_limited_operator_manages_the_certificates_of_its_own_hosts_only() {
 
 #[test]
 #[ignore = "slow"]
-fn a_limited_token_takes_no_host_and_no_rule_of_others() {
+fn scoped_token_cannot_modify_other_hosts_or_rules() {
     let mut cluster = Cluster::start();
     let bank = ["a", "b"].map(|body| rule(&cluster, "bank", "bank.example", body));
     let (_node, peer) = cluster.archive_one_of([&bank[0], &bank[1]]);
@@ -140,7 +140,7 @@ fn a_limited_token_takes_no_host_and_no_rule_of_others() {
 }
 
 #[test]
-fn no_person_gets_the_name_of_the_token_of_the_orchestrators_machine() {
+fn token_name_local_is_reserved() {
     let cluster = Cluster::start();
     let anna = Holder::new(&cluster, "anna", &[]);
     anna.may_not(&["token", "local"], "choose another name");

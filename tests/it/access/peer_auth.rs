@@ -68,7 +68,7 @@ fn record(listener: TcpListener) -> Arc<Mutex<Vec<String>>> {
 }
 
 #[test]
-fn a_seed_receives_a_signature_and_not_the_token() {
+fn peer_requests_are_signed_without_revealing_token() {
     let directory = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = listener.local_addr().unwrap();
@@ -83,7 +83,7 @@ fn a_seed_receives_a_signature_and_not_the_token() {
 }
 
 #[test]
-fn nodes_with_a_token_exchange_rules() {
+fn nodes_with_shared_token_exchange_rules() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let nodes = [

@@ -10,7 +10,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 #[ignore = "slow"]
-fn the_rollout_of_a_site_is_judged_by_its_hosts_and_its_refusals_do_not_revert_it() {
+fn site_rollout_completes_despite_denied_requests() {
     let fleet = Fleet::start(2);
     let (file, url) = (fleet.rules_file("site.yaml", SITE), fleet.url());
     let stages = ["--rollout", "--stages", "node", "--stage-time", "1s"];
@@ -31,7 +31,7 @@ fn the_rollout_of_a_site_is_judged_by_its_hosts_and_its_refusals_do_not_revert_i
 
 #[test]
 #[ignore = "slow"]
-fn a_site_that_makes_the_requests_of_its_hosts_fail_is_taken_back() {
+fn site_rollout_is_reverted_when_requests_fail() {
     let fleet = Fleet::start(2);
     let site =
         "id: broken\ndata: { site: {}, filters: [{ forwardAuth: { rule: absent, path: /a } }] }";
@@ -47,7 +47,7 @@ fn a_site_that_makes_the_requests_of_its_hosts_fail_is_taken_back() {
 }
 
 #[test]
-fn a_write_at_a_node_warns_with_and_without_an_orchestrator() {
+fn removing_access_control_warns_even_without_orchestrator() {
     let mut fleet = Fleet::start(1);
     let (file, node) =
         (fleet.rules_file("site.yaml", SITE), format!("http://{}", fleet.nodes[0].peer));
@@ -65,7 +65,7 @@ fn a_write_at_a_node_warns_with_and_without_an_orchestrator() {
 }
 
 #[test]
-fn the_effective_settings_have_only_the_protection_of_a_second_site() {
+fn effective_config_inherits_only_protection_from_second_site() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let second = format!("{SITE}    - compression: {{}}\n");

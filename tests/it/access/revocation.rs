@@ -22,7 +22,7 @@ fn wait_for_readiness(node: SocketAddr, text: &str) {
 }
 
 #[test]
-fn tokens_are_listed_and_those_of_a_limited_operator_end_with_it() {
+fn revoking_scoped_operator_revokes_tokens_it_issued() {
     let cluster = Cluster::start();
     let (_node, peer) = cluster.node("fra1", &cluster.ok(&["join-token", "--id", "fra1"]));
     let anna = cluster.ok(&["token", "anna", "--role", "operator"]);
@@ -71,7 +71,7 @@ fn tokens_are_listed_and_those_of_a_limited_operator_end_with_it() {
 }
 
 #[test]
-fn a_node_that_is_revoked_with_drain_is_not_ready_until_it_joins_again() {
+fn revoke_with_drain_keeps_node_unready_until_it_rejoins() {
     const DRAINED: &str = "[-] service: this node was revoked";
     let mut cluster = Cluster::start();
     let token = cluster.ok(&["join-token", "--id", "fra1"]);

@@ -144,7 +144,7 @@ pub fn ports(cluster: &Cluster, peer: SocketAddr, path: &str) -> Vec<SocketAddr>
 }
 
 #[test]
-fn every_port_keeps_to_the_table_whatever_the_credential() {
+fn every_endpoint_enforces_documented_permissions() {
     let cluster = Cluster::start();
     let joining = cluster.ok(&["join-token", "--id", "fra1"]);
     let (_node, peer) = cluster.node("fra1", &joining);

@@ -8,7 +8,7 @@ use crate::harness::{
 };
 
 #[test]
-fn bad_input_at_a_node_is_refused_whole_and_changes_nothing() {
+fn node_rejects_invalid_writes_without_side_effects() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
     let tag = |node: &NodeProcess| http(node.peer, "GET", "/v1/configuration", None).unwrap().head;
@@ -69,7 +69,7 @@ fn bad_input_at_a_node_is_refused_whole_and_changes_nothing() {
 }
 
 #[test]
-fn a_hostile_digest_changes_nothing_and_the_node_lives() {
+fn node_survives_malicious_peer_digests() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
     let from = "http://127.0.0.1:65001";
@@ -117,7 +117,7 @@ fn a_hostile_digest_changes_nothing_and_the_node_lives() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn a_digest_beyond_all_measure_costs_little_and_is_told_why() {
+fn oversized_digest_is_rejected_with_bounded_memory() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
     let path = "/v1/configuration-update";
@@ -162,7 +162,7 @@ fn a_digest_beyond_all_measure_costs_little_and_is_told_why() {
 }
 
 #[test]
-fn a_body_that_never_comes_is_given_up_and_others_are_served_meanwhile() {
+fn stalled_request_bodies_time_out_without_blocking_others() {
     use std::io::{Read, Write};
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
@@ -188,7 +188,7 @@ fn a_body_that_never_comes_is_given_up_and_others_are_served_meanwhile() {
 
 #[test]
 #[ignore = "slow"]
-fn rules_that_take_long_to_read_hold_up_nobody_else() {
+fn slow_rule_parsing_does_not_block_health_checks() {
     let rules = "id: one\ndata: { respond: {} }\n";
     let node = RulesNode::serving("reading", rules, DEADLINE);
     let rule = |number: usize| {
@@ -216,7 +216,7 @@ fn rules_that_take_long_to_read_hold_up_nobody_else() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn many_who_ask_for_all_rules_are_answered_one_after_another() {
+fn concurrent_config_reads_use_few_threads() {
     let rule = |number| format!("---\nid: r{number}\ndata: {{ respond: {{}} }}\n");
     let rules: String = (0..500).map(rule).collect();
     let node = RulesNode::serving("asked", &rules, DEADLINE);
@@ -236,7 +236,7 @@ fn many_who_ask_for_all_rules_are_answered_one_after_another() {
 }
 
 #[test]
-fn the_command_line_names_every_problem_and_exits_as_documented() {
+fn cli_reports_errors_with_documented_exit_codes() {
     let fleet = Fleet::start(1);
     let bad = fleet.rules_file(
         "bad.yaml",
@@ -267,7 +267,7 @@ fn the_command_line_names_every_problem_and_exits_as_documented() {
 }
 
 #[test]
-fn control_ports_beyond_the_loopback_need_a_token() {
+fn public_control_port_requires_token() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("n").display().to_string();
     let node = run(&["node", "--id", "a", "--peer-listen", "0.0.0.0:0", "--data", &data]);
@@ -304,7 +304,7 @@ fn control_ports_beyond_the_loopback_need_a_token() {
 }
 
 #[test]
-fn a_rules_file_is_enough_and_is_watched() {
+fn node_reloads_rules_file_on_change() {
     let first = "id: one\ndata: { respond: { body: first } }\n";
     let node = RulesNode::start("solo", first, &[]);
     let says = |body: &str| {
@@ -324,7 +324,7 @@ fn a_rules_file_is_enough_and_is_watched() {
 }
 
 #[test]
-fn an_overlay_that_this_node_refuses_says_so_and_leaves_nothing_behind() {
+fn rejected_overlay_keeps_previous_rule_active() {
     let first = "id: one\ndata: { respond: { body: first } }\n";
     // Reachable from elsewhere: targets on this machine are not allowed.
     let node = RulesNode::start("solo", first, &["--listen", "0.0.0.0:0"]);

@@ -18,7 +18,7 @@ fn rule(name: &str) -> String {
 }
 
 #[test]
-fn a_precondition_holds_at_a_node_as_it_does_at_the_orchestrator() {
+fn if_version_flag_is_enforced_by_node_and_orchestrator() {
     let fleet = Fleet::start(1);
     let file = fleet.rules_file("one.yaml", &rule("one"));
     let node = format!("http://{}", fleet.nodes[0].peer);
@@ -50,7 +50,7 @@ fn a_precondition_holds_at_a_node_as_it_does_at_the_orchestrator() {
 }
 
 #[test]
-fn explain_names_the_rule_that_the_request_gets() {
+fn explain_agrees_with_actual_routing() {
     let rules = "id: six
 data: { match: { hosts: ['[2001:db8::1]'] }, respond: { body: six } }
 ---
@@ -96,7 +96,7 @@ data:
 }
 
 #[test]
-fn what_programs_read_is_json() {
+fn commands_support_json_output() {
     let fleet = Fleet::start(1);
     let file = fleet.rules_file("one.yaml", &rule("one"));
     let orchestrator = fleet.url();
@@ -128,7 +128,7 @@ fn what_programs_read_is_json() {
 }
 
 #[test]
-fn a_watch_tells_of_each_change_as_it_is_committed() {
+fn rule_watch_streams_matching_changes() {
     let fleet = Fleet::start(0);
     let url = fleet.url();
     let mut watch = binary()
@@ -160,7 +160,7 @@ fn a_watch_tells_of_each_change_as_it_is_committed() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_crash() {
+fn cli_exits_quietly_on_broken_pipe() {
     let mut child = binary()
         .args(["completion", "bash"])
         .stdout(Stdio::piped())
@@ -175,7 +175,7 @@ fn a_reader_that_goes_away_is_no_crash() {
 }
 
 #[test]
-fn a_terminal_that_goes_away_ends_no_node() {
+fn node_and_orchestrator_survive_sighup() {
     let fleet = Fleet::start(1);
     let node = fleet.nodes[0].process.as_ref().unwrap();
     let orchestrator = fleet.orchestrator.as_ref().unwrap();
@@ -189,7 +189,7 @@ fn a_terminal_that_goes_away_ends_no_node() {
 }
 
 #[test]
-fn a_stopped_orchestrator_is_backed_up_and_recovered_from_its_directory() {
+fn stopped_orchestrator_can_be_backed_up_and_recovered() {
     let mut fleet = Fleet::start(1);
     let data = fleet.orchestrator_data().display().to_string();
     let key = ok(&["orchestrator", "keys", "--data", &data]);
@@ -214,7 +214,7 @@ fn a_stopped_orchestrator_is_backed_up_and_recovered_from_its_directory() {
 }
 
 #[test]
-fn a_push_is_measured_at_a_node_and_through_the_orchestrator() {
+fn push_benchmark_reports_latency_percentiles() {
     let said = ok(&["bench", "push", "--rules", "3", "--pushes", "2"]);
     let figures = |line: &str| -> Vec<f64> {
         line.split_whitespace().filter_map(|word| word.parse().ok()).collect()
@@ -227,7 +227,7 @@ fn a_push_is_measured_at_a_node_and_through_the_orchestrator() {
 }
 
 #[test]
-fn the_cpu_time_of_each_round_is_written_as_json() {
+fn proxy_benchmark_writes_cpu_times_as_json() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let command =
         "bench proxy --work keepalive,large --requests 8 --rounds 2 --peer pingora --json";
@@ -259,7 +259,7 @@ fn measure_site_beside_copy(text: &str, replacement: &str) -> std::process::Outp
 
 #[test]
 #[ignore = "slow"]
-fn the_site_is_measured_only_at_proxies_that_do_all_its_work() {
+fn site_benchmark_rejects_misconfigured_proxy() {
     let output = measure_site_beside_copy("One traffic thread", "A copy");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -281,7 +281,7 @@ fn the_site_is_measured_only_at_proxies_that_do_all_its_work() {
 }
 
 #[test]
-fn the_binary_contains_the_settings_of_its_allocator() {
+fn binary_embeds_jemalloc_settings() {
     let output = binary().arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true").output();
     let said = String::from_utf8(output.unwrap().stderr).unwrap();
     let own = said.lines().find(|line| line.contains("the global variable malloc_conf)"));
@@ -289,7 +289,7 @@ fn the_binary_contains_the_settings_of_its_allocator() {
 }
 
 #[test]
-fn an_earlier_version_is_shown_and_written_again() {
+fn rule_rollback_restores_earlier_version() {
     let fleet = Fleet::start(0);
     let url = fleet.url();
     let with = |words: &[&str]| ok(&[words, &["--orchestrator", &url]].concat());
@@ -321,7 +321,7 @@ fn an_earlier_version_is_shown_and_written_again() {
 }
 
 #[test]
-fn a_flag_wins_over_a_variable_and_nodes_have_names() {
+fn orchestrator_flag_overrides_node_environment_variable() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let with_variable = |words: &[&str]| {
@@ -340,7 +340,7 @@ fn a_flag_wins_over_a_variable_and_nodes_have_names() {
 }
 
 #[test]
-fn a_token_is_not_sent_to_an_https_url() {
+fn cli_rejects_https_url_without_connecting() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     for words in [["status", "--node", &url], ["status", "--orchestrator", &url]] {
@@ -353,7 +353,7 @@ fn a_token_is_not_sent_to_an_https_url() {
 }
 
 #[test]
-fn differences_are_json_for_programs() {
+fn diff_supports_json_output() {
     let fleet = Fleet::start(0);
     let url = fleet.url();
     let file = fleet.rules_file("one.yaml", &rule("one"));
@@ -375,7 +375,7 @@ fn differences_are_json_for_programs() {
 }
 
 #[test]
-fn a_later_check_only_warns_about_a_rule_that_equals_the_stored_one() {
+fn stricter_validation_only_warns_for_unchanged_rule() {
     let api = "id: api\ndata: { match: { any: [{ path: { prefix: '/api/*' } }] }, respond: { body: one } }\n";
     // A rules file keeps what an earlier release has accepted.
     let node = RulesNode::serving("solo", api, DEADLINE);
@@ -392,7 +392,7 @@ fn a_later_check_only_warns_about_a_rule_that_equals_the_stored_one() {
 }
 
 #[test]
-fn pruning_at_a_node_warns_that_it_deletes_nothing() {
+fn prune_at_node_warns_that_nothing_is_deleted() {
     let fleet = Fleet::start(1);
     let file = fleet.rules_file("one.yaml", &rule("one"));
     let node = format!("http://{}", fleet.nodes[0].peer);

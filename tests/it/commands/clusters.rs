@@ -45,7 +45,7 @@ pub fn all(output: &Output) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn a_login_is_used_for_its_own_cluster_and_what_is_named_counts() {
+fn explicit_orchestrator_takes_precedence_over_saved_login() {
     let (own, other, anna) = (Cluster::start(), Fleet::start(1), Person::new());
     let token = own.ok(&["token", "anna", "--role", "writer"]);
     let (url, node) = (other.url(), format!("http://{}", other.nodes[0].peer));
@@ -92,7 +92,7 @@ fn read(path: &Path) -> String {
 }
 
 #[test]
-fn a_login_of_an_earlier_release_counts() {
+fn legacy_login_file_is_still_accepted() {
     let (own, anna) = (Cluster::start(), Person::new());
     let token = own.ok(&["token", "anna"]);
     let directory = anna.0.path().join(".config/tradewind");
@@ -104,7 +104,7 @@ fn a_login_of_an_earlier_release_counts() {
 }
 
 #[test]
-fn a_wrong_port_and_a_url_without_a_scheme_are_explained() {
+fn cli_explains_wrong_port_or_missing_url_scheme() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];
     let cases = [
@@ -126,7 +126,7 @@ fn a_wrong_port_and_a_url_without_a_scheme_are_explained() {
 }
 
 #[test]
-fn any_node_answers_while_the_orchestrator_is_gone() {
+fn node_responds_to_cli_while_orchestrator_is_down() {
     let mut fleet = Fleet::start(2);
     fleet.orchestrator.take().unwrap().kill();
     let (url, node) = (fleet.url(), format!("http://{}", fleet.nodes[0].peer));
@@ -147,7 +147,7 @@ fn any_node_answers_while_the_orchestrator_is_gone() {
 }
 
 #[test]
-fn an_explanation_names_near_misses_and_rules_that_the_node_rejects() {
+fn explain_lists_rules_that_almost_match() {
     let rules = "id: docs
 data: { match: { hosts: [store.example.com], any: [{ path: { prefix: /docs } }] }, respond: {} }
 ---
@@ -169,7 +169,7 @@ data: { match: { hosts: [old.example] }, maintenance: { status: 410 } }
 }
 
 #[test]
-fn requests_are_shown_as_they_pass_without_secrets() {
+fn tap_streams_requests_with_secrets_redacted() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let mut tap = binary()
@@ -217,7 +217,7 @@ fn requests_are_shown_as_they_pass_without_secrets() {
 }
 
 #[test]
-fn files_are_validated_as_they_are_applied() {
+fn validate_accepts_file_as_argument_flag_or_variable() {
     let anna = Person::new();
     std::fs::write(anna.0.path().join("one.yaml"), rule("one")).unwrap();
     for words in [&["validate", "one.yaml"][..], &["validate", "-f", "one.yaml"]] {
@@ -228,7 +228,7 @@ fn files_are_validated_as_they_are_applied() {
 }
 
 #[test]
-fn the_token_of_a_whole_cluster_is_a_login_for_its_orchestrator_and_its_nodes() {
+fn login_with_shared_token_works_for_orchestrator_and_nodes() {
     let (anna, mut fleet) = (Person::new(), Fleet::prepare(1, None));
     let token = "0123456789abcdef0123456789abcdef";
     let file = anna.0.path().join("token").display().to_string();
@@ -263,7 +263,7 @@ fn the_token_of_a_whole_cluster_is_a_login_for_its_orchestrator_and_its_nodes() 
 }
 
 #[test]
-fn rules_are_read_from_several_paths_with_or_without_a_flag() {
+fn commands_read_rules_from_multiple_paths() {
     let (anna, fleet) = (Person::new(), Fleet::start(1));
     let [a, b] = ["a", "b"].map(|id| fleet.rules_file(&format!("{id}.json"), &rule(id)));
     let (notes, url) = (fleet.rules_file("notes.yaml", "# none yet\n"), fleet.url());

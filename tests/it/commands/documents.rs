@@ -17,7 +17,7 @@ fn rules(count: usize, values: usize) -> String {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn the_largest_documents_take_no_more_memory_than_stated() {
+fn largest_documents_stay_within_memory_limit() {
     let first = "id: first\ndata: { respond: {} }\n";
     let node = RulesNode::serving("n1", first, DEADLINE);
     let peer = node.peer;

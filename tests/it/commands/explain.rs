@@ -39,7 +39,7 @@ fn protected_fleet() -> Fleet {
 }
 
 #[test]
-fn the_command_the_node_and_the_orchestrator_give_the_same_answer() {
+fn explain_is_consistent_across_cli_node_and_orchestrator() {
     let fleet = protected_fleet();
     let node = format!("http://{}", fleet.nodes[0].peer);
     for (path, action) in [
@@ -70,7 +70,7 @@ fn the_command_the_node_and_the_orchestrator_give_the_same_answer() {
 }
 
 #[test]
-fn the_fleet_document_has_the_sites_and_the_protection_of_each_rule() {
+fn fleet_api_lists_sites_and_protection_per_rule() {
     let mut fleet = protected_fleet();
     let row = |at: SocketAddr, id: &str| -> Option<Value> {
         let document = http(at, "GET", "/v1/fleet", None)?.json();
@@ -102,7 +102,7 @@ fn the_fleet_document_has_the_sites_and_the_protection_of_each_rule() {
 }
 
 #[test]
-fn the_first_fleet_document_of_a_node_after_a_change_has_that_change() {
+fn fleet_api_on_node_reflects_latest_change() {
     let fleet = protected_fleet();
     let deleted = ok(&["rule", "delete", "api", "--orchestrator", &fleet.url(), "-o", "json"]);
     let revision = serde_json::from_str::<Value>(&deleted).unwrap()["revision"].clone();
@@ -117,7 +117,7 @@ fn the_first_fleet_document_of_a_node_after_a_change_has_that_change() {
 }
 
 #[test]
-fn an_orchestrator_explains_which_rule_takes_a_request() {
+fn orchestrator_explains_which_rule_matches_request() {
     let fleet = Fleet::start(0);
     let rule = "{ id: shop, data: { match: { hosts: [shop.example.com] }, targets: [url: 'http://127.0.0.1:9'] } }";
     ok(&["apply", "-f", &fleet.rules_file("shop.yaml", rule), "--orchestrator", &fleet.url()]);

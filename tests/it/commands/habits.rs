@@ -26,13 +26,13 @@ fn two_rules(fleet: &Fleet, body: &str) -> String {
 }
 
 #[test]
-fn help_is_the_help() {
+fn help_subcommand_matches_help_flag() {
     assert_eq!(ok(&["help"]), ok(&["--help"]));
     assert_eq!(ok(&["help", "apply"]), ok(&["apply", "--help"]));
 }
 
 #[test]
-fn a_command_of_another_program_points_to_ours() {
+fn unknown_command_suggests_equivalent() {
     for (line, ours) in [
         ("token list", "tradewind tokens"),
         ("rollback demo", "tradewind rule rollback demo"),
@@ -45,7 +45,7 @@ fn a_command_of_another_program_points_to_ours() {
 }
 
 #[test]
-fn a_write_during_an_outage_proposes_a_node() {
+fn failed_write_during_outage_suggests_node_flag() {
     let fleet = Fleet::prepare(0, None);
     for write in [format!("apply {}", two_rules(&fleet, "one")), "rule delete a".to_owned()] {
         let line = format!("{write} --orchestrator http://{}", free_ports(1)[0]);
@@ -55,7 +55,7 @@ fn a_write_during_an_outage_proposes_a_node() {
 
 #[test]
 #[ignore = "slow"]
-fn writes_wait_alike_and_several_rules_are_deleted_together() {
+fn write_commands_support_wait_and_atomic_bulk_delete() {
     let fleet = Fleet::start(1);
     let at_fleet =
         |line: &str, code| typed(&format!("{line} --orchestrator {}", fleet.url()), code);
@@ -74,7 +74,7 @@ fn writes_wait_alike_and_several_rules_are_deleted_together() {
 }
 
 #[test]
-fn commands_take_the_same_forms_and_show_what_matters() {
+fn cli_accepts_shorthands_and_suggests_corrections() {
     let fleet = Fleet::start(1);
     let at_fleet =
         |line: &str, code| typed(&format!("{line} --orchestrator {}", fleet.url()), code);

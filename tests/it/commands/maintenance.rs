@@ -17,7 +17,7 @@ data: { match: { hosts: ['*.example.com'] }, respond: { body: blog } }
 ";
 
 #[test]
-fn a_host_in_maintenance_answers_alike_whatever_its_rules() {
+fn maintenance_mode_overrides_all_rules_for_host() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let with = |words: &[&str]| ok(&[words, &["--orchestrator", &url]].concat());
@@ -66,7 +66,7 @@ fn a_host_in_maintenance_answers_alike_whatever_its_rules() {
 }
 
 #[test]
-fn a_rule_for_several_hosts_stays_for_those_that_are_not_named() {
+fn ending_maintenance_for_one_host_leaves_others_unchanged() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let with = |words: &[&str]| ok(&[words, &["--orchestrator", &url]].concat());

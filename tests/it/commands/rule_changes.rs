@@ -29,7 +29,7 @@ fn rule(name: &str, body: &str) -> String {
 }
 
 #[test]
-fn the_history_says_who_wrote_each_version_and_why() {
+fn rule_history_records_author_and_message() {
     let mut fleet = Fleet::start(1);
     let commands = Commands::of(&fleet);
     let file = fleet.rules_file("one.yaml", &rule("one", "first"));
@@ -69,7 +69,7 @@ fn the_history_says_who_wrote_each_version_and_why() {
 }
 
 #[test]
-fn the_changes_of_all_rules_are_listed_with_their_versions() {
+fn history_lists_changes_across_all_rules() {
     let mut fleet = Fleet::start(0);
     let commands = Commands::of(&fleet);
     let both = format!("{}\n---\n{}", rule("one", "1"), rule("two", "1"));
@@ -90,7 +90,7 @@ fn the_changes_of_all_rules_are_listed_with_their_versions() {
 }
 
 #[test]
-fn a_rule_written_without_an_orchestrator_is_a_change_by_its_node() {
+fn history_attributes_offline_write_to_node() {
     let mut fleet = Fleet::start(1);
     fleet.orchestrator.take().unwrap().terminate();
     let written = eventually(DEADLINE, "the node writes itself", || {
@@ -114,7 +114,7 @@ fn a_rule_written_without_an_orchestrator_is_a_change_by_its_node() {
 }
 
 #[test]
-fn a_renamed_rule_keeps_its_precedence() {
+fn renamed_rule_keeps_its_precedence() {
     let fleet = Fleet::start(1);
     let commands = Commands::of(&fleet);
     // Both match the same requests: the older one serves.
@@ -142,7 +142,7 @@ fn a_renamed_rule_keeps_its_precedence() {
 }
 
 #[test]
-fn rules_that_no_file_has_are_deleted_only_with_consent() {
+fn prune_requires_confirmation_before_deleting_rules() {
     let fleet = Fleet::start(0);
     let commands = Commands::of(&fleet);
     let all = ["a-1", "a-2", "b-1"].map(|name| rule(name, "x")).join("\n---\n");
@@ -211,7 +211,7 @@ fn prune_refuses_to_delete_rule_of_skipped_file() {
 }
 
 #[test]
-fn a_whole_commit_is_undone_and_rules_return_to_a_revision() {
+fn rollback_reverts_commit_or_restores_revision() {
     let fleet = Fleet::start(0);
     let commands = Commands::of(&fleet);
     let apply = |rules: &[(&str, &str)]| {

@@ -87,7 +87,7 @@ fn forwarding(id: &str, target: &str) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn one_command_gives_a_site_with_a_certificate_of_pebble() {
+fn serve_obtains_certificate_from_pebble() {
     let machine = Machine::new();
     let Some(pebble) = Pebble::start(machine.http.port()) else { return };
     let (flags, root) = (pebble.flags(), pebble.root());
@@ -102,7 +102,7 @@ fn one_command_gives_a_site_with_a_certificate_of_pebble() {
 
 #[test]
 #[ignore = "slow"]
-fn a_restart_orders_no_certificate_and_http_is_redirected_before_any_rule() {
+fn serve_redirects_http_and_reuses_certificate_after_restart() {
     let (machine, authority) = (Machine::new(), Authority::start());
     authority.state().nodes = vec![machine.http];
     let (url, root) = (authority.directory(), authority.root.display().to_string());
@@ -125,7 +125,7 @@ fn a_restart_orders_no_certificate_and_http_is_redirected_before_any_rule() {
 }
 
 #[test]
-fn commands_need_no_flags_in_any_directory() {
+fn cli_finds_local_server_from_any_directory() {
     let machine = Machine::new();
     let _process = machine.serve(&["--to", &machine.application, "--data", "some/where"]);
     assert_eq!(machine.status("/"), 200, "it is ready, and without HTTPS there is no redirect");
@@ -154,7 +154,7 @@ fn commands_need_no_flags_in_any_directory() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rules_file_is_followed_and_only_its_targets_are_allowed() {
+fn serve_reloads_rules_file_and_allows_only_its_targets() {
     let (machine, other) = (Machine::new(), Machine::new());
     let file = machine.file("rules.yaml", &forwarding("a", &machine.application));
     let process = machine.serve(&["--rules", &file]);
@@ -184,7 +184,7 @@ fn a_rules_file_is_followed_and_only_its_targets_are_allowed() {
 
 #[test]
 #[ignore = "slow"]
-fn the_data_directory_becomes_the_first_member_of_a_fleet() {
+fn single_server_can_grow_into_fleet() {
     let (machine, authority) = (Machine::new(), Authority::start());
     authority.state().nodes = vec![machine.http];
     let (url, root) = (authority.directory(), authority.root.display().to_string());
@@ -224,7 +224,7 @@ fn the_data_directory_becomes_the_first_member_of_a_fleet() {
 
 #[test]
 #[ignore = "slow"]
-fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
+fn serve_enforces_access_rules_across_restarts() {
     let machine = Machine::new();
     let site =
         "{ id: closed, data: { site: {}, filters: [{ access: { deny: [{ methods: [GET] }] } }] } }";
@@ -260,7 +260,7 @@ fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
 
 #[test]
 #[ignore = "slow"]
-fn a_restart_lets_the_node_in_after_a_revocation_a_rotation_and_a_lost_store() {
+fn serve_recovers_from_revocation_key_rotation_and_data_loss() {
     let machine = Machine::new();
     let flags = ["--to", &machine.application, "--id", "one", "--data", "data"];
     let is_well = || {
@@ -294,7 +294,7 @@ fn a_restart_lets_the_node_in_after_a_revocation_a_rotation_and_a_lost_store() {
 }
 
 #[test]
-fn https_is_served_with_uploaded_certificates_alone() {
+fn serve_supports_https_without_acme() {
     let machine = Machine::new();
     let https = machine.https.to_string();
     let _serve = machine.serve(&["--to", &machine.application, "--listen-tls", &https]);

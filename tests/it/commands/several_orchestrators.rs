@@ -71,7 +71,7 @@ fn relay(mut from: TcpStream, mut to: TcpStream, mut passes: impl FnMut(&[u8]) -
 }
 
 #[test]
-fn commands_use_the_first_orchestrator_that_answers() {
+fn cli_uses_first_reachable_orchestrator() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(3);
     let (_orchestrator, url) = orchestrator(directory.path(), &ports);
@@ -88,7 +88,7 @@ fn commands_use_the_first_orchestrator_that_answers() {
 }
 
 #[test]
-fn a_write_whose_answer_was_lost_is_made_once() {
+fn write_is_applied_once_when_response_is_lost() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let (_orchestrator, url) = orchestrator(directory.path(), &ports);

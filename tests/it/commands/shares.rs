@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http, ok};
 
 #[test]
-fn explain_shows_shares_and_the_set_that_has_no_target_available() {
+fn explain_shows_traffic_split_when_canary_is_down() {
     let well = TcpListener::bind("127.0.0.1:0").unwrap();
     let (stable, canary) = (well.local_addr().unwrap(), free_ports(1)[0]);
     let rules = format!(

@@ -57,7 +57,7 @@ fn site(hosts: &[&str]) -> Value {
 }
 
 #[test]
-fn diff_and_apply_say_what_a_site_affects() {
+fn diff_and_apply_list_rules_affected_by_site() {
     let rules = Rules::start();
     rules.apply(&[rule("blog", &["blog.example"]), rule("shop", &["shop.example"])]);
     for (hosts, said) in [
@@ -92,7 +92,7 @@ fn diff_and_apply_say_what_a_site_affects() {
 
 #[test]
 #[ignore = "slow"]
-fn diff_warns_about_lifted_protection_as_apply_does() {
+fn diff_and_apply_both_warn_about_removed_protection() {
     let open = rule("shop", &["shop.example"]);
     let locked = protected(open.clone());
     let mut passing = rule("tls", &["shop.example"]);
@@ -118,7 +118,7 @@ fn diff_warns_about_lifted_protection_as_apply_does() {
 }
 
 #[test]
-fn diff_knows_that_a_tcp_rule_has_a_whole_port_and_no_host() {
+fn diff_reports_port_conflicts_between_tcp_rules() {
     let tcp = |id: &str, port: &str| {
         let data = json!({
             "match": { "ports": [port] },
@@ -141,7 +141,7 @@ fn diff_knows_that_a_tcp_rule_has_a_whole_port_and_no_host() {
 }
 
 #[test]
-fn a_site_that_leaves_a_host_removes_protection_only_if_a_rule_stays() {
+fn removing_host_from_site_warns_only_if_still_served() {
     let rules = Rules::start();
     let (both, one) = (&["a.example", "b.example"], &["a.example"]);
     rules.apply(&[site(both), rule("shop", both)]);
@@ -154,7 +154,7 @@ fn a_site_that_leaves_a_host_removes_protection_only_if_a_rule_stays() {
 }
 
 #[test]
-fn protection_that_another_rule_keeps_from_applying_is_an_error() {
+fn shadowing_protected_rule_is_reported_as_error() {
     let rules = Rules::start();
     let hosts = &["shop.example"];
     rules.apply(&[rule("old", hosts)]);
@@ -177,7 +177,7 @@ fn protection_that_another_rule_keeps_from_applying_is_an_error() {
 }
 
 #[test]
-fn the_rollback_of_a_new_rule_names_the_command_that_deletes_it() {
+fn rollback_of_new_rule_suggests_delete_command() {
     let rules = Rules::start();
     rules.apply(&[site(&[])]);
     let (code, text) = rules.run(&["rule", "rollback", "office"]);
@@ -189,7 +189,7 @@ fn the_rollback_of_a_new_rule_names_the_command_that_deletes_it() {
 }
 
 #[test]
-fn a_rollback_in_a_script_deletes_a_rule_that_was_created_again() {
+fn non_interactive_rollback_deletes_recreated_rule() {
     let rules = Rules::start();
     rules.apply(&[rule("shop", &["shop.example"])]);
     assert_eq!(rules.run(&["rule", "delete", "shop"]).0, 0);
@@ -202,7 +202,7 @@ fn a_rollback_in_a_script_deletes_a_rule_that_was_created_again() {
 }
 
 #[test]
-fn a_rollback_says_what_the_restored_site_affects() {
+fn rollback_lists_rules_affected_by_restored_site() {
     let rules = Rules::start();
     rules.apply(&[site(&[]), rule("shop", &["shop.example"])]);
     assert_eq!(rules.run(&["rule", "delete", "office"]).0, 0);
@@ -212,7 +212,7 @@ fn a_rollback_says_what_the_restored_site_affects() {
 }
 
 #[test]
-fn an_empty_list_below_a_site_that_sets_it_is_refused_unless_its_rule_is_unchanged() {
+fn empty_retry_list_under_site_is_rejected_unless_unchanged() {
     for (key, entry, remedy) in
         [("methods", "POST", "methods: [GET]"), ("grpcStatuses", "UNAVAILABLE", "attempts: 1")]
     {

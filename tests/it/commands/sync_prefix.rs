@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const USAGE: Option<i32> = Some(2);
 
 #[test]
-fn only_rules_of_the_prefix_are_deleted() {
+fn sync_deletes_only_rules_with_its_prefix() {
     let orchestrator = Orchestrator::start();
     // These ids sort before and after the prefix, or contain it.
     let others = ["a", "a.web", "aa-web", "my-a-web"];
@@ -48,7 +48,7 @@ fn only_rules_of_the_prefix_are_deleted() {
 }
 
 #[test]
-fn sources_with_their_own_prefixes_keep_each_others_rules() {
+fn syncs_with_different_prefixes_do_not_interfere() {
     let orchestrator = Orchestrator::start();
     let first = MockDocker::start(&["web"]);
     let second = MockDocker::start(&["web"]);
@@ -63,7 +63,7 @@ fn sources_with_their_own_prefixes_keep_each_others_rules() {
 }
 
 #[test]
-fn a_prefix_with_existing_rules_is_refused_without_take_over() {
+fn sync_refuses_prefix_in_use_without_take_over() {
     let orchestrator = Orchestrator::start();
     orchestrator.write_rule("a-manual");
     let before = orchestrator.versions("");
@@ -77,7 +77,7 @@ fn a_prefix_with_existing_rules_is_refused_without_take_over() {
 }
 
 #[test]
-fn the_rules_of_another_source_are_never_deleted() {
+fn sync_never_deletes_rules_of_another_source() {
     let orchestrator = Orchestrator::start();
     let owner = MockDocker::start(&["web"]);
     let _sync = orchestrator.sync(&owner, "team-a-", &[]);
@@ -92,7 +92,7 @@ fn the_rules_of_another_source_are_never_deleted() {
 }
 
 #[test]
-fn a_source_stops_writing_after_its_prefix_was_taken_over() {
+fn sync_exits_when_its_prefix_is_taken_over() {
     let orchestrator = Orchestrator::start();
     let former = MockDocker::start(&["web"]);
     // The flag applies to the first commit only, so this process must not take the prefix back.
@@ -110,7 +110,7 @@ fn a_source_stops_writing_after_its_prefix_was_taken_over() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_restart_deletes_the_rules_of_stopped_containers_and_rewrites_no_other() {
+fn restarted_sync_deletes_rules_of_stopped_containers() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&["api", "web"]);
     let sync = orchestrator.sync(&daemon, "a-", &[]);
@@ -128,7 +128,7 @@ fn a_restart_deletes_the_rules_of_stopped_containers_and_rewrites_no_other() {
 }
 
 #[test]
-fn an_error_of_the_daemon_deletes_nothing() {
+fn sync_keeps_rules_when_docker_returns_error() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&["web"]);
     let sync = orchestrator.sync(&daemon, "a-", &[]);

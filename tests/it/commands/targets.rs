@@ -17,7 +17,7 @@ fn listed(flags: &[&str]) -> Vec<Value> {
 
 #[test]
 #[ignore = "slow"]
-fn all_targets_are_listed_with_their_rules_also_those_of_idle_rules_and_pools() {
+fn targets_command_includes_idle_rules_and_pools() {
     let mut fleet = Fleet::start(1);
     let rule = |id: String, targets: Value| json!({ "id": id, "data": { "match": { "hosts": [format!("{id}.example")] }, "targets": targets } });
     let own = |number| json!([{ "url": format!("http://127.0.1.1:{}", 1_000 + number), "region": "iad" }]);
@@ -49,7 +49,7 @@ fn all_targets_are_listed_with_their_rules_also_those_of_idle_rules_and_pools() 
 }
 
 #[test]
-fn a_dead_target_is_listed_first_with_its_reason() {
+fn dead_target_is_listed_first_with_reason() {
     let mut fleet = Fleet::start(2);
     // By latency, a target gets no request if its first connection was slow on a busy machine.
     let rule = fleet.demo_rule() + "  balance: { policy: round_robin }\n";

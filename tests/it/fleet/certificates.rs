@@ -176,7 +176,7 @@ fn with_authority(nodes: usize) -> (Authority, Fleet) {
 
 #[test]
 #[ignore = "slow"]
-fn every_node_answers_challenges_and_serves_the_certificates() {
+fn every_node_solves_acme_challenges_and_serves_certificates() {
     let (authority, mut fleet) = with_authority(3);
     fleet.apply("hello");
     let names = ["a.example.com", "b.example.com", "c.example.com"];
@@ -216,7 +216,7 @@ fn every_node_answers_challenges_and_serves_the_certificates() {
 
 #[test]
 #[ignore = "slow"]
-fn a_renewal_interrupts_no_handshake() {
+fn certificate_renewal_does_not_interrupt_handshakes() {
     let (authority, fleet) = with_authority(1);
     fleet.apply("hello");
     fleet.ok(&["certificate", "add", "shop.example.com"]);
@@ -245,7 +245,7 @@ fn a_renewal_interrupts_no_handshake() {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_a_ca_that_is_down_once_for_all_names() {
+fn check_reports_ca_outage_once_for_all_names() {
     let (authority, fleet) = with_authority(1);
     let on_call = OnCall(|arguments: &[&str]| fleet.run(arguments));
     authority.state().is_down = true;
@@ -263,7 +263,7 @@ fn check_names_a_ca_that_is_down_once_for_all_names() {
 }
 
 #[test]
-fn what_cannot_be_ordered_is_refused_with_the_next_step() {
+fn invalid_certificate_orders_fail_with_advice() {
     let (authority, fleet) = with_authority(1);
     let refused = |arguments: &[&str]| {
         let output = fleet.run(arguments);
@@ -395,7 +395,7 @@ impl Pebble {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn pebble_certifies_names_at_every_node_and_wildcards() {
+fn pebble_issues_certificates_for_hosts_and_wildcards() {
     let port = free_ports(1)[0].port();
     let Some(pebble) = Pebble::start(port) else { return };
     let nodes: Vec<SocketAddr> =
@@ -432,7 +432,7 @@ fn pebble_certifies_names_at_every_node_and_wildcards() {
 
 #[test]
 #[ignore = "slow"]
-fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotation() {
+fn key_rotation_replaces_and_revokes_pebble_certificate() {
     let challenges = free_ports(1);
     let Some(pebble) = Pebble::start(challenges[0].port()) else { return };
     let flags = pebble.flags();
@@ -463,7 +463,7 @@ fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotati
 
 #[test]
 #[ignore = "slow"]
-fn hosts_of_rules_are_ordered_unchecked_or_reported() {
+fn acme_orders_certificates_for_rule_hosts_or_reports_failure() {
     let authority = Authority::start();
     let (url, root) = (authority.directory(), authority.root.display().to_string());
     let mut fleet = Fleet::start(&["--acme", &url, "--acme-ca", &root], &[]);

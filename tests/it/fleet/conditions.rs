@@ -25,7 +25,7 @@ fn etag(answer: &Answer) -> String {
 }
 
 #[test]
-fn a_condition_holds_or_nothing_is_written() {
+fn conditional_writes_enforce_preconditions() {
     let node = node();
     let body = respond_rule("a");
     let write = |header, value| send(&node, ("POST", "/a"), (header, value), Some(&body)).status;
@@ -49,7 +49,7 @@ fn a_condition_holds_or_nothing_is_written() {
 }
 
 #[test]
-fn a_key_is_for_one_write_at_every_endpoint() {
+fn idempotency_key_cannot_be_reused_for_different_write() {
     let node = node();
     let key = ("idempotency-key", "k1");
     let (body, other) = (respond_rule("a"), respond_rule("b"));

@@ -13,7 +13,7 @@ use crate::harness::{
 };
 
 #[test]
-fn a_rule_reaches_every_node_whichever_way_it_is_written() {
+fn rule_changes_propagate_to_every_node() {
     let fleet = Fleet::start(3);
     let file = fleet
         .rules_file("hello.yaml", &format!("{{\"id\":\"hello\",{}", &respond_rule("hello")[1..]));
@@ -50,7 +50,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
 }
 
 #[test]
-fn who_writes_a_rule_can_read_it_at_once() {
+fn pipelined_read_sees_preceding_write() {
     let node = RulesNode::serving("alone", "id: a\ndata: { respond: {} }\n", DEADLINE);
     for number in 0..50 {
         let (path, rule) = (format!("/v1/configuration/r{number}"), respond_rule("r"));
@@ -71,7 +71,7 @@ fn who_writes_a_rule_can_read_it_at_once() {
 
 #[test]
 #[ignore = "slow"]
-fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
+fn fleet_keeps_working_without_orchestrator() {
     let mut fleet = Fleet::start(4);
     let load = Load::start(fleet.nodes[0].traffic);
     load.goes_on(20);
@@ -122,7 +122,7 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
 
 #[test]
 #[ignore = "slow"]
-fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
+fn orchestrator_recovers_rules_from_nodes_after_disk_loss() {
     let mut fleet = Fleet::start(3);
     let before = fleet.all_equal(DEADLINE);
     fleet.orchestrator.take().unwrap().kill();
@@ -156,7 +156,7 @@ fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
 }
 
 #[test]
-fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
+fn node_gets_rules_from_peer_when_stream_stalls() {
     let relay = Relay::start();
     let mut fleet = Fleet::prepare(3, None);
     let through = format!("http://{}", relay.address);
@@ -201,7 +201,7 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
 }
 
 #[test]
-fn the_debug_log_follows_a_rule_from_its_write_to_a_node_that_pulls_it() {
+fn debug_log_traces_rule_propagation() {
     let debug = [("RUST_LOG", "info,tradewind=debug")];
     let mut fleet = Fleet::prepare(2, None);
     let arguments = &mut fleet.nodes[1].arguments;
@@ -235,7 +235,7 @@ fn the_debug_log_follows_a_rule_from_its_write_to_a_node_that_pulls_it() {
 }
 
 #[test]
-fn a_port_that_accepts_and_hangs_up_is_no_orchestrator() {
+fn node_writes_locally_when_orchestrator_port_drops_connections() {
     let relay = Relay::start();
     let mut fleet = Fleet::prepare(2, Some(relay.address));
     relay.to(fleet.grpc);
@@ -260,7 +260,7 @@ fn a_port_that_accepts_and_hangs_up_is_no_orchestrator() {
 }
 
 #[test]
-fn a_node_leaves_in_good_order() {
+fn node_and_orchestrator_exit_cleanly_on_sigterm() {
     let mut fleet = Fleet::start(1);
     let node = fleet.nodes[0].process.take().unwrap();
     assert_eq!(node.terminate(), Some(0));
@@ -270,7 +270,7 @@ fn a_node_leaves_in_good_order() {
 
 #[test]
 #[ignore = "slow"]
-fn the_demo_shows_what_it_says() {
+fn demo_runs_without_failed_requests() {
     // Fewer requests than a busy machine can answer: they come whether it does or not.
     let printed = ok(&["demo", "--check", "--rate", "3"]);
     assert!(printed.contains("9 nodes in 3 regions"), "{printed}");

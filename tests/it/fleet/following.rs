@@ -56,7 +56,7 @@ fn token(directory: &Path, name: &str) -> String {
 }
 
 #[test]
-fn a_node_that_cannot_follow_its_orchestrator_logs_the_cause_and_the_remedy() {
+fn node_logs_why_orchestrator_connection_fails() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     let ports = free_ports(13);
@@ -102,7 +102,7 @@ fn a_node_that_cannot_follow_its_orchestrator_logs_the_cause_and_the_remedy() {
 }
 
 #[test]
-fn a_normal_first_start_logs_no_warning() {
+fn normal_first_start_logs_no_warnings() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     let ports = free_ports(6);

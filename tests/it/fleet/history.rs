@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::harness::{Fleet, http, ok};
 
 #[test]
-fn all_stored_commits_are_listed_in_pages_and_a_forgotten_version_is_no_creation() {
+fn history_paginates_all_retained_commits() {
     let mut fleet = Fleet::start(1);
     // 21 versions of 11 rules, of which 20 each are stored.
     for commit in 0..21 * 11 {

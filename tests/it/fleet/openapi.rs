@@ -148,7 +148,7 @@ const RULE: &str = r#"{"data": {"match": {"hosts": ["b.example"]}, "respond": {"
 const DIGEST: &str = r#"{"from": "http://127.0.0.1:1025", "versions": {"b": 1, "unknown": 4}}"#;
 
 #[test]
-fn a_node_responds_as_described() {
+fn node_responses_match_openapi_spec() {
     let mut fleet = Fleet::start(2);
     let peer = fleet.nodes[0].peer;
     let mut node = Api::of(&format!("http://{peer}"), "none", None);
@@ -190,7 +190,7 @@ fn a_node_responds_as_described() {
 
 #[test]
 #[ignore = "slow"]
-fn a_fleet_with_certificates_responds_as_described_at_the_urls_that_it_lists() {
+fn tls_fleet_responses_match_openapi_spec() {
     let cluster = Cluster::start();
     let ca = Some(cluster.home.path().join("orchestrator/ca.pem"));
     let _nodes = [("n1", "fra"), ("n2", "sin")].map(|(name, region)| {

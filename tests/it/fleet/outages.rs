@@ -58,7 +58,7 @@ fn serves(fleet: &Fleet, text: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbours() {
+fn nodes_report_through_neighbours_when_streams_stall() {
     let (fleet, relay) = chain(3, 1);
     relay.silence();
     let applied = command(&fleet, &["apply", &rule_file(&fleet, says("new")), "--wait=all"]);
@@ -92,7 +92,7 @@ fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbour
 
 #[test]
 #[ignore = "slow"]
-fn a_path_that_fails_two_neighbours_away_from_the_orchestrator_is_named() {
+fn check_reports_failing_path_on_indirectly_connected_node() {
     let (fleet, relay) = chain(3, 1);
     let target = serve(|head| {
         response(if head.starts_with("GET /orders/") { 500 } else { 200 }, &[], "page")
@@ -137,7 +137,7 @@ fn conflict(edits_at_node: &[&str]) -> (Fleet, Value) {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_the_edit_that_lost_on_either_side_until_it_is_restored() {
+fn check_reports_conflicting_edit_until_restored() {
     for (edits, winner, loser) in
         [(&["local"][..], "central", "local"), (&["a try", "local"], "local", "central")]
     {
@@ -155,7 +155,7 @@ fn check_names_the_edit_that_lost_on_either_side_until_it_is_restored() {
 }
 
 #[test]
-fn a_conflict_survives_a_restart_and_can_be_accepted() {
+fn rule_conflict_survives_restart_until_discarded() {
     let (mut fleet, _) = conflict(&["a try", "local"]);
     fleet.orchestrator.take().unwrap().kill();
     fleet.start_orchestrator();
@@ -166,7 +166,7 @@ fn a_conflict_survives_a_restart_and_can_be_accepted() {
 }
 
 #[test]
-fn only_a_kept_drain_survives_a_restart_and_undrain_ends_it() {
+fn drain_survives_restart_only_with_keep_flag() {
     let (mut fleet, _relay) = chain(1, 1);
     let name = fleet.nodes[0].name.clone();
     for (order, stays) in [

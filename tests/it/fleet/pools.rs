@@ -51,7 +51,7 @@ fn await_status(at: SocketAddr, status: u16) -> Answer {
 
 #[test]
 #[ignore = "slow"]
-fn a_service_in_two_regions_works_until_both_have_no_targets() {
+fn multi_region_service_fails_only_when_all_pools_are_empty() {
     let mut cluster = Cluster::start();
     let [fra, sin] = ["fra", "sin"].map(|region| Node::join(&cluster, region));
     let (address, _) = target();
@@ -106,7 +106,7 @@ fn a_service_in_two_regions_works_until_both_have_no_targets() {
 }
 
 #[test]
-fn a_rule_of_another_region_neither_lifts_protection_nor_loses_its_own() {
+fn regional_rules_do_not_bypass_access_control() {
     let cluster = Cluster::start();
     let [fra, iad] = ["fra", "iad"].map(|region| Node::join(&cluster, region));
     let (address, _) = target();
@@ -149,7 +149,7 @@ fn a_rule_of_another_region_neither_lifts_protection_nor_loses_its_own() {
 
 #[test]
 #[ignore = "slow"]
-fn a_limited_token_has_only_the_pools_that_it_names() {
+fn scoped_token_can_use_only_granted_pools() {
     let cluster = Cluster::start();
     let node = Node::join(&cluster, "fra");
     let adding = cluster.file("pool.json", &pool("shop-pool", &json!([])).to_string());
@@ -173,7 +173,7 @@ fn a_limited_token_has_only_the_pools_that_it_names() {
 }
 
 #[test]
-fn a_rules_file_can_have_pools_and_an_auth_service_can_use_one() {
+fn forward_auth_can_use_pool_from_rules_file() {
     let (address, _) = target();
     let rules = |targets: Value| {
         let service =

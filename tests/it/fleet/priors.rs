@@ -27,7 +27,7 @@ fn sources(peer_port: SocketAddr) -> Option<Vec<(String, String)>> {
 }
 
 #[test]
-fn a_node_with_a_peer_knows_what_that_has_measured_before_its_own_first_request() {
+fn new_node_learns_target_latencies_from_peer() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(4);
     let target = target();

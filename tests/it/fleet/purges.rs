@@ -92,7 +92,7 @@ fn has_neighbour(peer: SocketAddr) -> Option<()> {
 
 #[test]
 #[ignore = "slow"]
-fn each_kind_of_purge_removes_its_responses_at_all_nodes_and_leaves_the_ledger_alone() {
+fn each_purge_type_evicts_matching_responses_on_all_nodes() {
     let origin = Origin::start();
     let (fleet, nodes) = caching_fleet(&origin, 2);
     let revision =
@@ -134,7 +134,7 @@ fn each_kind_of_purge_removes_its_responses_at_all_nodes_and_leaves_the_ledger_a
 }
 
 #[test]
-fn a_purge_that_probably_covers_nothing_has_a_warning() {
+fn purge_warns_when_unlikely_to_match() {
     let origin = Origin::start();
     let (fleet, _) = caching_fleet(&origin, 1);
     let (url, node) = (fleet.url(), format!("http://{}", fleet.nodes[0].peer));
@@ -159,7 +159,7 @@ fn a_purge_that_probably_covers_nothing_has_a_warning() {
 }
 
 #[test]
-fn waiting_names_a_frozen_node_which_applies_the_purge_after_the_orchestrator_has_restarted() {
+fn frozen_node_applies_missed_purge_after_orchestrator_restart() {
     let origin = Origin::start();
     let (mut fleet, nodes) = caching_fleet(&origin, 1);
     let urls = ["shop.example/a", "shop.example/b"];
@@ -188,7 +188,7 @@ fn waiting_names_a_frozen_node_which_applies_the_purge_after_the_orchestrator_ha
 }
 
 #[test]
-fn a_restarted_orchestrator_waits_for_nodes_that_have_not_reconnected_yet() {
+fn purge_waits_for_nodes_to_reconnect_after_restart() {
     let origin = Origin::start();
     let (mut fleet, nodes) = caching_fleet(&origin, 1);
     let purged = origin.purged_by(&nodes, &["shop.example/a"], || {
@@ -206,7 +206,7 @@ fn a_restarted_orchestrator_waits_for_nodes_that_have_not_reconnected_yet() {
 }
 
 #[test]
-fn without_its_orchestrator_a_node_purges_the_fleet_and_hands_the_purge_in_later() {
+fn purge_without_orchestrator_spreads_and_is_recorded_later() {
     let origin = Origin::start();
     let (mut fleet, nodes) = caching_fleet(&origin, 2);
     let peer = fleet.nodes[0].peer;
@@ -227,7 +227,7 @@ fn without_its_orchestrator_a_node_purges_the_fleet_and_hands_the_purge_in_later
 }
 
 #[test]
-fn nodes_on_rules_files_purge_each_other() {
+fn purge_propagates_between_standalone_nodes() {
     let origin = Origin::start();
     let rule = origin.rule("shop", SHOP);
     let first = RulesNode::serving("a", &rule, TIMEOUT);
@@ -243,7 +243,7 @@ fn nodes_on_rules_files_purge_each_other() {
 
 #[test]
 #[ignore = "slow"]
-fn a_token_purges_only_its_hosts_and_rules_and_a_purger_does_nothing_else() {
+fn token_can_purge_only_its_hosts_and_rules() {
     let (origin, mut cluster) = (Origin::start(), Cluster::start());
     let ports = free_ports(2);
     let [traffic, peer] = [ports[0], ports[1]].map(|port| port.to_string());
@@ -295,7 +295,7 @@ fn a_token_purges_only_its_hosts_and_rules_and_a_purger_does_nothing_else() {
 }
 
 #[test]
-fn the_method_purge_at_one_node_purges_its_host_at_all_nodes() {
+fn http_purge_method_evicts_on_all_nodes() {
     let origin = Origin::start();
     let (fleet, nodes) = caching_fleet(&origin, 2);
     let mut rule: Value = serde_json::from_str(&origin.rule("wiki", "wiki.example")).unwrap();
@@ -322,7 +322,7 @@ fn the_method_purge_at_one_node_purges_its_host_at_all_nodes() {
 }
 
 #[test]
-fn tags_are_purged_for_a_client_that_has_closed_before_the_node_reads_its_request() {
+fn tag_purge_succeeds_when_client_disconnects_early() {
     let origin = Origin::start();
     let rule = origin.rule("shop", SHOP).replace("{}", r#"{ "purgeFrom": ["127.0.0.1"] }"#);
     let node = RulesNode::serving("one", &rule, TIMEOUT);

@@ -152,7 +152,7 @@ fn status(fleet: &Fleet) -> Value {
 
 #[test]
 #[ignore = "slow"]
-fn a_version_that_fails_is_taken_back_from_the_first_node() {
+fn bad_rollout_is_reverted_after_first_node() {
     for (delay, fails, why) in [(5, 10, "requests failed at 1 node"), (60, 0, "the median of")] {
         // Right after a revert, the first node has no latencies of the old targets to compare with.
         let (fleet, _old, _load) = fleet(3);
@@ -171,7 +171,7 @@ fn a_version_that_fails_is_taken_back_from_the_first_node() {
 
 #[test]
 #[ignore = "slow"]
-fn a_good_version_completes_although_nodes_and_the_orchestrator_end_on_the_way() {
+fn rollout_completes_despite_node_and_orchestrator_crashes() {
     let (mut fleet, _old, _load) = fleet(3);
     let new = Target::start(Duration::from_millis(5), 0);
     let file = fleet.rules_file("new.yaml", &new.rule("shop.test"));
@@ -206,7 +206,7 @@ fn a_good_version_completes_although_nodes_and_the_orchestrator_end_on_the_way()
 }
 
 #[test]
-fn a_node_with_nothing_but_peers_has_the_version_that_is_meant_for_it() {
+fn wiped_node_gets_correct_rollout_version_from_peer() {
     let mut fleet = Fleet::start(2);
     let url = fleet.url();
     let respond = |body: &str| {

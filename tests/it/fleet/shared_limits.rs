@@ -7,7 +7,7 @@ use crate::harness::{Fleet, eventually, http, http_with, ok};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
-fn what_a_client_uses_at_one_node_counts_everywhere() {
+fn rate_limit_is_shared_across_fleet() {
     let mut fleet = Fleet::start(3);
     let rule = "id: api\ndata:\n  match: { hosts: [api] }\n  respond: {}\n  filters:\n    \
                 - rateLimit: { rate: 60/h, burst: 20, scope: fleet, key: { header: x-key } }\n";
@@ -41,7 +41,7 @@ fn what_a_client_uses_at_one_node_counts_everywhere() {
 }
 
 #[test]
-fn a_restarted_node_and_a_new_node_know_what_a_client_has_used() {
+fn restarted_and_new_nodes_restore_rate_limit_usage() {
     let mut fleet = Fleet::start(2);
     let rule = |scope: &str| {
         format!(

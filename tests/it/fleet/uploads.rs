@@ -62,7 +62,7 @@ fn revision(cluster: &Cluster) -> Value {
 }
 
 #[test]
-fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_text() {
+fn uploaded_certificate_lifecycle_never_leaks_private_key() {
     let cluster = Cluster::start();
     let (node, tls) = node(&cluster, "a");
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -97,7 +97,7 @@ fn a_certificate_is_served_replaced_and_removed_and_its_key_is_nowhere_in_clear_
 
 #[test]
 #[ignore = "slow"]
-fn a_key_stays_exposed_until_it_is_replaced_and_new_nodes_serve_it_after_a_rotation() {
+fn check_warns_about_exposed_private_key_until_replaced() {
     let mut cluster = Cluster::start();
     let (_revoked, tls) = node(&cluster, "a");
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -126,7 +126,7 @@ fn a_key_stays_exposed_until_it_is_replaced_and_new_nodes_serve_it_after_a_rotat
 }
 
 #[test]
-fn only_an_operator_whose_hosts_cover_the_names_uploads() {
+fn certificate_upload_requires_operator_for_its_hosts() {
     let cluster = Cluster::start();
     let both = valid(&cluster, "both", &[NAME, "bank.example"]);
     let put = |role: &str, more: &[&str]| {
@@ -142,7 +142,7 @@ fn only_an_operator_whose_hosts_cover_the_names_uploads() {
 }
 
 #[test]
-fn a_wrong_file_is_refused_with_its_cause() {
+fn invalid_certificate_upload_is_rejected_with_reason() {
     let cluster = Cluster::start();
     let good = valid(&cluster, "good", &[NAME]);
     cluster.ok(&["certificate", "put", &good]);
@@ -167,7 +167,7 @@ fn a_wrong_file_is_refused_with_its_cause() {
 }
 
 #[test]
-fn further_uploads_do_not_change_the_default_certificate() {
+fn later_uploads_do_not_change_default_certificate() {
     let cluster = Cluster::start();
     let (_node, tls) = node(&cluster, "a");
     // It is not uploaded for its second name, so a client gets it for that one only as the default.
@@ -182,7 +182,7 @@ fn further_uploads_do_not_change_the_default_certificate() {
 
 #[test]
 #[ignore = "slow"]
-fn a_host_without_a_certificate_is_a_notice_until_its_handshakes_fail_and_ends_with_an_upload() {
+fn missing_certificate_escalates_to_error_when_handshakes_fail() {
     let cluster = Cluster::start();
     let (_node, tls) = node(&cluster, "a");
     let other = valid(&cluster, "other", &[NAME]);

@@ -113,19 +113,19 @@ fn request(path: &str) -> MatchInput<'_> {
 }
 
 #[test]
-fn released_rule_converts_to_the_parsed_rule() {
+fn released_rule_type_converts_to_internal_rule() {
     assert_eq!(shop().current(), parse(SHOP));
 }
 
 #[test]
-fn redirect_to_port_zero_keeps_the_port() {
+fn redirect_with_port_zero_preserves_request_port() {
     let released = rule(Action::Redirect(Redirect { port: Some(0), ..redirect() }));
 
     assert_eq!(released.current(), parse("\nredirect: { scheme: https, keepPort: true }"));
 }
 
 #[test]
-fn both_apis_balance_a_rule_alike() {
+fn released_api_balances_like_internal_api() {
     let released = shop();
     let parsed = parse(SHOP);
 
@@ -139,7 +139,7 @@ fn both_apis_balance_a_rule_alike() {
 }
 
 #[test]
-fn both_apis_match_a_rule_alike() {
+fn released_api_matches_requests_like_internal_api() {
     let parsed = Arc::new(parse(SHOP));
     let mut current = product::matching::table::Table::new(1);
     let compiled =
@@ -168,7 +168,7 @@ fn both_apis_match_a_rule_alike() {
 }
 
 #[test]
-fn table_returns_the_routes_that_were_inserted() {
+fn routing_table_returns_inserted_routes() {
     let older = Arc::new(route("older", shop(), 1));
     let mut renamed = route("draft", shop(), 0);
     renamed.id = id("newer");
@@ -200,7 +200,7 @@ fn redirect_filter_can_use_captures() {
 }
 
 #[test]
-fn newer_copy_of_a_rule_is_shadowed() {
+fn newer_duplicate_rule_is_shadowed() {
     let mut shadowing = Shadowing::default();
 
     shadowing.set(&id("older"), &shop(), WallTime(1));
@@ -210,7 +210,7 @@ fn newer_copy_of_a_rule_is_shadowed() {
 }
 
 #[test]
-fn both_apis_join_a_rule_with_its_pool_alike() {
+fn released_api_resolves_pools_like_internal_api() {
     let name = PoolName::parse("web").unwrap();
     let pool = Pool { name: name.clone(), targets: vec![target("a", "fra"), target("b", "iad")] };
     let entries = vec![PoolEntry { name: name.clone(), weight: 1, priority: 0, position: 0 }];

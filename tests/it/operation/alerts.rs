@@ -60,7 +60,7 @@ fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec
 
 #[test]
 #[ignore = "slow"]
-fn every_kind_of_error_raises_one_alert_unless_it_is_silenced() {
+fn every_error_kind_fires_one_alert_unless_silenced() {
     let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/problems.md");
     let reference = fs::read_to_string(reference).unwrap();
     let rows = reference.lines().filter(|line| {
@@ -83,7 +83,7 @@ fn every_kind_of_error_raises_one_alert_unless_it_is_silenced() {
 }
 
 #[test]
-fn a_warning_has_to_last_and_a_deployment_raises_nothing() {
+fn alerts_ignore_brief_warnings_and_deployments() {
     let mut tests = String::new();
     for (kind, severity, minutes, alert) in [
         ("clock", "warning", 1, ""),
@@ -101,7 +101,7 @@ fn a_warning_has_to_last_and_a_deployment_raises_nothing() {
 }
 
 #[test]
-fn an_error_that_is_not_urgent_says_so_and_a_dead_target_is_a_warning_then() {
+fn low_urgency_downgrades_only_unhealthy_target_alert() {
     let mut tests = String::new();
     for (kind, urgency, alert, severity) in [
         ("rule_fails", "low", "RuleFailing", "critical"),
@@ -125,7 +125,7 @@ fn an_error_that_is_not_urgent_says_so_and_a_dead_target_is_a_warning_then() {
 
 #[test]
 #[ignore = "slow"]
-fn the_metrics_of_nodes_raise_the_alerts_that_no_orchestrator_does() {
+fn node_metrics_fire_alerts_without_orchestrator() {
     let mut tests = String::new();
     for (name, values, alert) in [
         (
@@ -159,7 +159,7 @@ fn the_metrics_of_nodes_raise_the_alerts_that_no_orchestrator_does() {
 }
 
 #[test]
-fn an_alert_outlasts_a_restart_of_the_orchestrator_but_not_its_death() {
+fn alert_survives_orchestrator_restart_but_not_long_outage() {
     let mut input = fleet(2, "rule_hangs", "error", false);
     input.iter_mut().for_each(|(_, values)| *values = "60x4 stale".to_owned());
     run_alert_tests(

@@ -22,7 +22,7 @@ fn apply(fleet: &Fleet, rules: &str) {
 }
 
 #[test]
-fn a_selection_reaches_rules_that_the_document_leaves_out_also_without_an_orchestrator() {
+fn dashboard_search_finds_rules_beyond_first_page() {
     let mut fleet = Fleet::start(1);
     let rule = |n| {
         format!(
@@ -51,7 +51,7 @@ fn a_selection_reaches_rules_that_the_document_leaves_out_also_without_an_orches
 
 #[test]
 #[ignore = "slow"]
-fn a_node_reports_its_feed_its_neighbours_and_its_latencies() {
+fn dashboard_shows_node_feed_neighbours_and_latencies() {
     let mut fleet = Fleet::start(2);
     let reported = |at, name: &str| {
         eventually(DEADLINE, "the node has a neighbour and a measured target", || {
@@ -84,7 +84,7 @@ fn a_node_reports_its_feed_its_neighbours_and_its_latencies() {
 }
 
 #[test]
-fn a_rule_lists_only_the_filters_that_its_requests_can_meet_in_their_order() {
+fn dashboard_lists_only_applicable_filters_in_order() {
     let mut fleet = Fleet::prepare(0, None);
     fleet.start_orchestrator();
     let file = fleet.rules_file(
@@ -154,7 +154,7 @@ impl Browser {
 
 #[test]
 #[ignore = "slow"]
-fn actions_have_the_rights_and_the_checks_of_their_commands() {
+fn dashboard_actions_enforce_same_checks_as_cli() {
     let cluster = Cluster::start();
     let _nodes = ["fra", "sin"].map(|name| {
         let node = cluster.node(name, &cluster.ok(&["join-token", "--id", name, "--region", name]));
@@ -210,7 +210,7 @@ fn actions_have_the_rights_and_the_checks_of_their_commands() {
 }
 
 #[test]
-fn a_commit_is_undone_as_a_whole_or_not_at_all() {
+fn dashboard_rolls_back_commit_atomically() {
     let cluster = Cluster::start();
     let anna = Browser::log_in(&cluster, "anna", &["operator"]);
     let team = Browser::log_in(&cluster, "team", &["writer", "--prefix", "a"]);
@@ -234,7 +234,7 @@ fn a_commit_is_undone_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
+fn dashboard_supports_login_and_logout_except_for_purgers() {
     let cluster = Cluster::start();
     let page = |cookie: &str| {
         http_with(cluster.http, "GET", "/", &[("cookie", cookie)], None).unwrap().body
@@ -251,7 +251,7 @@ fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
 }
 
 #[test]
-fn a_silence_needs_the_rights_of_its_command() {
+fn silencing_from_dashboard_requires_permission() {
     let cluster = Cluster::start();
     let rules = "[{ id: bank, data: { respond: {} } }, { id: shop, data: { respond: {} } }]";
     cluster.ok(&["apply", "-f", &cluster.file("rules.yaml", rules)]);
@@ -271,7 +271,7 @@ fn a_silence_needs_the_rights_of_its_command() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rule_has_the_outcomes_of_each_node_and_the_traits_of_its_bad_requests() {
+fn dashboard_breaks_down_refused_requests_by_node() {
     let fleet = Fleet::start(2);
     apply(
         &fleet,
@@ -296,7 +296,7 @@ data:
 }
 
 #[test]
-fn the_requests_of_a_node_reach_a_reader_until_it_is_revoked() {
+fn live_request_stream_ends_when_token_is_revoked() {
     let cluster = Cluster::start();
     let _node = cluster.node("fra", &cluster.ok(&["join-token", "--id", "fra"]));
     eventually(DEADLINE, "the node follows", || cluster.live("fra").then_some(()));

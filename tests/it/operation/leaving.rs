@@ -105,7 +105,7 @@ impl Solo {
 
 #[test]
 #[ignore = "slow"]
-fn another_process_takes_over_and_no_new_connection_fails() {
+fn hot_restart_drops_no_connections() {
     let solo = Solo::new();
     let mut running = solo.start(2);
     solo.is_up();
@@ -142,7 +142,7 @@ fn another_process_takes_over_and_no_new_connection_fails() {
 }
 
 #[test]
-fn a_newcomer_that_gives_up_changes_nothing() {
+fn aborted_hot_restart_leaves_old_process_serving() {
     let solo = Solo::new();
     let running = solo.start(1);
     solo.is_up();
@@ -162,7 +162,7 @@ fn a_newcomer_that_gives_up_changes_nothing() {
 }
 
 #[test]
-fn a_newcomer_that_hangs_does_not_keep_the_node_from_leaving() {
+fn node_shuts_down_despite_stalled_hot_restart() {
     let solo = Solo::new();
     let mut running = solo.start(1);
     solo.is_up();
@@ -176,7 +176,7 @@ fn a_newcomer_that_hangs_does_not_keep_the_node_from_leaving() {
 }
 
 #[test]
-fn whoever_comes_while_a_node_leaves_takes_its_place() {
+fn hot_restart_succeeds_during_graceful_shutdown() {
     // The first time while the node only says that it is unready, then while it drains.
     for delay in ["60s", "0s"] {
         let solo = Solo::new();
@@ -208,7 +208,7 @@ fn whoever_comes_while_a_node_leaves_takes_its_place() {
 }
 
 #[test]
-fn a_signal_in_the_middle_of_a_hand_over_does_not_break_it_off() {
+fn sigterm_does_not_abort_hot_restart_in_progress() {
     let solo = Solo::new();
     let mut running = solo.start_with(&["--drain-delay", "60s"]);
     solo.is_up();
@@ -227,7 +227,7 @@ fn a_signal_in_the_middle_of_a_hand_over_does_not_break_it_off() {
 }
 
 #[test]
-fn a_newcomer_that_is_told_to_end_takes_nobodys_place() {
+fn terminating_new_process_cancels_hot_restart() {
     let solo = Solo::new();
     // What it waits for at its start.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -271,7 +271,7 @@ fn takes_over(solo: &Solo) -> (Process, UnixListener, UnixStream) {
 }
 
 #[test]
-fn a_process_that_is_killed_while_it_hands_over_takes_nobody_with_it() {
+fn new_process_survives_crash_of_old_during_hot_restart() {
     let solo = Solo::new();
     let (newcomer, door, stream) = takes_over(&solo);
     drop((door, stream));
@@ -281,7 +281,7 @@ fn a_process_that_is_killed_while_it_hands_over_takes_nobody_with_it() {
 }
 
 #[test]
-fn a_process_that_does_not_leave_after_all_is_left_alone() {
+fn new_process_exits_when_old_one_aborts_hot_restart() {
     let solo = Solo::new();
     let slow = solo.held();
     let (mut newcomer, _door, stream) = takes_over(&solo);
@@ -299,7 +299,7 @@ fn a_process_that_does_not_leave_after_all_is_left_alone() {
 }
 
 #[test]
-fn whoever_has_taken_over_serves_even_where_nobody_can_take_over_from_it() {
+fn unusable_restart_socket_is_fatal_only_on_cold_start() {
     let solo = Solo::new();
     let (newcomer, _door, mut stream) = takes_over(&solo);
     std::fs::remove_file(solo.socket()).unwrap();
@@ -313,7 +313,7 @@ fn whoever_has_taken_over_serves_even_where_nobody_can_take_over_from_it() {
 }
 
 #[test]
-fn a_process_without_its_rules_does_not_replace_the_running_one() {
+fn hot_restart_is_aborted_when_rules_fail_to_load() {
     let solo = Solo::new();
     let mut running = solo.start(1);
     solo.is_up();
@@ -339,7 +339,7 @@ fn a_process_without_its_rules_does_not_replace_the_running_one() {
 }
 
 #[test]
-fn a_path_where_nobody_can_listen_is_found_before_anything_is_served() {
+fn invalid_hot_restart_socket_path_fails_at_startup() {
     let solo = Solo::new();
     let socket = solo.socket().display().to_string();
     let wrong = solo.directory.path().join("missing/hand-over").display().to_string();
@@ -353,7 +353,7 @@ fn a_path_where_nobody_can_listen_is_found_before_anything_is_served() {
 }
 
 #[test]
-fn a_socket_left_behind_by_a_killed_process_is_no_obstacle() {
+fn node_starts_despite_stale_hot_restart_socket() {
     let solo = Solo::new();
     let running = solo.start(1);
     solo.is_up();
@@ -364,7 +364,7 @@ fn a_socket_left_behind_by_a_killed_process_is_no_obstacle() {
 }
 
 #[test]
-fn sockets_of_a_service_manager_are_used_and_those_who_wait_in_them_are_answered() {
+fn socket_activation_serves_queued_connections() {
     let solo = Solo::new();
     let held = TcpListener::bind(solo.traffic).unwrap();
     // Nobody accepts yet; the connection waits.
@@ -385,7 +385,7 @@ fn sockets_of_a_service_manager_are_used_and_those_who_wait_in_them_are_answered
 /// A limit on the size of files is a disk that is full at that point, and can be given room.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_full_disk_stops_neither_traffic_nor_rules_and_heals_when_there_is_room() {
+fn node_keeps_serving_with_full_disk_and_recovers() {
     let solo = Solo::new();
     let mut command = isolated("sh");
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
@@ -428,7 +428,7 @@ fn a_full_disk_stops_neither_traffic_nor_rules_and_heals_when_there_is_room() {
 }
 
 #[test]
-fn a_terminated_node_answers_everybody_and_says_that_the_connection_closes() {
+fn graceful_shutdown_sends_connection_close_to_all_clients() {
     let solo = Solo::new();
     let running = solo.start(1);
     solo.is_up();
@@ -452,7 +452,7 @@ fn a_terminated_node_answers_everybody_and_says_that_the_connection_closes() {
 
 /// Whoever ends a node twice waits for nobody, and the access log still has all.
 #[test]
-fn a_second_signal_ends_a_node_at_once_and_loses_no_line() {
+fn second_sigterm_flushes_access_log_and_exits_immediately() {
     // The first time while the node only says that it is unready, then while it drains.
     for delay in ["60s", "0s"] {
         let solo = Solo::new();
@@ -503,7 +503,7 @@ fn until_closed(solo: &Solo, served: &AtomicU64) {
 const PACE: Duration = Duration::from_millis(2);
 
 #[test]
-fn a_node_with_protection_hands_over_only_to_a_program_that_can_enforce_it() {
+fn hot_restart_refuses_binary_that_cannot_enforce_protection() {
     let solo = Solo::new();
     let rules = "id: one\ndata: { respond: { body: here }, filters: [{ access: { deny: [{ path: \
                  { prefix: /admin } }] } }] }\n";

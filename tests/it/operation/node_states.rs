@@ -24,7 +24,7 @@ fn check(fleet: &Fleet) -> (Option<i32>, String) {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_that_ends_normally_is_no_problem_and_a_killed_or_stopped_one_is() {
+fn status_distinguishes_shutdown_from_crash_and_hang() {
     let mut fleet = Fleet::start(3);
     // Rows are found by their position, so all of them have to exist.
     becomes(&fleet, 2, "live");
@@ -62,7 +62,7 @@ fn a_node_that_ends_normally_is_no_problem_and_a_killed_or_stopped_one_is() {
 }
 
 #[test]
-fn a_node_that_dies_without_an_orchestrator_stays_on_the_page_of_the_others() {
+fn dashboard_shows_dead_node_during_orchestrator_outage() {
     let mut fleet = Fleet::start(3);
     becomes(&fleet, 2, "live");
     let page = fleet.nodes[0].peer;

@@ -34,7 +34,7 @@ const RARE: [&str; 11] = [
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn metrics_are_documented_and_exist() {
+fn exported_metrics_match_documentation() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
     let reference = fs::read_to_string(docs.join("reference/metrics.md")).unwrap();
     let documented = names(&reference);
@@ -80,7 +80,7 @@ fn metrics_are_documented_and_exist() {
 }
 
 #[test]
-fn the_fleet_document_has_the_certificate_files_of_nodes_and_the_tls_of_rules() {
+fn fleet_api_reports_certificates_and_tls_state() {
     let fleet = start();
     let rule =
         |id| format!("id: {id}\ndata: {{ match: {{ hosts: [{id}.example] }}, respond: {{}} }}\n");

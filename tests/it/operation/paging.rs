@@ -13,7 +13,7 @@ use crate::harness::{Fleet, run};
 use crate::target::{response, serve};
 
 #[test]
-fn an_error_is_posted_until_it_is_accepted_and_survives_a_restart_with_its_silence() {
+fn webhook_retries_error_and_silence_survives_restart() {
     let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
     receiver.set_nonblocking(true).unwrap();
     let hook = format!("http://{}/hooks/hush?key=hush", receiver.local_addr().unwrap());
@@ -57,7 +57,7 @@ fn an_error_is_posted_until_it_is_accepted_and_survives_a_restart_with_its_silen
 
 #[test]
 #[ignore = "slow"]
-fn a_server_that_announces_its_restart_is_a_warning_and_its_next_crash_an_error() {
+fn check_warns_on_planned_restart_but_fails_on_crash() {
     let fleet = Fleet::start(1);
     let status = Arc::new(AtomicU16::new(503));
     let current = status.clone();
@@ -85,7 +85,7 @@ fn a_server_that_announces_its_restart_is_a_warning_and_its_next_crash_an_error(
 }
 
 #[test]
-fn a_replica_is_a_problem_only_while_there_is_no_primary() {
+fn check_reports_replica_only_while_primary_is_missing() {
     let fleet = Fleet::start(1);
     let status = Arc::new(AtomicU16::new(500));
     let current = status.clone();

@@ -118,7 +118,7 @@ fn office_site() -> String {
 
 #[test]
 #[ignore = "slow"]
-fn a_site_on_the_wrong_hosts_is_named_also_after_another_commit_and_a_restart() {
+fn check_blames_site_for_refusals_even_after_restart() {
     let mut shop = Shop::start("");
     shop.apply(&office_site());
     shop.apply("id: blog\ndata: { match: { hosts: [blog.example] }, respond: {} }\n");
@@ -160,7 +160,7 @@ fn a_site_on_the_wrong_hosts_is_named_also_after_another_commit_and_a_restart() 
 
 #[test]
 #[ignore = "slow"]
-fn a_rule_that_was_moved_or_deleted_is_brought_back() {
+fn suggested_rollback_restores_moved_or_deleted_rule() {
     let shop = Shop::start("");
     shop.apply(&shop.rule("shpo.example", ""));
     let problem = shop.problem("refusals_rose");
@@ -175,7 +175,7 @@ fn a_rule_that_was_moved_or_deleted_is_brought_back() {
 
 #[test]
 #[ignore = "slow"]
-fn protection_that_moved_to_a_site_is_moved_back() {
+fn suggested_rollback_restores_protection_moved_to_site() {
     let shop = Shop::start("{ access: { deny: [{ path: { prefix: /admin } }] } }");
     shop.apply(&[shop.rule("shop.example", ""), office_site()].join("---\n"));
     shop.undo(&shop.problem("refusals_rose"), "tradewind rollback 2 --yes");
@@ -184,7 +184,7 @@ fn protection_that_moved_to_a_site_is_moved_back() {
 
 #[test]
 #[ignore = "slow"]
-fn a_new_limit_that_refuses_most_clients_is_undone() {
+fn suggested_rollback_removes_overly_strict_rate_limit() {
     let shop = Shop::start("");
     shop.apply(&shop.rule("shop.example", "{ rateLimit: { rate: 1/min } }"));
     let problem = shop.problem("refusals_rose");
@@ -195,7 +195,7 @@ fn a_new_limit_that_refuses_most_clients_is_undone() {
 
 #[test]
 #[ignore = "slow"]
-fn a_limit_that_counts_all_clients_as_one_is_named_without_an_orchestrator_too() {
+fn check_suggests_trusted_proxies_when_clients_share_rate_limit() {
     let mut shop = Shop::start("{ rateLimit: { rate: 100/h, burst: 100 } }");
     shop.fleet.orchestrator.take().unwrap().kill();
     let node = format!("http://{}", shop.fleet.nodes[0].peer);
@@ -216,7 +216,7 @@ fn a_limit_that_counts_all_clients_as_one_is_named_without_an_orchestrator_too()
 }
 
 #[test]
-fn tap_selects_a_client_and_names_the_site_that_refuses_it() {
+fn tap_filters_by_client_and_shows_refusal_cause() {
     let shop = Shop::start("");
     shop.apply(&office_site());
     let wrong = run(&["tap", "--client", "10.0.0"]);

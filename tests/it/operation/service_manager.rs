@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::harness::{DEADLINE, Running, binary, eventually, free_ports, http, isolated, ok};
 
 #[test]
-fn an_orchestrator_takes_the_sockets_of_a_service_manager_and_notifies_it() {
+fn orchestrator_supports_systemd_socket_activation_and_notify() {
     let directory = tempfile::tempdir().unwrap();
     let manager = UnixDatagram::bind(directory.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -103,7 +103,7 @@ impl Unit {
 }
 
 #[test]
-fn the_documented_units_start() {
+fn example_systemd_units_start() {
     let ports = free_ports(4);
     let at = |port: usize| ports[port].to_string();
     let orchestrator = [
@@ -147,7 +147,7 @@ fn the_documented_units_start() {
 }
 
 #[test]
-fn the_documented_reload_replaces_the_process_of_a_node_if_the_new_one_has_its_rules() {
+fn systemd_reload_replaces_process_only_if_rules_load() {
     let ports = free_ports(2);
     let settings = [
         ("TRADEWIND_ID", "a".to_owned()),

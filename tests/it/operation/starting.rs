@@ -16,7 +16,7 @@ fn start(name: &str, directory: &Path, ports: (SocketAddr, SocketAddr), more: &[
 }
 
 #[test]
-fn a_seed_without_an_address_holds_nobody_up_and_is_told() {
+fn unresolvable_seed_is_reported_without_blocking_startup() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(4);
     let _first = start("first", directory.path(), (ports[0], ports[1]), &[]);
@@ -36,7 +36,7 @@ fn a_seed_without_an_address_holds_nobody_up_and_is_told() {
 }
 
 #[test]
-fn a_fixed_topology_may_be_named() {
+fn static_neighbour_can_be_hostname() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(4);
     let _first = start("first", directory.path(), (ports[0], ports[1]), &[]);
@@ -52,7 +52,7 @@ fn a_fixed_topology_may_be_named() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_node_short_of_memory_refuses_requests_and_still_answers_its_operators() {
+fn node_sheds_requests_when_low_on_memory() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let _node = start("tight", directory.path(), (ports[0], ports[1]), &["--max-memory", "1MiB"]);
@@ -67,7 +67,7 @@ fn a_node_short_of_memory_refuses_requests_and_still_answers_its_operators() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_node_with_few_descriptors_turns_clients_away_and_goes_on() {
+fn node_refuses_connections_near_file_descriptor_limit() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let rules = directory.path().join("rules.yaml");
@@ -109,7 +109,7 @@ fn patient_origin() -> u16 {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn connections_to_targets_that_wait_make_room_for_others() {
+fn idle_upstream_connections_are_closed_to_free_descriptors() {
     const TARGETS: usize = 300;
     let port = patient_origin();
     let rule = |number: usize| {
@@ -148,7 +148,7 @@ fn brief_origin() -> SocketAddr {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_node_that_is_out_of_descriptors_blames_no_target() {
+fn file_descriptor_exhaustion_does_not_penalise_targets() {
     let rules =
         format!("id: one\ndata: {{ targets: [{{ url: \"http://{}\" }}] }}\n", brief_origin());
     let node = RulesNode::serving("dry", &rules, DEADLINE);
@@ -184,7 +184,7 @@ fn a_node_that_is_out_of_descriptors_blames_no_target() {
 }
 
 #[test]
-fn a_node_without_its_rules_is_not_ready_and_says_why() {
+fn node_is_unready_until_rules_file_loads() {
     let node = RulesNode::start("broken", "id: [", &["--traffic-threads", "1"]);
     let ready = || http(node.peer, "GET", "/readyz", None);
     let answer = eventually(DEADLINE, "the reason is known", || {
@@ -204,7 +204,7 @@ fn a_node_without_its_rules_is_not_ready_and_says_why() {
 }
 
 #[test]
-fn warnings_about_settings_reach_the_log() {
+fn config_warnings_are_logged() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = harness::binary();
     command.args(["node", "--id", "a", "--region", "fra 1", "--data"]).arg(directory.path());
@@ -215,7 +215,7 @@ fn warnings_about_settings_reach_the_log() {
 }
 
 #[test]
-fn values_are_read_as_people_write_them() {
+fn config_tolerates_whitespace_case_and_empty_values() {
     let rules =
         "id: one\ndata: { nodes: { regions: [fra], labels: { Disk: fast } }, respond: {} }\n";
     let directory = tempfile::tempdir().unwrap();
@@ -246,7 +246,7 @@ fn values_are_read_as_people_write_them() {
 }
 
 #[test]
-fn only_an_unoptimised_node_or_benchmark_says_that_it_is_one() {
+fn only_unoptimised_build_prints_warning() {
     let is_unoptimised = env!("TRADEWIND_OPT_LEVEL") == "0";
     let node = harness::RulesNode::serving("a", "id: a\ndata: { respond: {} }\n", DEADLINE);
     let benchmark = harness::ok(&["bench", "push", "--rules", "1", "--pushes", "1"]);

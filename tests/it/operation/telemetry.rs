@@ -33,7 +33,7 @@ pub(super) fn export(collector: &TcpListener, status: u16) -> String {
 }
 
 #[test]
-fn an_export_has_the_standard_variables_is_repeated_and_is_counted_if_it_is_lost() {
+fn otlp_export_honours_environment_retries_and_counts_drops() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     collector.set_nonblocking(true).unwrap();
     let url = format!("http://anna:top%40secret@{}", collector.local_addr().unwrap());
@@ -63,7 +63,7 @@ fn an_export_has_the_standard_variables_is_repeated_and_is_counted_if_it_is_lost
 }
 
 #[test]
-fn the_access_log_has_only_the_errors_of_rules_that_have_not_turned_it_off() {
+fn access_log_respects_min_status_and_rule_opt_out() {
     let rules = "
 - { id: site, data: { site: {}, filters: [{ accessLog: { off: true }, when: [{ path: { prefix: /health } }] }] } }
 - { id: good, data: { match: { any: [{ path: { exact: /good } }] }, respond: {} } }
@@ -81,7 +81,7 @@ fn the_access_log_has_only_the_errors_of_rules_that_have_not_turned_it_off() {
 }
 
 #[test]
-fn histograms_by_rule_and_exact_statuses_need_their_flags() {
+fn flags_control_histogram_labels_and_status_code_metrics() {
     let targets =
         [0, 1].map(|_| json!({ "url": format!("http://{}", serve(|_| response(201, &[], ""))) }));
     let data = json!({ "targets": targets, "balance": { "policy": "round_robin" } });
@@ -106,7 +106,7 @@ fn histograms_by_rule_and_exact_statuses_need_their_flags() {
 }
 
 #[test]
-fn a_span_has_the_request_id_and_is_an_error_only_if_the_request_has_failed() {
+fn span_has_request_id_and_flags_only_real_failures() {
     let closed = format!("http://{}", free_ports(1)[0]);
     for (data, has_failed) in [
         (json!({ "respond": { "status": 503 } }), false),

@@ -20,7 +20,7 @@ fn visit(fleet: &Fleet) {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_the_commit_and_the_reason_of_a_failing_health_check_until_it_is_undone() {
+fn check_blames_commit_for_failing_health_check() {
     let (fleet, _relay) = chain(1, 1);
     write(&fleet, json!({ "respond": { "status": 200 } }), &["--wait=all"]);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -47,7 +47,7 @@ fn check_names_the_commit_and_the_reason_of_a_failing_health_check_until_it_is_u
 
 #[test]
 #[ignore = "slow"]
-fn a_request_whose_client_leaves_is_traffic() {
+fn traffic_stats_include_abandoned_requests() {
     let (fleet, _relay) = chain(1, 1);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
@@ -65,7 +65,7 @@ fn a_request_whose_client_leaves_is_traffic() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rollout_that_locks_everybody_out_pauses_once() {
+fn rollout_pauses_once_when_all_clients_are_denied() {
     let (fleet, _relay) = chain(2, 2);
     let mut data = json!({ "respond": { "status": 200 } });
     write(&fleet, data.clone(), &["--wait=all"]);
@@ -85,7 +85,7 @@ fn a_rollout_that_locks_everybody_out_pauses_once() {
 }
 
 #[test]
-fn check_names_the_commit_that_has_changed_a_pool() {
+fn check_blames_commit_that_changed_pool() {
     let (fleet, _relay) = chain(1, 1);
     write(&fleet, json!({ "targets": [{ "pool": "web" }] }), &[]);
     for address in crate::harness::free_ports(2) {
@@ -103,7 +103,7 @@ fn check_names_the_commit_that_has_changed_a_pool() {
 
 #[test]
 #[ignore = "slow"]
-fn the_first_line_of_check_names_why_a_target_gives_no_response() {
+fn check_reports_invalid_http_response_from_target() {
     let (fleet, _relay) = chain(1, 1);
     let garbled = crate::target::serve(|_| "220 mail.example ESMTP\r\n\r\n".to_owned());
     write(&fleet, json!({ "targets": [{ "url": format!("http://{garbled}") }] }), &["--wait=all"]);

@@ -10,7 +10,7 @@ use super::imports::walk;
 const MAX_FILES: usize = 30;
 
 #[test]
-fn every_folder_of_src_is_the_source_of_a_crate() {
+fn every_src_folder_is_crate_root() {
     let entries = std::fs::read_dir(repository_path("src")).unwrap();
     for folder in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
         assert!(folder.join("lib.rs").exists(), "{} has no lib.rs", folder.display());
@@ -18,7 +18,7 @@ fn every_folder_of_src_is_the_source_of_a_crate() {
 }
 
 #[test]
-fn no_folder_has_too_many_files_side_by_side() {
+fn folders_stay_within_file_limit() {
     let mut files = Vec::new();
     for top in ["src", "tests"] {
         walk(&repository_path(top), &mut files);

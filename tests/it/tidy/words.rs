@@ -72,7 +72,7 @@ fn raw_string(text: &str, prefix: usize) -> Option<usize> {
 }
 
 #[test]
-fn comments_and_literals_are_no_words() {
+fn tokeniser_skips_comments_and_literals() {
     let cases = [
         ("a::b // c::d\ne", "a :: b e"),
         ("a /* b */ c", "a c"),

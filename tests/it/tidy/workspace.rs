@@ -16,7 +16,7 @@ fn dependencies() -> Vec<(String, Option<String>)> {
 }
 
 #[test]
-fn cargo_test_runs_every_crate_with_the_same_features() {
+fn cargo_test_runs_every_crate_with_same_features() {
     let root = manifest(".");
     let tested = root["workspace"]["default-members"].as_array().unwrap();
     for folder in dependencies().into_iter().filter_map(|(_, folder)| folder) {
@@ -32,7 +32,7 @@ fn cargo_test_runs_every_crate_with_the_same_features() {
 }
 
 #[test]
-fn the_support_package_names_every_external_dependency_and_no_member() {
+fn test_support_crate_lists_all_external_dependencies() {
     let text = std::fs::read_to_string(repository_path("tests/support/Cargo.toml")).unwrap();
     for (name, folder) in dependencies() {
         let is_named = text.lines().any(|line| line.split(['.', ' ']).next() == Some(&name));

@@ -6,7 +6,7 @@ use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http_with, lin
 use crate::target::{response, serve};
 
 #[test]
-fn the_logs_explain_a_failed_request_and_name_an_ejection_once() {
+fn logs_explain_failed_request_and_report_ejection_once() {
     let healthy = serve(|_| response(200, &[], "here"));
     let dead = free_ports(1)[0];
     let rule = |id: &str, target| {

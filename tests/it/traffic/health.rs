@@ -91,7 +91,7 @@ impl Node {
 
 #[test]
 #[ignore = "slow"]
-fn a_target_that_fails_its_check_is_left_alone_and_found_again() {
+fn unhealthy_target_gets_no_traffic_until_it_recovers() {
     let (one, other) = (Target::start(), Target::start());
     let node = Node::start(&format!(
         "id: one\ndata:\n  targets: [{{ url: \"http://{}\" }}, {{ url: \"http://{}\" }}]\n  \
@@ -123,7 +123,7 @@ fn a_target_that_fails_its_check_is_left_alone_and_found_again() {
 }
 
 #[test]
-fn a_server_of_grpc_says_itself_how_its_services_are() {
+fn grpc_health_check_follows_service_status() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (reporter, service) = tonic_health::server::health_reporter();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -156,7 +156,7 @@ fn a_server_of_grpc_says_itself_how_its_services_are() {
 }
 
 #[test]
-fn a_target_that_takes_no_connection_is_down() {
+fn tcp_health_check_fails_when_connection_is_refused() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let target = format!("http://{}", listener.local_addr().unwrap());
     let node = Node::start(&format!(
@@ -171,7 +171,7 @@ fn a_target_that_takes_no_connection_is_down() {
 
 /// A node that starts, or takes over, has looked before it sends anybody anywhere.
 #[test]
-fn traffic_begins_when_each_target_was_looked_at_or_after_a_while() {
+fn startup_waits_briefly_for_first_health_checks() {
     let (well, ill) = (Target::start(), Target::start());
     ill.is_silent();
     let rule = |timeout: &str| {

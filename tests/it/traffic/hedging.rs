@@ -139,7 +139,7 @@ fn sticky_cookie(response: &Answer) -> String {
 }
 
 #[test]
-fn only_the_winner_sets_cookies_and_every_report_shows_it() {
+fn winning_hedge_sets_cookies_and_is_reported() {
     let hedged = Hedged::start(json!({ "balance": { "sticky": { "cookie": "server" } } }));
     assert!(hedged.explain("GET").contains("at present after"));
     let (client, first, copy) = hedged.race();
@@ -171,7 +171,7 @@ fn only_the_winner_sets_cookies_and_every_report_shows_it() {
 }
 
 #[test]
-fn only_the_winner_fills_the_cache() {
+fn only_winning_hedged_response_is_cached() {
     let hedged = Hedged::start(json!({ "filters": [{ "cache": {} }] }));
     let (client, first, copy) = hedged.race();
     for attempt in [&copy, &first] {
@@ -184,7 +184,7 @@ fn only_the_winner_fills_the_cache() {
 
 #[test]
 #[ignore = "slow"]
-fn bodies_unsafe_methods_upgrades_and_bound_requests_are_sent_once() {
+fn unsafe_or_sticky_requests_are_not_hedged() {
     let sticky = json!({ "sticky": { "cookie": "server" } });
     let settings = json!({ "balance": sticky, "buffering": { "request": "1KiB" } });
     for (line, rest) in [
@@ -210,7 +210,7 @@ fn bodies_unsafe_methods_upgrades_and_bound_requests_are_sent_once() {
 }
 
 #[test]
-fn an_error_does_not_win_and_the_copy_uses_up_the_retry() {
+fn hedge_prefers_success_and_consumes_retry() {
     // Whether the copy responds earlier, both statuses in that order, and the result.
     for (is_copy_earlier, statuses, status, result) in [
         (true, [404, 200], 200, "lost"),
@@ -230,7 +230,7 @@ fn an_error_does_not_win_and_the_copy_uses_up_the_retry() {
 }
 
 #[test]
-fn a_refusal_does_not_wait_for_the_copy_and_the_loser_leaves_the_limit_to_clients() {
+fn hedging_returns_client_error_immediately_and_respects_concurrency_limit() {
     let hedged = Hedged::start(json!({ "limits": { "maxInFlight": 2 } }));
     let (client, first, _loser) = hedged.race();
     first.respond(404, "");
@@ -246,7 +246,7 @@ fn a_refusal_does_not_wait_for_the_copy_and_the_loser_leaves_the_limit_to_client
 }
 
 #[test]
-fn a_client_that_leaves_ends_both_attempts() {
+fn client_disconnect_cancels_both_hedged_attempts() {
     let hedged = Hedged::start(json!({}));
     let (client, first, copy) = hedged.race();
     drop(client);
@@ -256,13 +256,13 @@ fn a_client_that_leaves_ends_both_attempts() {
 }
 
 #[test]
-fn a_rule_turns_off_the_hedging_of_its_site() {
+fn rule_can_disable_inherited_hedging() {
     let hedged = Hedged::start(json!({ "retry": { "hedge": false } }));
     assert!(!hedged.explain("GET").contains("copy"));
 }
 
 #[test]
-fn explain_says_that_copies_need_a_second_target_in_the_target_group() {
+fn explain_reports_that_hedging_needs_second_target() {
     let targets = [1, 2].map(|it| json!({ "url": format!("http://127.0.0.1:{it}"), "weight": it }));
     let rule = json!({ "id": "app", "data": { "targets": targets, "retry": { "hedge": true } } });
     let node = RulesNode::serving_with("n1", &rule.to_string(), &[], DEADLINE);

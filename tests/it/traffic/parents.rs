@@ -117,7 +117,7 @@ fn fleet() -> (Cluster, Target, [Node; 4]) {
 
 #[test]
 #[ignore = "slow"]
-fn misses_at_all_nodes_are_one_request_at_the_target_also_after_a_purge() {
+fn parent_cache_collapses_misses_into_one_origin_request() {
     let (cluster, target, nodes) = fleet();
     for round in ["1", "2"] {
         let closed = target.gate.write().unwrap();
@@ -145,7 +145,7 @@ fn misses_at_all_nodes_are_one_request_at_the_target_also_after_a_purge() {
 
 #[test]
 #[ignore = "slow"]
-fn requests_survive_a_frozen_parent_and_dead_ones_without_an_orchestrator() {
+fn requests_survive_frozen_or_dead_parent_caches() {
     let (mut cluster, target, [fra1, fra2, mut fra3, mut sin1]) = fleet();
     cluster.stop_orchestrator();
     sin1.process.kill();
@@ -173,7 +173,7 @@ fn requests_survive_a_frozen_parent_and_dead_ones_without_an_orchestrator() {
 }
 
 #[test]
-fn what_a_revoked_parent_has_delivered_is_dropped() {
+fn responses_from_revoked_parent_cache_are_evicted() {
     let (cluster, target, [_fra1, _fra2, _fra3, sin1]) = fleet();
     let (of_revoked, of_other) = (sin1.path_over("fra1", "/a"), sin1.path_over("fra2", "/b"));
     assert_eq!(sin1.get(&of_revoked).body, "1");

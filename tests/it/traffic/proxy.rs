@@ -115,7 +115,7 @@ fn status(answer: &str) -> u16 {
 }
 
 #[test]
-fn hop_by_hop_fields_stay_on_their_hop_and_the_way_is_named() {
+fn proxy_strips_hop_by_hop_headers_and_adds_via() {
     let origin = Origin::start(hello);
     let proxy = Proxy::to(origin.address, "");
     let answer = proxy.get(
@@ -140,7 +140,7 @@ fn hop_by_hop_fields_stay_on_their_hop_and_the_way_is_named() {
 }
 
 #[test]
-fn a_connection_to_a_target_is_used_again() {
+fn upstream_connection_is_reused() {
     let origin = Origin::start(hello);
     let proxy = Proxy::to(origin.address, "");
     for _ in 0..5 {
@@ -151,7 +151,7 @@ fn a_connection_to_a_target_is_used_again() {
 }
 
 #[test]
-fn what_two_parsers_could_read_differently_is_refused() {
+fn ambiguous_or_unsafe_requests_are_rejected() {
     let origin = Origin::start(hello);
     let proxy = Proxy::to(origin.address, "");
     let passes = "cdn-loop: tradewind-edge\r\n".repeat(5);
@@ -202,7 +202,7 @@ fn what_two_parsers_could_read_differently_is_refused() {
 }
 
 #[test]
-fn absolute_form_decides_over_host() {
+fn absolute_uri_overrides_host_header() {
     let origin = Origin::start(hello);
     let proxy = Proxy::start(&format!(
         "id: one\ndata:\n  match: {{ hosts: [\"right.example\"] }}\n  \
@@ -224,7 +224,7 @@ fn absolute_form_decides_over_host() {
 }
 
 #[test]
-fn failures_name_their_cause() {
+fn upstream_failures_map_to_gateway_errors() {
     let nobody = free_ports(1)[0];
     let proxy = Proxy::to(nobody, "");
     let answer = proxy.get("/", "");
@@ -259,7 +259,7 @@ fn failures_name_their_cause() {
 }
 
 #[test]
-fn a_stale_connection_costs_a_get_nothing_and_a_post_is_never_sent_twice() {
+fn stale_connection_retries_get_but_not_post() {
     fn once(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
         false
@@ -290,7 +290,7 @@ fn a_stale_connection_costs_a_get_nothing_and_a_post_is_never_sent_twice() {
 }
 
 #[test]
-fn filters_rewrite_redirect_and_answer() {
+fn rules_can_rewrite_redirect_and_respond() {
     let origin = Origin::start(hello);
     let proxy = Proxy::start(&format!(
         "- id: api\n  data:\n    match: {{ any: [{{ path: {{ prefix: /api }} }}] }}\n    \
@@ -323,7 +323,7 @@ fn filters_rewrite_redirect_and_answer() {
 }
 
 #[test]
-fn bodies_stream_both_ways_while_they_come() {
+fn request_and_response_bodies_stream_concurrently() {
     /// Answers the head first, then echoes the chunk that it waits for.
     fn echo(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n");
@@ -356,7 +356,7 @@ fn bodies_stream_both_ways_while_they_come() {
 }
 
 #[test]
-fn clients_targets_and_peers_may_have_addresses_of_ipv6() {
+fn node_works_over_ipv6() {
     let free = || TcpListener::bind("[::1]:0");
     let Ok(listener) = free() else {
         crate::harness::skip("this machine has no ::1");

@@ -78,7 +78,7 @@ fn check_says(cluster: &Cluster, text: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn a_drain_holds_until_an_operator_ends_it() {
+fn region_stays_drained_until_operator_undrains_it() {
     let cluster = Cluster::start();
     let (fra, mut sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
     refused(&cluster, &["drain", "--region", "sinn", "--force"], "did you mean sin?");
@@ -114,7 +114,7 @@ fn a_drain_holds_until_an_operator_ends_it() {
 
 #[test]
 #[ignore = "slow"]
-fn only_an_operator_drains_also_without_an_orchestrator() {
+fn region_drain_requires_operator_even_without_orchestrator() {
     let mut cluster = Cluster::start();
     let (fra, sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
     cluster.ok(&["apply", "-f", &ready_file(&cluster, &[]), "--wait=all"]);
@@ -153,7 +153,7 @@ fn only_an_operator_drains_also_without_an_orchestrator() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
+fn node_is_unready_when_only_relay_is_down() {
     let cluster = Cluster::start();
     let (fra, mut sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
     cluster.ok(&["apply", "-f", &ready_file(&cluster, &["shop"]), "--wait=all"]);
@@ -180,7 +180,7 @@ fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_the_site_that_refuses_health_checks() {
+fn check_reports_site_that_blocks_health_checks() {
     let cluster = Cluster::start();
     let fra = Node::join(&cluster, "fra1");
     let filter = json!({ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } });
@@ -197,7 +197,7 @@ fn check_names_the_site_that_refuses_health_checks() {
 }
 
 #[test]
-fn ready_rules_and_drains_have_no_stages() {
+fn readiness_rules_and_drains_skip_staged_rollout() {
     let cluster = Cluster::start();
     let sin = Node::join(&cluster, "sin1");
     let roll_out = |file: &str| cluster.ok(&["apply", "-f", file, "--rollout"]);
@@ -215,7 +215,7 @@ fn ready_rules_and_drains_have_no_stages() {
 
 #[test]
 #[ignore = "slow"]
-fn in_an_outage_a_drain_needs_a_node_whose_token_allows_it() {
+fn drain_during_outage_requires_node_with_write_permission() {
     let mut cluster = Cluster::start();
     let fra = Node::join_with(&cluster, "fra1", &["--write", "shop"]);
     let sin = Node::join_with(&cluster, "sin1", &["--write", "tradewind.drain."]);

@@ -11,7 +11,7 @@ const MAX_GROWTH_KIB: u64 = 128 << 10;
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
+fn rule_with_thousand_regexes_uses_little_memory() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("rules.yaml");
     std::fs::write(&file, "id: one\ndata: { respond: { body: one } }\n").unwrap();

@@ -137,7 +137,7 @@ fn used_and_other<'a>(fra: &Node, relays: &'a [Node; 2]) -> [(&'static str, &'a 
 
 #[test]
 #[ignore = "slow"]
-fn a_frozen_relay_is_noticed_without_requests_and_used_again_after_a_probe() {
+fn probes_detect_frozen_relay_and_its_recovery() {
     let (_cluster, relays, fra) = fleet();
     let [(used_name, used), (other_name, _)] = used_and_other(&fra, &relays);
     used.process().signal("STOP");
@@ -150,7 +150,7 @@ fn a_frozen_relay_is_noticed_without_requests_and_used_again_after_a_probe() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drained_relay_is_used_only_if_no_other_one_works() {
+fn drained_relay_is_used_only_as_last_resort() {
     let (mut cluster, relays, fra) = fleet();
     let [(used_name, used), (other_name, other)] = used_and_other(&fra, &relays);
     cluster.ok(&["drain", used_name]);
@@ -167,7 +167,7 @@ fn a_drained_relay_is_used_only_if_no_other_one_works() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_with_nothing_but_its_certificate_learns_relays_from_neighbours() {
+fn wiped_node_discovers_relays_from_neighbours() {
     let (mut cluster, relays, mut fra) = fleet();
     cluster.stop_orchestrator();
     fra.kill();
@@ -183,7 +183,7 @@ fn a_node_with_nothing_but_its_certificate_learns_relays_from_neighbours() {
 }
 
 #[test]
-fn forget_reaches_a_node_that_was_away_while_the_orchestrator_restarted() {
+fn node_drops_relay_forgotten_while_it_was_offline() {
     let (mut cluster, mut relays, mut fra) = fleet();
     fra.stores(&["sin1", "sin2"]);
     fra.kill();
@@ -201,7 +201,7 @@ fn forget_reaches_a_node_that_was_away_while_the_orchestrator_restarted() {
 
 #[test]
 #[ignore = "slow"]
-fn a_revoked_relay_is_removed_until_it_joins_again() {
+fn revoked_relay_is_removed_until_it_rejoins() {
     let (cluster, mut relays, fra) = fleet();
     fra.stores(&["sin1", "sin2"]);
     cluster.ok(&["revoke", "sin2"]);

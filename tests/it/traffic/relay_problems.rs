@@ -115,7 +115,7 @@ fn until_no_relay_problem(cluster: &Cluster) {
 
 #[test]
 #[ignore = "slow"]
-fn a_region_without_a_relay_is_named_until_it_has_one() {
+fn check_reports_region_without_relay_until_added() {
     let cluster = Cluster::start();
     let (_target, address) = target();
     let (fra, sin) = (Node::new(&cluster, "fra1"), Node::new(&cluster, "sin1"));
@@ -144,7 +144,7 @@ fn a_region_without_a_relay_is_named_until_it_has_one() {
 
 #[test]
 #[ignore = "slow"]
-fn a_misspelt_region_is_named_and_a_rule_for_its_own_region_needs_no_relay() {
+fn check_suggests_correction_for_misspelt_relay_region() {
     let cluster = Cluster::start();
     let (_target, address) = target();
     let (fra, sin) = (Node::new(&cluster, "fra1"), Node::new(&cluster, "sin1"));
@@ -159,7 +159,7 @@ fn a_misspelt_region_is_named_and_a_rule_for_its_own_region_needs_no_relay() {
 
 #[test]
 #[ignore = "slow"]
-fn a_dead_relay_and_a_dead_target_behind_a_relay_are_told_apart() {
+fn check_distinguishes_dead_relay_from_dead_target() {
     let cluster = Cluster::start();
     let (target, address) = target();
     let (fra, sin) = (Node::new(&cluster, "fra1"), Node::new(&cluster, "sin1").with_relay());
@@ -189,8 +189,8 @@ fn a_dead_relay_and_a_dead_target_behind_a_relay_are_told_apart() {
 
 #[test]
 #[ignore = "slow"]
-fn a_blocked_relay_port_is_named_until_it_is_open() {
-    if !is_in_own_network("traffic::relay_problems::a_blocked_relay_port_is_named_until_it_is_open")
+fn check_reports_blocked_relay_port_until_opened() {
+    if !is_in_own_network("traffic::relay_problems::check_reports_blocked_relay_port_until_opened")
     {
         return;
     }
@@ -246,7 +246,7 @@ fn ip(arguments: &str) {
 }
 
 #[test]
-fn a_node_without_a_certificate_is_told_to_join() {
+fn relaying_without_certificate_suggests_joining_fleet() {
     let fleet = Fleet::start(1);
     let file = fleet.rules_file("shop.yaml", &shop(fleet.targets[0].0, "sin", ""));
     let names_certificate = |arguments: &[&str]| {

@@ -48,7 +48,7 @@ fn join(cluster: &Cluster, name: &str, region: &str) -> (Process, SocketAddr) {
 }
 
 #[test]
-fn a_node_learns_of_relays_and_uses_them_until_it_is_revoked() {
+fn node_uses_discovered_relay_until_revoked() {
     let cluster = Cluster::start();
     let (target, served) = target();
     let (_sin, near) = join(&cluster, "sin1", "sin");

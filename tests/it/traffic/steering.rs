@@ -106,7 +106,7 @@ fn explain(peer: SocketAddr, more: &[&str]) -> String {
 }
 
 #[test]
-fn retries_appear_in_the_fleet_document() {
+fn fleet_api_reports_retries() {
     let mut primary = Target::new();
     let standby = Target::new();
     let targets = [primary.with(json!({})), standby.with(json!({ "priority": 1 }))];
@@ -130,7 +130,7 @@ fn retries_appear_in_the_fleet_document() {
 }
 
 #[test]
-fn no_get_fails_when_all_primaries_are_killed_and_the_standby_is_left_when_they_are_back() {
+fn failover_to_standby_and_back_drops_no_requests() {
     let (mut primaries, standby) = ([Target::new(), Target::new()], Target::new());
     let targets = [
         primaries[0].with(json!({})),
@@ -182,7 +182,7 @@ fn no_get_fails_when_all_primaries_are_killed_and_the_standby_is_left_when_they_
 }
 
 #[test]
-fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
+fn excluded_region_never_receives_connections() {
     let (mut allowed, iad) = ([Target::new(), Target::new()], Target::new());
     let targets = [
         iad.with(json!({ "region": "iad", "latencyHint": "1ms" })),
@@ -232,7 +232,7 @@ fn a_region_that_is_left_out_sees_no_connection_whatever_fails() {
 }
 
 #[test]
-fn a_node_is_ready_only_with_a_target_that_it_may_use() {
+fn readiness_requires_target_in_allowed_region() {
     let target = Target::new();
     let settings = json!({
         "balance": { "regions": [{ "use": [["own"]] }] },
@@ -324,19 +324,19 @@ fn visitors_keep_their_targets(count: usize, requests: usize) {
 
 #[test]
 #[ignore = "slow"]
-fn visitors_at_random_nodes_move_only_when_their_target_is_killed() {
+fn sticky_sessions_move_only_when_target_dies() {
     visitors_keep_their_targets(30, 2);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_a_thousand_visitors_with_twenty_requests_each_keep_their_targets() {
+fn nightly_thousand_sticky_sessions_keep_their_targets() {
     visitors_keep_their_targets(1_000, 4);
 }
 
 #[test]
 #[ignore = "slow"]
-fn check_and_the_dashboard_show_a_standby_in_use() {
+fn check_and_dashboard_show_standby_in_use() {
     let fleet = Fleet::start(1);
     let standby = Target::new();
     let dead = json!({ "url": format!("http://{}", free_ports(1)[0]) });

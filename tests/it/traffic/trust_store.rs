@@ -10,7 +10,7 @@ use crate::harness::{RulesNode, eventually, free_ports, http};
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_ca_of_the_machine_is_trusted_unless_others_are_named_and_a_missing_store_is_no_error() {
+fn system_trust_store_is_used_unless_ca_is_configured() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let [company, _] = ["company", "other"].map(|name| {

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_and_heads_are_read_back() {
+    fn http2_frames_and_headers_round_trip() {
         let bytes = [
             frame(HEADERS, END_HEADERS, 1, &[0x20, 0x88]),
             frame(DATA, END_STREAM, 1, b"ok"),

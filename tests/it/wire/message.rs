@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_whole_is_read_whole() {
+    fn strict_parser_reads_complete_messages() {
         let bytes = b"POST /x HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhiGET";
         let message = request(bytes).unwrap().unwrap();
         assert_eq!((message.method(), message.target(), message.length), ("POST", "/x", 50));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_whole_is_waited_for() {
+    fn strict_parser_waits_for_incomplete_messages() {
         for bytes in [
             "GET / HTTP/1.1\r\nhost: a\r\n",
             "POST / HTTP/1.1\r\nhost: a\r\n\
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_something_to_be_guessed_is_an_error() {
+    fn strict_parser_rejects_ambiguous_messages() {
         for fields in [
             "",
             "host: a\r\nhost: a",

@@ -27,13 +27,13 @@ use seen::{End, Seen, Side};
 
 #[test]
 #[ignore = "slow"]
-fn each_requirement_is_met_or_a_known_departure() {
+fn proxy_passes_http_conformance_suite() {
     judge(&chosen(cases::all()), proxies::tradewind);
 }
 
 #[test]
 #[ignore = "slow"]
-fn requirements_are_met_over_http3() {
+fn proxy_passes_conformance_suite_over_http3() {
     let cases = cases::http3::cases();
     println!("{} cases have a meaning over HTTP/3", cases.len());
     judge(&chosen(cases), proxies::tradewind_over_http3);
@@ -60,7 +60,7 @@ fn judge(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
 
 #[test]
 #[ignore = "nightly: checks the cases against nginx, which fails some only by a timeout"]
-fn nightly_nginx_passes_most_cases() {
+fn nightly_nginx_passes_most_conformance_cases() {
     let Some(path) = proxies::nginx_path() else {
         crate::harness::skip_without("nginx", "nginx-light");
         return;
@@ -126,7 +126,7 @@ fn compare(version: &str, failures: &[String]) {
 }
 
 #[test]
-fn cases_have_names_of_their_own() {
+fn conformance_cases_are_unique_and_well_formed() {
     let cases = cases::all();
     let names: BTreeSet<&str> = cases.iter().map(|case| case.name).collect();
     assert_eq!(names.len(), cases.len());
@@ -147,7 +147,7 @@ fn cases_have_names_of_their_own() {
 }
 
 #[test]
-fn each_case_fails_without_traffic() {
+fn every_conformance_case_fails_without_traffic() {
     let nothing = Seen::default();
     let content: Vec<&str> = cases::all()
         .iter()
@@ -159,7 +159,7 @@ fn each_case_fails_without_traffic() {
 
 #[test]
 #[ignore = "slow"]
-fn forwarding_all_bytes_fails_most_cases() {
+fn naive_byte_forwarding_fails_most_conformance_cases() {
     let cases = cases::all();
     let wrong = |case: &&Case| {
         let seen = relayed(case);

@@ -18,7 +18,7 @@ use crate::operation::incident::OnCall;
 
 #[test]
 #[ignore = "slow"]
-fn no_valid_password_or_token_is_refused_during_ten_hand_overs() {
+fn valid_credentials_are_accepted_during_hot_restarts() {
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     server.publish(&issuer.key_set());
     let node = Restarted::new(&server.url);
@@ -59,7 +59,7 @@ fn no_valid_password_or_token_is_refused_during_ten_hand_overs() {
 }
 
 #[test]
-fn a_silent_issuer_affects_only_its_own_rule() {
+fn unresponsive_jwt_issuer_does_not_affect_other_rules() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Restarted::new(&format!("http://{}/keys", silent.local_addr().unwrap()));
     let _running = node.start();
@@ -69,7 +69,7 @@ fn a_silent_issuer_affects_only_its_own_rule() {
 }
 
 #[test]
-fn a_token_of_a_new_key_passes_at_once() {
+fn jwt_signed_with_rotated_key_is_accepted_immediately() {
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     server.publish(&Issuer::with_key("other.pem").key_set().replace("first", "former"));
     let node = Restarted::new(&server.url);
@@ -83,7 +83,7 @@ fn a_token_of_a_new_key_passes_at_once() {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
+fn check_reports_missing_password_file_until_restored() {
     let fleet = Fleet::start(2);
     let write_users = |node: usize, path: &str| {
         let file = fleet.nodes[node].data.join(path);
@@ -109,7 +109,7 @@ fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_an_issuer_that_is_down_until_it_is_back() {
+fn check_reports_jwt_issuer_outage_until_recovery() {
     let fleet = Fleet::start(1);
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     apply(&fleet, &forwarding(&fleet, "api", &super::jwt_filter("keysUrl", &server.url)));
@@ -127,7 +127,7 @@ fn check_names_an_issuer_that_is_down_until_it_is_back() {
 
 #[test]
 #[ignore = "slow"]
-fn check_names_an_auth_service_that_is_missing_or_down_until_it_works() {
+fn check_reports_missing_or_unreachable_auth_service() {
     let (fleet, service) = (Fleet::start(1), free_ports(1)[0].to_string());
     let filter = json!({ "forwardAuth": { "rule": "sso", "path": "/" } });
     apply(&fleet, &forwarding(&fleet, "wiki", &filter));

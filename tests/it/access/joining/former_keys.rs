@@ -44,7 +44,7 @@ fn after_a_rotation() -> (Cluster, Node) {
 }
 
 #[test]
-fn keys_are_retired_once_the_running_nodes_of_a_group_have_a_new_token() {
+fn retiring_keys_is_refused_until_group_token_is_replaced() {
     let (cluster, running) = after_a_rotation();
     let refused = cluster.run(&["keys", "retire"]);
     let said = String::from_utf8_lossy(&refused.stderr);
@@ -58,7 +58,7 @@ fn keys_are_retired_once_the_running_nodes_of_a_group_have_a_new_token() {
 
 #[test]
 #[ignore = "slow"]
-fn check_fails_while_a_group_uses_the_token_of_a_retired_key() {
+fn check_fails_when_group_token_uses_retired_key() {
     let (cluster, running) = after_a_rotation();
     wait_for_check(&cluster, 0, false);
     cluster.ok(&["keys", "retire", "--yes"]);

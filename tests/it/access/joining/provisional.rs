@@ -41,7 +41,7 @@ fn get(at: SocketAddr, token: &str, path: &str) -> (u16, String) {
 
 #[test]
 #[ignore = "slow"]
-fn a_new_node_serves_https_in_an_outage_and_becomes_a_member_without_a_failed_request() {
+fn provisional_node_serves_https_and_joins_without_downtime() {
     let authority = Authority::start();
     let (url, root) = (authority.directory(), authority.root.display().to_string());
     let mut cluster =
@@ -115,7 +115,7 @@ fn says_that_it_is_provisional(node: &Node) {
 
 #[test]
 #[ignore = "slow"]
-fn explain_says_that_a_node_bypasses_its_cache_only_while_it_is_provisional() {
+fn explain_reports_cache_bypass_on_provisional_node() {
     let mut cluster = Cluster::start();
     let cached = serde_json::json!({ "id": "cached", "data": {
         "match": { "any": [{ "path": { "exact": "/cached" } }] },
@@ -140,7 +140,7 @@ fn explain_says_that_a_node_bypasses_its_cache_only_while_it_is_provisional() {
 
 #[test]
 #[ignore = "slow"]
-fn a_provisional_node_follows_one_seed_after_another_and_survives_restarts() {
+fn provisional_node_survives_seed_failure_and_restarts() {
     let mut cluster = Cluster::start();
     let mut seeds = vec![seed(&cluster, "one"), seed(&cluster, "two")];
     let token = group_token(&cluster, &[]);
@@ -183,7 +183,7 @@ fn a_provisional_node_follows_one_seed_after_another_and_survives_restarts() {
 
 #[test]
 #[ignore = "slow"]
-fn a_token_goes_to_no_seed_without_a_certificate_of_the_cluster() {
+fn join_token_is_not_sent_to_untrusted_seed() {
     let [mut cluster, other] = [(); 2].map(|()| Cluster::start());
     let (member, foreign) = (seed(&cluster, "member"), seed(&other, "foreign"));
     let token = group_token(&cluster, &[]);
@@ -215,7 +215,7 @@ fn a_token_goes_to_no_seed_without_a_certificate_of_the_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn the_token_of_a_group_opens_the_endpoints_of_a_seed_and_nothing_else() {
+fn group_token_grants_access_only_to_seed_endpoints() {
     let cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
     let token = group_token(&cluster, &["--from", "127.0.0.0/8"]);
@@ -254,7 +254,7 @@ fn the_token_of_a_group_opens_the_endpoints_of_a_seed_and_nothing_else() {
 
 #[test]
 #[ignore = "slow"]
-fn after_the_revocation_of_its_group_a_token_opens_nothing_at_seeds() {
+fn seed_rejects_token_of_revoked_group() {
     let mut cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
     let token = group_token(&cluster, &[]);
@@ -302,7 +302,7 @@ fn after_the_revocation_of_its_group_a_token_opens_nothing_at_seeds() {
 
 #[test]
 #[ignore = "slow"]
-fn a_token_from_before_the_rotation_of_the_cluster_key_works_at_a_seed() {
+fn seed_accepts_token_issued_before_key_rotation() {
     let mut cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
     let token = group_token(&cluster, &[]);
@@ -319,7 +319,7 @@ fn a_token_from_before_the_rotation_of_the_cluster_key_works_at_a_seed() {
 }
 
 #[test]
-fn a_waiting_node_logs_why_its_seed_does_not_admit_it() {
+fn joining_node_logs_unreachable_seed() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     cluster.stop_orchestrator();

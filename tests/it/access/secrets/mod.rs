@@ -88,7 +88,7 @@ fn contains(text: &str, wanted: &str) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn no_command_endpoint_or_log_shows_a_secret_to_the_wrong_role() {
+fn secrets_never_leak_to_unauthorised_roles() {
     let fleet = Planted::start();
     let token = |name, arguments: &str| {
         let arguments: Vec<&str> =

@@ -14,7 +14,7 @@ const REGISTERED: [&str; 3] = ["sync.heartbeat", "sync.owner", "web"];
 
 #[test]
 #[ignore = "slow"]
-fn a_dead_sync_is_named_until_it_runs_again_or_is_dismissed() {
+fn check_reports_dead_sync_until_restarted_or_dismissed() {
     let mut orchestrator = Orchestrator::start();
     let (daemon, on_call) = (MockDocker::start(&["web"]), on_call(orchestrator.0.url()));
     let sync = orchestrator.sync(&daemon, "a-", &SHORT_TIMEOUT);
@@ -45,7 +45,7 @@ fn a_dead_sync_is_named_until_it_runs_again_or_is_dismissed() {
 }
 
 #[test]
-fn a_sync_that_cannot_read_its_source_is_named_with_the_cause() {
+fn check_reports_why_sync_cannot_read_source() {
     let orchestrator = Orchestrator::start();
     let (daemon, on_call) = (MockDocker::start(&["web"]), on_call(orchestrator.0.url()));
     let file = orchestrator.0.rules_file("dynamic.yaml", "");
@@ -68,7 +68,7 @@ fn a_sync_that_cannot_read_its_source_is_named_with_the_cause() {
 
 #[test]
 #[ignore = "slow"]
-fn a_short_run_and_a_rolling_update_raise_no_problem() {
+fn short_sync_run_or_rolling_update_raises_no_alert() {
     let orchestrator = Orchestrator::start();
     let (daemon, on_call) = (MockDocker::start(&["web"]), on_call(orchestrator.0.url()));
     let once = orchestrator.sync(&daemon, "a-", &[]);
@@ -99,7 +99,7 @@ fn a_short_run_and_a_rolling_update_raise_no_problem() {
 
 #[test]
 #[ignore = "slow"]
-fn a_token_reports_only_for_its_own_prefix() {
+fn sync_heartbeat_is_rejected_for_unauthorised_prefix() {
     let (cluster, daemon) = (Cluster::start(), MockDocker::start(&["web"]));
     let on_call = OnCall(|arguments: &[&str]| cluster.run(arguments));
     let sync_as = |name: &str, limits: &[&str]| {
@@ -126,7 +126,7 @@ fn a_token_reports_only_for_its_own_prefix() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn with_etcd_all_orchestrators_know_a_sync_and_it_survives_the_loss_of_one() {
+fn sync_survives_orchestrator_failover_with_etcd() {
     let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let [clients, peers] = [ports[0], ports[1]].map(|port| format!("http://{port}"));
     let mut etcd = Command::new("etcd");

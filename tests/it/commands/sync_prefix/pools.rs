@@ -11,7 +11,7 @@ use crate::harness::{Fleet, eventually, http, run};
 const POOL: &str = "a-pool.web";
 
 #[test]
-fn two_daemons_add_to_one_pool_and_moving_containers_change_no_route() {
+fn moving_container_updates_pool_but_not_route() {
     let orchestrator = Orchestrator::start();
     let (first, second) = (MockDocker::start(&["web"]), MockDocker::start(&["web"]));
     let _first = orchestrator.sync(&first, "a-", &["--pools", "prod", "--region", "fra"]);
@@ -29,7 +29,7 @@ fn two_daemons_add_to_one_pool_and_moving_containers_change_no_route() {
 
 #[test]
 #[ignore = "slow"]
-fn pools_and_no_routes_are_written_at_a_node_until_the_orchestrator_returns() {
+fn sync_writes_pools_to_node_during_orchestrator_outage() {
     let mut orchestrator = Orchestrator(Fleet::start(1));
     let peer = orchestrator.0.nodes[0].peer;
     let [first, second] = [0, 1].map(|index| orchestrator.0.targets[index].0.port());
@@ -70,7 +70,7 @@ fn pools_and_no_routes_are_written_at_a_node_until_the_orchestrator_returns() {
 }
 
 #[test]
-fn flags_that_cannot_work_are_refused() {
+fn sync_rejects_invalid_flags() {
     for (flags, cause) in [
         (&["--pools", "Prod"][..], "such as prod"),
         (&["--via", "region"], "--region"),

@@ -15,7 +15,7 @@ fn private(name: &str) -> Value {
 }
 
 #[test]
-fn a_route_that_moves_to_an_unknown_port_is_no_longer_public() {
+fn sync_removes_route_moved_to_unknown_port() {
     let orchestrator = Orchestrator(Fleet::start(1));
     let daemon = MockDocker::start(&["admin"]);
     let sync =
@@ -28,7 +28,7 @@ fn a_route_that_moves_to_an_unknown_port_is_no_longer_public() {
 }
 
 #[test]
-fn a_port_that_is_taken_stops_no_other_route() {
+fn sync_skips_route_with_conflicting_port() {
     let orchestrator = Orchestrator::start();
     let rule = "id: db\ndata: { match: { ports: [internal] }, filters: [{ tcp: {} }], targets: ['tcp://127.0.0.1:1'] }";
     let file = orchestrator.0.rules_file("db.yaml", rule);
@@ -41,7 +41,7 @@ fn a_port_that_is_taken_stops_no_other_route() {
 }
 
 #[test]
-fn a_port_that_the_token_lacks_stops_no_other_route() {
+fn sync_skips_route_with_unauthorised_port() {
     let cluster = Cluster::start();
     let token = cluster.ok(&["token", "sync", "--role", "writer", "--prefix", "a-", "--host", "*"]);
     let token = cluster.file("token", &token);

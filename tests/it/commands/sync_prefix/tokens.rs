@@ -7,7 +7,7 @@ use crate::access::identity::Cluster;
 use crate::harness::{Process, eventually};
 
 #[test]
-fn a_foreign_host_or_pool_stops_no_other_route() {
+fn sync_continues_despite_unauthorised_host_or_pool() {
     let cluster = Cluster::start();
     let limits = "token sync --role writer --prefix a- --host *.example --host *.invalid \
                   --pool prod/web --pool prod/two --pool prod/new --pool prod/foreign";
@@ -40,7 +40,7 @@ fn a_foreign_host_or_pool_stops_no_other_route() {
 }
 
 #[test]
-fn the_log_names_the_host_that_a_token_needs_for_the_records_of_sync() {
+fn sync_logs_host_permission_missing_from_token() {
     let cluster = Cluster::start();
     let token = cluster
         .file("token", &cluster.ok(&["token", "sync", "--role", "writer", "--host", "*.example"]));
@@ -59,7 +59,7 @@ fn the_log_names_the_host_that_a_token_needs_for_the_records_of_sync() {
 
 #[test]
 #[ignore = "slow"]
-fn sync_waits_for_its_orchestrator_and_reads_a_new_token_of_the_same_cluster() {
+fn sync_waits_for_orchestrator_and_reloads_token() {
     let mut cluster = Cluster::start();
     let token = cluster.file("token", &cluster.ok(&["token", "first", "--role", "writer"]));
     cluster.stop_orchestrator();

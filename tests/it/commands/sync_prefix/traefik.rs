@@ -10,7 +10,7 @@ const HIDING_FILE: &str = "providers: { docker: { exposedByDefault: false } }";
 const OFFICE: &str = "192.0.2.0/24";
 
 #[test]
-fn nothing_opens_when_the_container_of_traefik_stops_or_is_removed() {
+fn removing_traefik_container_does_not_expose_services() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&[]);
     let mut web = container("web");
@@ -44,7 +44,7 @@ fn nothing_opens_when_the_container_of_traefik_stops_or_is_removed() {
 }
 
 #[test]
-fn sync_does_not_start_without_a_file_that_traefik_reads() {
+fn sync_refuses_to_start_without_mounted_traefik_config() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&[]);
     let mut proxy = traefik("running");
@@ -56,7 +56,7 @@ fn sync_does_not_start_without_a_file_that_traefik_reads() {
 }
 
 #[test]
-fn the_files_of_traefik_are_reloaded_unless_they_are_broken() {
+fn sync_reloads_traefik_files_unless_invalid() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&[]);
     let mut web = container("web");
@@ -94,7 +94,7 @@ fn the_files_of_traefik_are_reloaded_unless_they_are_broken() {
 }
 
 #[test]
-fn a_container_in_the_network_of_another_one_has_its_address_in_the_providers_network() {
+fn sync_resolves_address_of_container_sharing_network() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&[]);
     let networks = json!({ "a": { "IPAddress": "127.0.0.2" }, "b": { "IPAddress": "127.0.0.3" } });
@@ -111,7 +111,7 @@ fn a_container_in_the_network_of_another_one_has_its_address_in_the_providers_ne
 }
 
 #[test]
-fn sync_starts_again_with_podman_but_not_with_that_of_another_user() {
+fn sync_identifies_podman_by_storage_directory() {
     let orchestrator = Orchestrator::start();
     let daemon = MockDocker::start(&[]);
     let start = |id: &str, directory: &str| {

@@ -8,7 +8,7 @@ use crate::harness::eventually;
 const NAME: &str = "shop.example.com";
 
 #[test]
-fn rules_order_nothing_for_an_uploaded_name_and_the_longest_valid_certificate_is_served() {
+fn uploaded_certificate_takes_precedence_over_acme() {
     let (authority, mut fleet) = with_authority(1);
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();

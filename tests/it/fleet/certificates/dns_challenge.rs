@@ -120,7 +120,7 @@ fn restart(fleet: &mut Fleet) {
 }
 
 #[test]
-fn the_example_for_dns_adds_and_removes_a_record() {
+fn example_dns_hook_adds_and_removes_txt_record() {
     let Some(bind) = Bind::start() else { return };
     let hook = |action: &str, value: &str| {
         let mut shell = Command::new("sh");
@@ -138,7 +138,7 @@ fn the_example_for_dns_adds_and_removes_a_record() {
 
 #[test]
 #[ignore = "slow"]
-fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterwards() {
+fn certificate_can_switch_from_dns_to_http_challenge() {
     let Some((bind, pebble, mut fleet)) = start() else { return };
     fleet.apply("hello");
     // With --dns, the orchestrator does not check where the name leads.
@@ -169,7 +169,7 @@ fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterw
 
 #[test]
 #[ignore = "slow"]
-fn the_host_of_a_rule_that_failed_by_http_gets_its_certificate_by_dns() {
+fn dns_challenge_succeeds_after_failed_http_challenge() {
     let Some((bind, pebble, mut fleet)) = start() else { return };
     let rule = serde_json::json!({
         "id": "shop",
