@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_each_time_and_may_appear_later() {
+    fn join_token_file_is_reread_on_each_use() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
         let source = JoinTokenSource::of(path.to_str().unwrap());
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_shows_a_damaged_token() {
+    fn error_messages_do_not_leak_invalid_token() {
         for given in ["tw1-secret", "\"tw1-secret\"", "w1-secret", &"secret".repeat(100)] {
             let why = JoinTokenSource::of(given).read().err().unwrap();
             assert!(!why.contains("secret"), "{why}");

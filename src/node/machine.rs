@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_initialized_id_identifies_a_machine() {
+    fn only_initialised_machine_id_is_used() {
         let [one, other] = ["0f", "1f"].map(|digits| digits.repeat(16));
         assert_eq!(derive_id(&format!("{one}\n")), derive_id(&one));
         assert_ne!(derive_id(&one).unwrap(), derive_id(&other).unwrap());

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_an_earlier_release_stays_valid_although_a_condition_never_matches() {
+    fn rules_file_with_unmatchable_condition_stays_valid() {
         let never =
             "{ id: a, data: { match: { any: [{ path: { regex: '^/img' } }] }, respond: {} } }";
         assert_eq!(parse(never, Path::new("")).unwrap().len(), 1);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_file_is_read_when_it_is_written_and_an_unchanged_one_rarely() {
+    fn rules_file_is_reread_on_change_and_every_minute() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules.yaml");
         write(&path, "one").unwrap();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_grows_is_not_read() {
+    fn rules_file_is_not_read_while_growing() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules.yaml");
         let mut changes = ChangeDetector::default();

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_no_sign_of_an_orchestrator() {
+    fn restart_does_not_refresh_orchestrator_last_seen_time() {
         let alive =
             |day| restarted(day).orchestrator_last_alive(Moment::START, WallTime(108 * DAY_MS));
         assert_eq!(alive(Some(100)), WallTime(100 * DAY_MS));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beacon_from_a_fast_clock_is_dated_by_its_arrival() {
+    fn beacon_from_future_is_dated_by_arrival_time() {
         let now = Moment::START + Duration::from_millis(8 * DAY_MS);
         let alive = restarted(Some(500)).orchestrator_last_alive(now, WallTime(108 * DAY_MS));
         assert_eq!(alive, WallTime(100 * DAY_MS));

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_rule_has_its_own_quota_in_each_window() {
+    fn purge_quota_applies_per_rule_and_window() {
         let (queue, _) = PurgeQueue::new();
         let [shop, bank] = ["shop", "bank"].map(|id| RuleId::parse(id).unwrap());
         for _ in 0..QUOTA.count {

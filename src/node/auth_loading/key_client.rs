@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lifetime_is_the_strictest_directive_less_the_age() {
+    fn key_set_lifetime_is_max_age_minus_age() {
         for (directives, age, expected) in [
             ("public, max-age=19845, must-revalidate, no-transform", "45", Some(19_800)),
             ("Max-Age=\"60\"", "", Some(60)),

@@ -80,7 +80,7 @@ fn fault<T>(source: &AuthSource<T>) -> Option<AuthFault> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_are_fetched_as_often_as_cache_control_says_within_bounds() {
+async fn key_refresh_follows_cache_control_within_bounds() {
     for (lifetime, interval) in [(None, 300), (Some(60), 60), (Some(0), 10), (Some(86_400), 3_600)]
     {
         let directory = tempfile::tempdir().unwrap();
@@ -95,7 +95,7 @@ async fn keys_are_fetched_as_often_as_cache_control_says_within_bounds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_outlast_a_failing_issuer_and_a_restart() {
+async fn keys_survive_issuer_outage_and_restart() {
     let directory = tempfile::tempdir().unwrap();
     let issuer = Issuer::new(keys("a"));
     let source = issuer.follow(directory.path());
@@ -115,7 +115,7 @@ async fn keys_outlast_a_failing_issuer_and_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_withdrawn_key_never_returns_from_the_disk() {
+async fn withdrawn_key_is_not_restored_from_disk() {
     for withdrawal in [keys("b"), Response::Body(r#"{"keys":[]}"#.to_owned(), None)] {
         let directory = tempfile::tempdir().unwrap();
         let issuer = Issuer::new(keys("a"));
@@ -128,7 +128,7 @@ async fn a_withdrawn_key_never_returns_from_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_issuer_that_was_down_at_the_start_is_asked_until_it_responds() {
+async fn retries_issuer_that_was_down_at_startup() {
     let directory = tempfile::tempdir().unwrap();
     let issuer = Issuer::new(Response::Error);
     let source = issuer.follow(directory.path());
@@ -143,7 +143,7 @@ async fn an_issuer_that_was_down_at_the_start_is_asked_until_it_responds() {
 }
 
 #[tokio::test]
-async fn only_the_copies_of_unused_urls_are_deleted() {
+async fn deletes_stored_keys_only_for_unused_urls() {
     let directory = tempfile::tempdir().unwrap();
     let stored = StoredKeys::in_directory(directory.path().join("keys"));
     let [used, unused] = [URL, "https://old.example/keys"].map(|url| stored.of_url(url));
@@ -154,7 +154,7 @@ async fn only_the_copies_of_unused_urls_are_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_that_is_rewritten_in_place_is_not_used_while_it_is_empty() {
+async fn ignores_briefly_empty_users_file_during_rewrite() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("staff");
     let line = |name: &str| format!("{name}:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.\n");
@@ -180,7 +180,7 @@ async fn a_file_that_is_rewritten_in_place_is_not_used_while_it_is_empty() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_file_is_read_again_on_request_and_must_be_a_file() {
+async fn unusable_key_file_is_reloaded_on_demand() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("keys.json");
     std::fs::create_dir(&path).unwrap();

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_grace_period_follows_only_a_long_gap_and_survives_a_restart_and_a_relapse() {
+    async fn outage_grace_period_survives_restart_and_repeated_outage() {
         let data = tempfile::tempdir().unwrap();
         let run = |days: &[u64]| {
             let mut outage = LastOutage::read(data.path());

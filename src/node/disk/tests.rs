@@ -22,7 +22,7 @@ use super::file::{Files, builder};
 use super::*;
 
 /// A state with `count` rules, by the orchestrator with key 1.
-fn rules_of(count: u32) -> StoredState {
+fn state_with_rules(count: u32) -> StoredState {
     let key = samples::key(1);
     let mut ledger = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
     for number in 0..count {
@@ -54,21 +54,23 @@ fn override_of(rule: &str) -> Override {
 }
 
 /// An open data directory and the reports of its thread.
-struct Fixture {
+struct TestDisk {
     disk: Disk,
     reports: mpsc::Receiver<(Ticket, bool)>,
     tickets: u64,
 }
 
-impl Fixture {
-    fn of(open: impl FnOnce(mpsc::Sender<(Ticket, bool)>) -> OpenedDisk) -> (Fixture, StoredState) {
+impl TestDisk {
+    fn of(
+        open: impl FnOnce(mpsc::Sender<(Ticket, bool)>) -> OpenedDisk,
+    ) -> (TestDisk, StoredState) {
         let (report, reports) = mpsc::channel();
         let opened = open(report);
-        (Fixture { disk: opened.disk, reports, tickets: 0 }, opened.state)
+        (TestDisk { disk: opened.disk, reports, tickets: 0 }, opened.state)
     }
 
-    fn at(directory: &Path) -> (Fixture, StoredState) {
-        Fixture::of(|report| {
+    fn at(directory: &Path) -> (TestDisk, StoredState) {
+        TestDisk::of(|report| {
             open(directory, move |ticket, done| report.send((ticket, done)).unwrap_or_default())
                 .unwrap()
         })
@@ -79,16 +81,16 @@ impl Fixture {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.disk.store(stored.clone(), extra, Some(ticket));
-        let (answered, done) = self.reports.recv_timeout(PATIENCE).unwrap();
+        let (answered, done) = self.reports.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(answered, ticket);
         done
     }
 
     /// Waits until a retry succeeds.
-    fn recovers(&self) {
+    fn wait_for_recovery(&self) {
         let begun = std::time::Instant::now();
         while self.disk.trouble().is_some() {
-            assert!(begun.elapsed() < PATIENCE, "no retry succeeded");
+            assert!(begun.elapsed() < TIMEOUT, "no retry succeeded");
             std::thread::yield_now();
         }
     }
@@ -99,10 +101,10 @@ impl Fixture {
 }
 
 /// A directory with `count` rules, closed properly.
-fn filled(count: u32) -> (tempfile::TempDir, StoredState) {
+fn directory_with_rules(count: u32) -> (tempfile::TempDir, StoredState) {
     let directory = tempfile::tempdir().unwrap();
-    let stored = rules_of(count);
-    let (mut fixture, empty) = Fixture::at(directory.path());
+    let stored = state_with_rules(count);
+    let (mut fixture, empty) = TestDisk::at(directory.path());
     assert_eq!(summary(&empty), summary(&StoredState::default()));
     assert!(fixture.store(&stored, Vec::new()));
     fixture.end();
@@ -117,13 +119,13 @@ fn names(directory: &Path) -> Vec<String> {
     names
 }
 
-fn refused(directory: &Path) -> String {
+fn open_error(directory: &Path) -> String {
     open(directory, |_, _| {}).err().expect("the directory is refused").to_string()
 }
 
 #[test]
-fn a_restart_finds_the_stored_state_and_the_same_key() {
-    let (directory, stored) = filled(20);
+fn state_and_node_key_survive_restart() {
+    let (directory, stored) = directory_with_rules(20);
     let first = open(directory.path(), |_, _| {}).unwrap();
     assert_eq!(summary(&first.state), summary(&stored));
     first.disk.end().blocking_recv().unwrap();
@@ -132,9 +134,9 @@ fn a_restart_finds_the_stored_state_and_the_same_key() {
 }
 
 #[test]
-fn a_write_after_the_directory_was_deleted_is_kept() {
-    let (directory, stored) = filled(5);
-    let (mut fixture, _) = Fixture::at(directory.path());
+fn write_recreates_deleted_data_directory() {
+    let (directory, stored) = directory_with_rules(5);
+    let (mut fixture, _) = TestDisk::at(directory.path());
     let key = fs::read(directory.path().join(KEY)).unwrap();
     let rejected = (RuleId::parse("rejected").unwrap(), Version::FIRST, Bytes::from_static(b"x"));
     fixture.disk.fallback(rejected.0.clone(), Some((rejected.1, rejected.2)));
@@ -150,32 +152,32 @@ fn a_write_after_the_directory_was_deleted_is_kept() {
 }
 
 #[test]
-fn an_acknowledged_write_survives_a_crash() {
+fn acknowledged_write_survives_crash() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut fixture, _) = Fixture::at(directory.path());
-    let stored = rules_of(3);
+    let (mut fixture, _) = TestDisk::at(directory.path());
+    let stored = state_with_rules(3);
     assert!(fixture.store(&stored, vec![override_of("mine")]));
     // A copy of the open file, as after a power failure.
     let crashed = tempfile::tempdir().unwrap();
     for name in names(directory.path()) {
         fs::copy(directory.path().join(&name), crashed.path().join(&name)).unwrap();
     }
-    let (_, found) = Fixture::at(crashed.path());
+    let (_, found) = TestDisk::at(crashed.path());
     assert_eq!(found.ledger.unwrap().head(), stored.ledger.unwrap().head());
     assert!(found.overrides.of(&RuleId::parse("mine").unwrap()).is_some());
     assert_eq!(found.authored.len(), 1);
 }
 
 #[test]
-fn a_crash_in_the_middle_of_a_write_loses_nothing_acknowledged() {
+fn crash_during_write_preserves_acknowledged_state() {
     let directory = tempfile::tempdir().unwrap();
     let state = DiskState::default();
-    let (mut fixture, _) = faulty_fixture(directory.path(), &state);
-    let before = rules_of(3);
+    let (mut fixture, _) = open_faulty_disk(directory.path(), &state);
+    let before = state_with_rules(3);
     assert!(fixture.store(&before, vec![override_of("mine")]));
     let durable = fs::read(directory.path().join(DATABASE)).unwrap();
     state.log.lock().unwrap().clear();
-    let after = rules_of(100);
+    let after = state_with_rules(100);
     assert!(fixture.store(&after, Vec::new()));
     let log = state.log.lock().unwrap().clone();
     let key = fs::read(directory.path().join(KEY)).unwrap();
@@ -190,7 +192,7 @@ fn a_crash_in_the_middle_of_a_write_loses_nothing_acknowledged() {
         }
         fs::write(crashed.path().join(KEY), &key).unwrap();
         fs::write(crashed.path().join(DATABASE), image).unwrap();
-        let (fixture, found) = Fixture::at(crashed.path());
+        let (fixture, found) = TestDisk::at(crashed.path());
         let head = |stored: &StoredState| stored.ledger.as_ref().map(|ledger| *ledger.head());
         assert_eq!(names(crashed.path()), [KEY, DATABASE], "after {steps} steps");
         if head(&found) == head(&before) {
@@ -207,8 +209,8 @@ fn a_crash_in_the_middle_of_a_write_loses_nothing_acknowledged() {
 
 #[test]
 #[ignore = "slow"]
-fn a_flipped_byte_is_harmless_or_detected() {
-    let (directory, stored) = filled(20);
+fn flipped_byte_is_harmless_or_detected() {
+    let (directory, stored) = directory_with_rules(20);
     let path = directory.path().join(DATABASE);
     let whole = fs::read(&path).unwrap();
     let mut detected = 0;
@@ -218,7 +220,7 @@ fn a_flipped_byte_is_harmless_or_detected() {
         let damaged = tempfile::tempdir().unwrap();
         fs::copy(directory.path().join(KEY), damaged.path().join(KEY)).unwrap();
         fs::write(damaged.path().join(DATABASE), &flipped).unwrap();
-        let (mut fixture, found) = Fixture::at(damaged.path());
+        let (mut fixture, found) = TestDisk::at(damaged.path());
         let renamed = names(damaged.path()).iter().any(|name| name.ends_with(".damaged-1"));
         if renamed {
             detected += 1;
@@ -234,15 +236,15 @@ fn a_flipped_byte_is_harmless_or_detected() {
 }
 
 #[test]
-fn a_truncated_file_is_renamed_and_the_node_starts_empty() {
-    let (directory, stored) = filled(20);
+fn node_starts_empty_after_renaming_truncated_database() {
+    let (directory, stored) = directory_with_rules(20);
     let path = directory.path().join(DATABASE);
     let whole = fs::read(&path).unwrap();
     for length in [1, 100, 5_000, whole.len() / 2] {
         let cut = tempfile::tempdir().unwrap();
         fs::copy(directory.path().join(KEY), cut.path().join(KEY)).unwrap();
         fs::write(cut.path().join(DATABASE), &whole[..length]).unwrap();
-        let (mut fixture, found) = Fixture::at(cut.path());
+        let (mut fixture, found) = TestDisk::at(cut.path());
         assert_eq!(summary(&found), summary(&StoredState::default()), "{length} bytes");
         assert_eq!(names(cut.path()), [KEY, DATABASE, "node.redb.damaged-1"], "{length} bytes");
         assert!(fixture.store(&stored, Vec::new()));
@@ -251,8 +253,8 @@ fn a_truncated_file_is_renamed_and_the_node_starts_empty() {
 }
 
 #[test]
-fn a_file_of_a_newer_release_is_not_touched() {
-    let (directory, _) = filled(2);
+fn database_from_newer_release_is_left_untouched() {
+    let (directory, _) = directory_with_rules(2);
     let path = directory.path().join(DATABASE);
     let whole = fs::read(&path).unwrap();
     // A later layout of the tables.
@@ -265,9 +267,9 @@ fn a_file_of_a_newer_release_is_not_touched() {
     transaction.commit().unwrap();
     drop(database);
     let newer = fs::read(&path).unwrap();
-    let said = refused(directory.path());
+    let error = open_error(directory.path());
     let why = "written by a newer release, format 2; this program reads up to format 1; start that";
-    assert!(said.contains(why), "{said}");
+    assert!(error.contains(why), "{error}");
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
     assert_eq!(names(directory.path()), [KEY, DATABASE], "nothing is renamed");
     // A later layout of the file itself.
@@ -275,15 +277,15 @@ fn a_file_of_a_newer_release_is_not_touched() {
     later[64] = 4;
     later[192] = 4;
     fs::write(&path, &later).unwrap();
-    assert!(refused(directory.path()).contains("written by a newer release"));
+    assert!(open_error(directory.path()).contains("written by a newer release"));
     assert_eq!(fs::read(&path).unwrap(), later, "nothing is written");
 }
 
 #[test]
-fn only_the_owner_can_read_the_rules_of_a_node() {
+fn database_is_readable_only_by_owner() {
     use std::os::unix::fs::PermissionsExt;
 
-    let (directory, _) = filled(2);
+    let (directory, _) = directory_with_rules(2);
     let mode = |name: &str| {
         fs::metadata(directory.path().join(name)).unwrap().permissions().mode() & 0o777
     };
@@ -295,20 +297,20 @@ fn only_the_owner_can_read_the_rules_of_a_node() {
         let open = fs::Permissions::from_mode(0o644);
         fs::set_permissions(directory.path().join(name), open).unwrap();
     }
-    let (fixture, _) = Fixture::at(directory.path());
+    let (fixture, _) = TestDisk::at(directory.path());
     assert_eq!([mode(DATABASE), mode(&damaged)], [0o600; 2]);
     fixture.end();
 }
 
 #[test]
-fn a_directory_of_another_program_is_refused_and_not_touched() {
+fn rejects_data_directory_of_another_program() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("cluster.key"), "secret").unwrap();
-    let said = refused(directory.path());
-    assert!(said.contains("cluster.key") && said.contains("--data"), "{said}");
+    let error = open_error(directory.path());
+    assert!(error.contains("cluster.key") && error.contains("--data"), "{error}");
     assert_eq!(names(directory.path()), ["cluster.key"]);
     let file = directory.path().join("cluster.key");
-    assert!(refused(&file).contains("cannot create the directory"));
+    assert!(open_error(&file).contains("cannot create the directory"));
     // Entries that a file system creates don't count.
     let mounted = tempfile::tempdir().unwrap();
     fs::create_dir(mounted.path().join("lost+found")).unwrap();
@@ -317,36 +319,36 @@ fn a_directory_of_another_program_is_refused_and_not_touched() {
 }
 
 #[test]
-fn two_nodes_never_share_a_directory() {
-    let (directory, stored) = filled(2);
-    let (mut first, _) = Fixture::at(directory.path());
-    assert!(refused(directory.path()).contains("another process uses"));
-    assert!(first.store(&stored, Vec::new()), "the first one is not disturfixture");
+fn two_nodes_cannot_share_data_directory() {
+    let (directory, stored) = directory_with_rules(2);
+    let (mut first, _) = TestDisk::at(directory.path());
+    assert!(open_error(directory.path()).contains("another process uses"));
+    assert!(first.store(&stored, Vec::new()), "the first one is not disturbed");
     first.end();
     assert!(open(directory.path(), |_, _| {}).is_ok(), "usable again after the first node ended");
 }
 
 #[test]
-fn a_lent_directory_is_usable_by_another_process_until_it_is_taken_back() {
-    let (directory, stored) = filled(2);
-    let (mut first, _) = Fixture::at(directory.path());
+fn data_directory_can_be_lent_to_another_process() {
+    let (directory, stored) = directory_with_rules(2);
+    let (mut first, _) = TestDisk::at(directory.path());
     first.disk.lend().blocking_recv().unwrap();
-    let (second, found) = Fixture::at(directory.path());
+    let (second, found) = TestDisk::at(directory.path());
     assert_eq!(summary(&found), summary(&stored));
     assert!(!first.store(&stored, Vec::new()), "no write is acknowledged meanwhile");
     second.end();
     first.disk.take_back();
     let begun = std::time::Instant::now();
     while !first.store(&stored, vec![override_of("mine")]) {
-        assert!(begun.elapsed() < PATIENCE, "not taken back");
+        assert!(begun.elapsed() < TIMEOUT, "not taken back");
     }
     first.end();
-    assert_eq!(Fixture::at(directory.path()).1.authored.len(), 1);
+    assert_eq!(TestDisk::at(directory.path()).1.authored.len(), 1);
 }
 
 #[test]
-fn a_key_of_the_wrong_length_is_renamed_and_an_unreadable_one_never_replaced() {
-    let (directory, _) = filled(1);
+fn corrupt_node_key_is_replaced_but_unreadable_key_is_not() {
+    let (directory, _) = directory_with_rules(1);
     let key = directory.path().join(KEY);
     fs::write(&key, [7; 31]).unwrap();
     open(directory.path(), |_, _| {}).unwrap().disk.end().blocking_recv().unwrap();
@@ -354,7 +356,7 @@ fn a_key_of_the_wrong_length_is_renamed_and_an_unreadable_one_never_replaced() {
     assert_eq!(fs::read(directory.path().join("node.key.damaged-1")).unwrap(), [7; 31]);
     fs::remove_file(&key).unwrap();
     fs::create_dir(&key).unwrap();
-    assert!(refused(directory.path()).contains("cannot read or store the key"));
+    assert!(open_error(directory.path()).contains("cannot read or store the key"));
     assert!(key.is_dir());
 }
 
@@ -388,19 +390,19 @@ impl Step {
 
 /// A file on the simulated disk.
 #[derive(Debug)]
-struct Faulty {
+struct FaultyFile {
     inner: FileBackend,
     state: DiskState,
 }
 
-impl Faulty {
+impl FaultyFile {
     fn files(path: PathBuf, state: &DiskState) -> Files {
         let state = state.clone();
         Files::opened_by(path, move |path| {
             let mut options = fs::OpenOptions::new();
             let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
             let inner = FileBackend::new(file);
-            builder().create_with_backend(Faulty { inner, state: state.clone() })
+            builder().create_with_backend(FaultyFile { inner, state: state.clone() })
         })
     }
 
@@ -413,7 +415,7 @@ impl Faulty {
     }
 }
 
-impl StorageBackend for Faulty {
+impl StorageBackend for FaultyFile {
     fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
@@ -441,36 +443,36 @@ impl StorageBackend for Faulty {
     }
 }
 
-fn faulty_fixture(directory: &Path, state: &DiskState) -> (Fixture, StoredState) {
-    let files = Faulty::files(directory.join(DATABASE), state);
-    Fixture::of(|report| {
+fn open_faulty_disk(directory: &Path, state: &DiskState) -> (TestDisk, StoredState) {
+    let files = FaultyFile::files(directory.join(DATABASE), state);
+    TestDisk::of(|report| {
         let stored = move |ticket, done| report.send((ticket, done)).unwrap_or_default();
         open_with(directory, files, stored).unwrap()
     })
 }
 
 #[test]
-fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
+fn writes_resume_after_full_disk_recovers() {
     let directory = tempfile::tempdir().unwrap();
     let state = DiskState::default();
-    let (mut fixture, _) = faulty_fixture(directory.path(), &state);
-    assert!(fixture.store(&rules_of(2), vec![override_of("before")]));
+    let (mut fixture, _) = open_faulty_disk(directory.path(), &state);
+    assert!(fixture.store(&state_with_rules(2), vec![override_of("before")]));
     assert_eq!(fixture.disk.trouble(), None);
 
     state.full.store(true, SeqCst);
     assert!(
-        !fixture.store(&rules_of(30), vec![override_of("refused")]),
+        !fixture.store(&state_with_rules(30), vec![override_of("refused")]),
         "the write is not acknowledged"
     );
     let why = fixture.disk.trouble().expect("the failure is reported");
     assert!(why.contains("no storage space"), "{why}");
-    // Rules stored changing; these states have no ticket.
-    let newest = rules_of(40);
+    // Rules keep changing; these states have no ticket.
+    let newest = state_with_rules(40);
     fixture.disk.store(newest.clone(), Vec::new(), None);
     fixture.disk.fallback(RuleId::parse("rejected").unwrap(), Some((Version::FIRST, Bytes::new())));
 
     state.full.store(false, SeqCst);
-    fixture.recovers();
+    fixture.wait_for_recovery();
     fixture.end();
     let opened = open(directory.path(), |_, _| {}).unwrap();
     assert_eq!(opened.state.ledger.unwrap().head(), newest.ledger.unwrap().head());
@@ -484,52 +486,52 @@ fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_starts_with_its_state_on_a_full_disk() {
-    let (directory, stored) = filled(20);
+fn node_loads_its_state_from_full_disk() {
+    let (directory, stored) = directory_with_rules(20);
     // Not closed properly: opening it needs a write.
     let crashed = tempfile::tempdir().unwrap();
-    let (mut fixture, _) = Fixture::at(directory.path());
+    let (mut fixture, _) = TestDisk::at(directory.path());
     assert!(fixture.store(&stored, vec![override_of("mine")]));
     for name in names(directory.path()) {
         fs::copy(directory.path().join(&name), crashed.path().join(&name)).unwrap();
     }
     let state = DiskState::default();
     state.full.store(true, SeqCst);
-    let (mut fixture, found) = faulty_fixture(crashed.path(), &state);
+    let (mut fixture, found) = open_faulty_disk(crashed.path(), &state);
     assert_eq!(found.ledger.as_ref().unwrap().head(), stored.ledger.as_ref().unwrap().head());
     assert_eq!(found.authored.len(), 1);
     assert!(fixture.disk.trouble().is_some(), "the failure is reported");
     assert!(!fixture.store(&found, vec![override_of("refused")]));
     state.full.store(false, SeqCst);
-    fixture.recovers();
+    fixture.wait_for_recovery();
     assert!(fixture.store(&found, Vec::new()));
     fixture.end();
     assert_eq!(names(crashed.path()), [KEY, DATABASE]);
 }
 
 #[test]
-fn a_file_damaged_while_the_node_runs_is_replaced_with_the_current_state() {
+fn database_corrupted_at_runtime_is_rebuilt() {
     let directory = tempfile::tempdir().unwrap();
     let state = DiskState::default();
-    let (mut fixture, _) = faulty_fixture(directory.path(), &state);
-    let stored = rules_of(20);
+    let (mut fixture, _) = open_faulty_disk(directory.path(), &state);
+    let stored = state_with_rules(20);
     assert!(fixture.store(&stored, Vec::new()));
     state.full.store(true, SeqCst);
     assert!(!fixture.store(&stored, vec![override_of("refused")]));
     fs::write(directory.path().join(DATABASE), b"not a database at all").unwrap();
     state.full.store(false, SeqCst);
-    fixture.recovers();
+    fixture.wait_for_recovery();
     fixture.end();
-    let (_, found) = Fixture::at(directory.path());
+    let (_, found) = TestDisk::at(directory.path());
     assert_eq!(found.ledger.unwrap().head(), stored.ledger.unwrap().head());
     assert!(names(directory.path()).iter().any(|name| name == "node.redb.damaged-1"));
 }
 
 #[test]
-fn intermediate_states_are_skipped() {
+fn disk_writer_skips_intermediate_states() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut fixture, _) = Fixture::at(directory.path());
-    let newest = rules_of(300);
+    let (mut fixture, _) = TestDisk::at(directory.path());
+    let newest = state_with_rules(300);
     for _ in 0..10_000 {
         fixture.disk.store(newest.clone(), Vec::new(), None);
     }
@@ -538,13 +540,13 @@ fn intermediate_states_are_skipped() {
     fixture.end();
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn another_history_takes_the_place_of_the_ledger_and_sets_it_aside() {
+fn replacing_ledger_history_keeps_old_copy() {
     let home = tempfile::tempdir().unwrap();
-    let (mut fixture, _) = Fixture::at(home.path());
-    let (long, short) = (rules_of(9), rules_of(3));
+    let (mut fixture, _) = TestDisk::at(home.path());
+    let (long, short) = (state_with_rules(9), state_with_rules(3));
     assert!(fixture.store(&long, Vec::new()));
     // Its positions are those of the first one, and its content is not.
     let key = samples::key(1);
@@ -561,12 +563,12 @@ fn another_history_takes_the_place_of_the_ledger_and_sets_it_aside() {
         StoredState { ledger: Some(other), set_aside: long.ledger.clone(), ..long.clone() };
     assert!(fixture.store(&replaced, Vec::new()));
     fixture.end();
-    let (mut fixture, found) = Fixture::at(home.path());
+    let (mut fixture, found) = TestDisk::at(home.path());
     let head = |ledger: &Option<Ledger>| ledger.as_ref().map(|ledger| *ledger.signed());
     assert_eq!(head(&found.ledger), head(&replaced.ledger));
     assert_eq!(head(&found.set_aside), head(&long.ledger));
     let seen = StoredState { set_aside: None, ..replaced };
     assert!(fixture.store(&seen, Vec::new()));
     fixture.end();
-    assert!(Fixture::at(home.path()).1.set_aside.is_none());
+    assert!(TestDisk::at(home.path()).1.set_aside.is_none());
 }

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_follows_the_hello_until_the_orchestrator_has_answered() {
+    async fn node_sends_nothing_until_orchestrator_answers_hello() {
         let (outgoing, mut sent) = mpsc::channel(1);
         let stream = RunningStream {
             ticket: Ticket(1),

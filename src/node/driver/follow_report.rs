@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_failure_is_logged_at_once_and_then_once_a_minute() {
+    fn persistent_failure_is_logged_once_per_minute() {
         let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
         let mut logged = Vec::new();
         for at in (0..130).step_by(5) {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_always_ends_soon_does_not_fill_the_log() {
+    fn flapping_stream_does_not_flood_log() {
         let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
         let ends = |report: &mut FollowReport, at| {
             let is_logged = report.failed(&url, FollowFailure::lasting("same --id"), second(at));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_starts_before_its_orchestrator_logs_no_warning() {
+    fn starting_before_orchestrator_logs_no_warning() {
         let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
         let refused = || FollowFailure::transient("connection refused");
         assert!(!report.failed(&url, refused(), second(0)));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn every_orchestrator_has_a_reason() {
+    fn status_lists_failure_reason_per_orchestrator() {
         let (mut report, now) = (FollowReport::default(), second(0));
         let [one, two] = ["http://a:1", "http://b:2"].map(Arc::from);
         assert!(report.failed(&one, FollowFailure::lasting("wrong token"), now));

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_is_new_once_up_to_a_bound() {
+    fn join_failure_reasons_are_logged_once_up_to_limit() {
         let progress = JoinProgress::default();
         let new = ["a", "a", "b", "a"].map(|why| progress.is_new_reason(why));
         assert_eq!(new, [true, false, true, false]);

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_due_after_two_thirds_of_its_life_and_hourly_before_it() {
+    fn certificate_renews_after_two_thirds_of_lifetime() {
         let validity = (1_000, 1_900);
         assert!(!is_due(validity, 1_000, None) && !is_due(validity, 1_599, None));
         assert!(is_due(validity, 1_600, Some(Duration::ZERO)));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_newer_if_it_was_issued_later_or_expires_later() {
+    fn token_is_newer_if_issued_or_expiring_later() {
         let token = |issued, expires| GroupMembership {
             name: GroupName::parse("edge").unwrap(),
             token_issued: WallTime(issued),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_the_releases_that_state_no_format_only_the_last_one_enforces_protection() {
+    fn rule_format_is_inferred_from_old_release_version() {
         let versions = ["tradewind 0.2.0+71deb7d0\n", "tradewind 0.1.0\n", ""];
         assert_eq!(versions.map(format_of_release), [6, 0, 0]);
     }

@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_process_that_dies_before_its_confirmation_is_replaced() {
+    fn hot_restart_succeeds_if_old_process_dies_before_confirming() {
         let directory = tempfile::tempdir().unwrap();
         let (handover, accepted, old) = connected(directory.path());
         drop((handover, accepted));
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_process_that_ends_before_its_answer_counts_as_absent() {
+    fn old_process_exiting_before_reply_is_treated_as_absent() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("handover");
         let handover = UnixListener::bind(&path).unwrap();
@@ -482,7 +482,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn sockets_of_another_user_are_refused() {
+    fn hot_restart_rejects_socket_of_another_user() {
         use rustix::thread::set_thread_res_uid;
         if !rustix::process::geteuid().is_root() {
             // Only root can listen as another user.
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_process_that_keeps_running_is_not_replaced() {
+    fn hot_restart_fails_if_old_process_keeps_running() {
         let directory = tempfile::tempdir().unwrap();
         let (_handover, accepted, old) = connected(directory.path());
         drop(accepted);
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_process_states_its_rule_format_and_learns_why_it_is_refused() {
+    async fn new_process_learns_why_hot_restart_was_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("handover");
         let handover = tokio::net::UnixListener::bind(&path).unwrap();

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plausible_addresses_are_contacted() {
+    fn only_plausible_peer_addresses_are_allowed() {
         let at = |url: &str| PeerAddr::parse(url).unwrap();
         let own = |text: &str| OwnAddress::new(None, text.parse().unwrap(), false);
         let policy = PeerPolicy::new(own("10.0.0.1:7500"), vec![at("http://127.0.0.1:1")]);

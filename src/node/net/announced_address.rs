@@ -56,27 +56,35 @@ mod tests {
     use super::*;
 
     /// What is reported to the orchestrator, and whether the node is beside it.
-    fn told(announced: &AnnouncedAddress, local: &str) -> (Option<PeerAddr>, bool) {
-        let mut said = hello("a");
-        announced.complete(&mut said, local.parse().ok());
-        (said.peer_address, said.beside_orchestrator)
+    fn announcement(announced: &AnnouncedAddress, local: &str) -> (Option<PeerAddr>, bool) {
+        let mut message = hello("a");
+        announced.complete(&mut message, local.parse().ok());
+        (message.peer_address, message.beside_orchestrator)
     }
 
     #[test]
-    fn an_orchestrator_is_told_the_address_of_the_connection() {
+    fn wildcard_listener_announces_local_address_of_connection() {
         let of = |bound: &str| {
             AnnouncedAddress::new(OwnAddress::new(None, bound.parse().unwrap(), false))
         };
         let everywhere = of("[::]:7500");
-        assert_eq!(told(&everywhere, "127.0.0.1"), (None, true), "that is no address for others");
+        assert_eq!(
+            announcement(&everywhere, "127.0.0.1"),
+            (None, true),
+            "that is no address for others"
+        );
         let address = PeerAddr::parse("http://192.0.2.7:7500");
-        assert_eq!(told(&everywhere, "::ffff:192.0.2.7"), (address, false));
+        assert_eq!(announcement(&everywhere, "::ffff:192.0.2.7"), (address, false));
         let moved = PeerAddr::parse("http://192.0.2.8:7500");
         assert_eq!(
-            told(&everywhere, "192.0.2.8"),
+            announcement(&everywhere, "192.0.2.8"),
             (moved, false),
             "the machine has the first no more"
         );
-        assert_eq!(told(&of("10.0.0.1:7500"), "192.0.2.8"), (None, false), "the engine knows it");
+        assert_eq!(
+            announcement(&of("10.0.0.1:7500"), "192.0.2.8"),
+            (None, false),
+            "the engine knows it"
+        );
     }
 }

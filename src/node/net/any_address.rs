@@ -37,7 +37,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    async fn an_unresponsive_address_does_not_prevent_connecting_to_the_next() {
+    async fn connect_skips_unresponsive_address() {
         // With a full accept queue, it does not answer further connections.
         let silent = TcpSocket::new_v4().unwrap();
         silent.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();

@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_orchestrator_can_send_a_node_to_a_metadata_address_or_to_itself() {
+    fn orchestrator_cannot_redirect_node_to_metadata_or_loopback_address() {
         for (address, elsewhere, on_loopback) in [
             ("10.0.0.1", true, true),
             ("2001:db8::1", true, true),

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_refused_ca_is_told_from_other_alerts() {
+    async fn distinguishes_unknown_ca_from_other_tls_alerts() {
         for alert in [AlertDescription::UnknownCA, AlertDescription::InternalError] {
             let error = io::Error::other(rustls::Error::AlertReceived(alert));
             let line = StreamReader::new(tokio_stream::iter([Err::<&[u8], _>(error)]));

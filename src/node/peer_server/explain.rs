@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relays_disagree_if_the_check_fails_at_some_of_those_that_are_reachable() {
+    fn explain_reports_when_reachable_relays_disagree_on_health() {
         let relay = |node: &str, is_reachable| RelayStatus {
             name: RelayName { node: node.to_owned(), address: format!("{node}:7600") },
             is_reachable,

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stands_for_one_write() {
+    fn idempotency_key_is_bound_to_one_write() {
         let answers = Mutex::default();
         let key = WriteId::parse("k").unwrap();
         let [one, other] = [b"one", b"two"].map(|text| blake3::hash(text));

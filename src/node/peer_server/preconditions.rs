@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_understood_or_refused() {
+    fn parses_precondition_headers_strictly() {
         let version = |number| (Version::new(number).unwrap(), None);
         let good: [(Fields<'_>, WriteCondition); 8] = [
             (&[], WriteCondition::Nothing),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_becomes_what_the_engine_checks() {
+    fn preconditions_map_to_expected_rule_versions() {
         let version = |number| Expected::Version(Version::new(number).unwrap(), None);
         let either = read(&[("if-match", b"\"v7\", \"v8\"")]).unwrap();
         let held = rule(7, Origin::Ledger);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_change_with_the_representation() {
+    fn etag_changes_with_rule_representation() {
         let by_node = rule(8, Origin::Override(NodeId::parse("fra2").unwrap()));
         assert_eq!(rule_tag(&rule(7, Origin::Ledger), None), "\"v7\"");
         assert_eq!(rule_tag(&by_node, None), "\"v8.fra2\"");

@@ -213,7 +213,7 @@ mod tests {
 
     type Zone = Arc<Mutex<BTreeMap<String, Vec<&'static str>>>>;
 
-    struct Fixture {
+    struct TestResolver {
         zone: Zone,
         unresolved: Unresolved,
         policy: Arc<PeerPolicy>,
@@ -221,7 +221,7 @@ mod tests {
         ended: watch::Sender<bool>,
     }
 
-    fn start(seeds: &[&str]) -> Fixture {
+    fn start(seeds: &[&str]) -> TestResolver {
         let (messages, mailbox) = mpsc::channel(8);
         let (ended, over) = watch::channel(false);
         let own = OwnAddress::new(None, "10.0.0.1:7500".parse().unwrap(), false);
@@ -241,10 +241,10 @@ mod tests {
             }
         };
         tokio::spawn(names.run(look_up, outputs, over));
-        Fixture { zone, unresolved, policy, mailbox, ended }
+        TestResolver { zone, unresolved, policy, mailbox, ended }
     }
 
-    impl Fixture {
+    impl TestResolver {
         async fn seeds(&mut self) -> Vec<String> {
             match self.mailbox.recv().await {
                 Some(DriverMessage::Input(input)) => match *input {
@@ -259,42 +259,42 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_is_resolved_periodically() {
-        let mut fixture = start(&["http://a.example:7500", "http://10.0.0.9:7500"]);
+    async fn seed_hostname_is_resolved_periodically() {
+        let mut resolver = start(&["http://a.example:7500", "http://10.0.0.9:7500"]);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let failures = fixture.unresolved.load_full();
+        let failures = resolver.unresolved.load_full();
         assert!(failures["http://a.example:7500"].contains("did not answer"), "{failures:?}");
-        assert!(fixture.mailbox.try_recv().is_err(), "no message without a result");
+        assert!(resolver.mailbox.try_recv().is_err(), "no message without a result");
 
         let name = "a.example:7500".to_string();
         let list = vec!["10.0.0.3:7500", "10.0.0.2:7500", "[fd00::1]:7500"];
-        fixture.zone.lock().unwrap().insert(name.clone(), list);
+        resolver.zone.lock().unwrap().insert(name.clone(), list);
         let both = ["http://10.0.0.2:7500", "http://10.0.0.3:7500", "http://10.0.0.9:7500"];
-        assert_eq!(fixture.seeds().await, both);
-        assert!(fixture.unresolved.load().is_empty());
-        assert!(fixture.policy.allows(PeerAddr::parse(both[0]).unwrap()));
+        assert_eq!(resolver.seeds().await, both);
+        assert!(resolver.unresolved.load().is_empty());
+        assert!(resolver.policy.allows(PeerAddr::parse(both[0]).unwrap()));
 
-        fixture.zone.lock().unwrap().insert(name.clone(), vec!["10.0.0.7:7500"]);
-        assert_eq!(fixture.seeds().await, ["http://10.0.0.7:7500", "http://10.0.0.9:7500"]);
-        fixture.zone.lock().unwrap().insert(name, Vec::new());
+        resolver.zone.lock().unwrap().insert(name.clone(), vec!["10.0.0.7:7500"]);
+        assert_eq!(resolver.seeds().await, ["http://10.0.0.7:7500", "http://10.0.0.9:7500"]);
+        resolver.zone.lock().unwrap().insert(name, Vec::new());
         tokio::time::sleep(Duration::from_secs(120)).await;
-        assert!(fixture.mailbox.try_recv().is_err(), "known addresses stay in use");
-        assert_eq!(fixture.unresolved.load().len(), 1, "the failure is reported");
-        fixture.ended.send_replace(true);
-        assert!(fixture.mailbox.recv().await.is_none(), "the task ends with the node");
+        assert!(resolver.mailbox.try_recv().is_err(), "known addresses stay in use");
+        assert_eq!(resolver.unresolved.load().len(), 1, "the failure is reported");
+        resolver.ended.send_replace(true);
+        assert!(resolver.mailbox.recv().await.is_none(), "the task ends with the node");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_without_an_answer_delays_no_other_peer() {
+    async fn unresponsive_dns_name_does_not_delay_other_peers() {
         let begun = Instant::now();
-        let mut fixture = start(&["http://silent.example:7500", "http://a.example:7500"]);
-        fixture.zone.lock().unwrap().insert("a.example:7500".into(), vec!["10.0.0.2:7500"]);
-        assert_eq!(fixture.seeds().await, ["http://10.0.0.2:7500"]);
+        let mut resolver = start(&["http://silent.example:7500", "http://a.example:7500"]);
+        resolver.zone.lock().unwrap().insert("a.example:7500".into(), vec!["10.0.0.2:7500"]);
+        assert_eq!(resolver.seeds().await, ["http://10.0.0.2:7500"]);
         assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 
     #[test]
-    fn only_peer_urls_are_accepted() {
+    fn accepts_only_valid_peer_urls() {
         for good in ["http://a:7500", "http://a.b-c.example:1/", "http://[::1]:7500"] {
             assert!(authority(good).is_some(), "{good}");
         }

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_target_is_asked_for_at_once_and_does_not_make_the_others_due() {
+    fn querying_new_target_does_not_reset_backoff_of_others() {
         let (mut schedule, mut asked) = (PriorSchedule::default(), Vec::new());
         let mut routes = RoutesState::new(Arc::default());
         let unknown = put(&mut routes, "stays", 1);

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_needs_an_address_that_a_node_can_have() {
+    fn relay_hint_requires_routable_address() {
         let address = |text: &str| text.parse::<SocketAddr>().unwrap();
         let own = OwnAddress::new(None, address("192.0.2.1:7500"), false);
         let policy = PeerPolicy::new(own, Vec::new());

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_401_of_an_earlier_release_is_no_verdict_on_the_token() {
+    fn unauthorized_from_older_release_does_not_invalidate_token() {
         let of =
             |code: &str| refusal(401, format!(r#"{{"code":"{code}","detail":"x"}}"#).as_bytes());
         assert!(

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_first_reader_after_a_pause_waits_for_an_update() {
+    async fn only_first_reader_after_idle_period_waits_for_update() {
         let readers = Arc::new(Readers::default());
         let shared = readers.clone();
         let first = tokio::task::spawn_blocking(move || {

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_is_what_the_counters_were() {
+    fn counter_snapshot_round_trips() {
         let mut figures =
             Figures { requests: Requests { answered: 900, failed: 3 }, ..Figures::default() };
         figures.latencies.add(Latencies::bucket(Duration::from_millis(9)), 897);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_reading_of_all_rules_nothing_is_known_of_the_others() {
+    fn partial_snapshot_treats_missing_rules_as_unknown() {
         let id = RuleId::parse("shop").unwrap();
         assert!(CounterSnapshots::default().get(&id).is_some_and(|reading| reading.0.is_empty()));
         assert!(

@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provisional_node_needs_an_orchestrator_and_no_other_token() {
+    fn missing_certificate_advice_depends_on_join_state() {
         let rule = RuleId::parse("shop").unwrap();
         let advice =
             |fault, has_joined| next_step(&RelayProblem::new(fault, "sin", &rule, &[]), has_joined);

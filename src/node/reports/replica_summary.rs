@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_and_changes_are_sent_at_once_and_healthy_names_rarely() {
+    fn healthy_replicas_are_reported_less_often_than_faults() {
         let mut summarizer = ReplicaSummarizer::default();
         let mut sent_in = |summaries, count: u8, fault| -> usize {
             let replicas: Replicas = (0..count).map(|it| ([10, 0, 0, it].into(), fault)).collect();

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_is_saturated_if_it_always_runs_or_waits_for_a_core() {
+    fn thread_is_saturated_when_always_running_or_runnable() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut load =
             ThreadLoad { threads: vec![(file.path().to_owned(), None)], ..Default::default() };

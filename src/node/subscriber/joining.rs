@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_verdict_on_the_token_is_a_refusal() {
+    fn join_is_refused_only_on_token_errors() {
         let refused = CallError::Refused("why".to_owned());
         assert_eq!(join_error(&Status::unauthenticated("why"), false), refused);
         assert_eq!(join_error(&Status::permission_denied("why"), true), refused);

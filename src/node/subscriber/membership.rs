@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn writes_go_only_to_an_orchestrator_that_the_engine_accepted() {
+    async fn writes_go_only_to_accepted_orchestrator() {
         let membership = Membership::new();
         let urls = ["http://a:1", "http://b:2"].map(Arc::from);
         let [a, b] = urls.clone();

@@ -1,6 +1,6 @@
 //! A node with several orchestrators: it learns of them, switches and starts again without the first.
 //!
-//! The orchestrators are small ones that send a ledger and beacons, with one key between them.
+//! The orchestrators are mocks that send a ledger and beacons, with one key between them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ use crate::{Node, NodeOptions, TrafficOptions};
 
 /// What the orchestrators of the cluster share.
 #[derive(Clone)]
-struct Cluster {
+struct MockFleet {
     key: Arc<PrivateKey>,
     urls: Arc<Mutex<Vec<String>>>,
     tick: Arc<AtomicU64>,
@@ -41,42 +41,42 @@ struct Cluster {
 
 /// One orchestrator.
 #[derive(Clone)]
-struct Small {
-    cluster: Cluster,
+struct MockOrchestrator {
+    cluster: MockFleet,
     followers: Arc<AtomicUsize>,
-    /// Whether it says anything.
-    speaks: Arc<watch::Sender<bool>>,
+    /// Whether it sends any messages.
+    is_responsive: Arc<watch::Sender<bool>>,
     tokens: Arc<Mutex<Vec<String>>>,
 }
 
-struct Running {
-    small: Small,
+struct RunningOrchestrator {
+    mock: MockOrchestrator,
     at: SocketAddr,
     task: JoinHandle<()>,
 }
 
-impl Cluster {
-    async fn start(&self) -> Running {
+impl MockFleet {
+    async fn start(&self) -> RunningOrchestrator {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         self.urls.lock().unwrap().push(format!("http://{at}"));
         let (followers, tokens) = (Arc::default(), Arc::default());
-        let speaks = Arc::new(watch::Sender::new(true));
-        let small = Small { cluster: self.clone(), followers, speaks, tokens };
-        let server = Server::builder().add_service(FollowServiceServer::new(small.clone()));
+        let is_responsive = Arc::new(watch::Sender::new(true));
+        let mock = MockOrchestrator { cluster: self.clone(), followers, is_responsive, tokens };
+        let server = Server::builder().add_service(FollowServiceServer::new(mock.clone()));
         let serving = server.serve_with_incoming(TcpListenerStream::new(listener));
         let task = tokio::spawn(async move { serving.await.unwrap_or_default() });
-        Running { small, at, task }
+        RunningOrchestrator { mock, at, task }
     }
 
-    fn says(&self) -> Vec<FromOrchestrator> {
+    fn initial_messages(&self) -> Vec<FromOrchestrator> {
         let ledger = Ledger::genesis(self.key.public().cluster(), |head| head.sign(&self.key));
         let welcome = Welcome {
             cluster: self.key.public().cluster(),
             key: self.key.public(),
             certificate: None,
             fenced: false,
-            beacon_interval: BEACON,
+            beacon_interval: BEACON_INTERVAL,
             peers: Vec::new(),
             takes_goodbye: false,
             reconnect_spread: Duration::from_millis(1),
@@ -95,7 +95,7 @@ impl Cluster {
 }
 
 #[tonic::async_trait]
-impl FollowService for Small {
+impl FollowService for MockOrchestrator {
     type FollowStream = ReceiverStream<Result<proto::FollowResponse, Status>>;
 
     async fn follow(
@@ -108,17 +108,17 @@ impl FollowService for Small {
         let (this, mut inbound) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
             this.followers.fetch_add(1, SeqCst);
-            let mut next = this.cluster.says();
+            let mut next = this.cluster.initial_messages();
             loop {
-                let mut speaks = this.speaks.subscribe();
-                speaks.wait_for(|speaks| *speaks).await.unwrap();
+                let mut is_responsive = this.is_responsive.subscribe();
+                is_responsive.wait_for(|is_responsive| *is_responsive).await.unwrap();
                 for message in next.iter().flat_map(follow_responses) {
                     if out.send(Ok(message)).await.is_err() {
                         break;
                     }
                 }
                 next = vec![this.cluster.beacon()];
-                let pause = tokio::time::sleep(BEACON);
+                let pause = tokio::time::sleep(BEACON_INTERVAL);
                 tokio::pin!(pause);
                 let is_over = loop {
                     tokio::select! {
@@ -175,10 +175,10 @@ async fn end(node: Node) {
 }
 
 /// Waits until the node follows one of these; returns which.
-async fn followed(orchestrators: &[&Running]) -> usize {
+async fn followed(orchestrators: &[&RunningOrchestrator]) -> usize {
     let begin = Instant::now();
     loop {
-        let follows = |one: &&Running| one.small.followers.load(SeqCst) > 0;
+        let follows = |one: &&RunningOrchestrator| one.mock.followers.load(SeqCst) > 0;
         if let Some(at) = orchestrators.iter().position(follows) {
             return at;
         }
@@ -188,10 +188,10 @@ async fn followed(orchestrators: &[&Running]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_learns_orchestrators_switches_and_restarts_without_the_first() {
+async fn node_fails_over_to_discovered_orchestrators_even_after_restart() {
     let home = tempfile::tempdir().unwrap();
     let key = Arc::new(PrivateKey::from_seed([9; 32]));
-    let cluster = Cluster { key, urls: Arc::default(), tick: Arc::new(AtomicU64::new(1)) };
+    let cluster = MockFleet { key, urls: Arc::default(), tick: Arc::new(AtomicU64::new(1)) };
     let first = cluster.start().await;
     let others = [cluster.start().await, cluster.start().await];
     let node = Node::start(options(home.path(), first.at)).await.unwrap();
@@ -200,12 +200,12 @@ async fn a_node_learns_orchestrators_switches_and_restarts_without_the_first() {
     while cluster.tick.load(SeqCst) < 5 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(others.iter().all(|one| one.small.tokens.lock().unwrap().is_empty()));
+    assert!(others.iter().all(|one| one.mock.tokens.lock().unwrap().is_empty()));
 
     // It hangs: nothing arrives any more, and no connection breaks.
-    first.small.speaks.send_replace(false);
+    first.mock.is_responsive.send_replace(false);
     let second = followed(&[&others[0], &others[1]]).await;
-    let tokens = others[second].small.tokens.lock().unwrap().clone();
+    let tokens = others[second].mock.tokens.lock().unwrap().clone();
     assert_eq!(tokens, ["Bearer a-token-for-this-test"]);
 
     // The first and the one that it follows now are gone, and the node is started again.
@@ -218,4 +218,4 @@ async fn a_node_learns_orchestrators_switches_and_restarts_without_the_first() {
     end(node).await;
 }
 
-const BEACON: Duration = Duration::from_millis(500);
+const BEACON_INTERVAL: Duration = Duration::from_millis(500);

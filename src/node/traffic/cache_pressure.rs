@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_gives_up_the_excess_once_and_grows_again() {
+    fn cache_shrinks_under_memory_pressure_and_regrows() {
         let mut pressure = CachePressure::default();
         for (second, used, cached, allowed) in [
             (0, 800, 300, u64::MAX),

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn purges_are_swept_until_the_node_ends() {
+    async fn purges_are_swept_until_shutdown() {
         let store = Arc::new(CacheStore::default());
         let (served, last_served) = watch::channel(());
         let task = tokio::spawn(run(store.clone(), None, Clock::new(), last_served));

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_keep_filling_while_the_node_is_down() {
+    fn rate_limit_buckets_refill_while_node_is_down() {
         let data = tempfile::tempdir().unwrap();
         let half_an_hour_ago = WallTime(Clock::new().wall().0 - 1_800_000);
         let saved =
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_file_is_replaced_and_a_closed_one_is_left_alone() {
+    async fn corrupt_rate_limit_file_is_replaced_on_first_close() {
         let data = tempfile::tempdir().unwrap();
         std::fs::write(data.path().join(FILE), b"\xff\xff").unwrap();
         let file = LevelsFile::open(data.path(), Arc::default(), Clock::new());

@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_come_from_the_own_group_and_its_parents() {
+    fn cgroup_limits_include_parent_groups() {
         assert_eq!(
             limit_files("0::/system.slice/edge.service\n", &MEMORY),
             [
@@ -319,14 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn the_threads_share_an_eighth_of_the_memory_for_windows() {
+    fn flow_control_windows_get_one_eighth_of_memory() {
         let with = |memory| NodeLimits { memory: Some(memory), ..NodeLimits::default() };
         assert_eq!(with(256 << 20).bounds(2).windows, 16 << 20);
         assert_eq!(with(u64::MAX).bounds(2).windows, u32::MAX);
     }
 
     #[test]
-    fn the_threads_share_the_idle_connections_and_leave_most_descriptors() {
+    fn idle_connection_limit_is_split_across_threads() {
         let default = NodeLimits::default();
         assert_eq!(default.max_idle(2, 1 << 20), MaxIdle::AbovePeak(2_048));
         assert_eq!(default.max_idle(64, 1 << 20), MaxIdle::AbovePeak(256));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_figures_are_read_from_the_system() {
+    fn reads_memory_usage_from_system() {
         assert_eq!(kib("VmPeak:  9 kB\nVmRSS:\t   123 kB\n", "VmRSS:"), Some(123 << 10));
         assert_eq!(kib("VmRSS: much\n", "VmRSS:"), None);
         if cfg!(target_os = "linux") {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_reading_neither_refuses_requests_nor_ends_the_watch() {
+    async fn failed_memory_reading_does_not_stop_requests_or_monitoring() {
         let (readings, shedding) = (Cell::new(0), Shedding::default());
         let (served, last_served) = watch::channel(());
         let served = Cell::new(Some(served));
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_has_an_eighth_of_the_memory_unless_its_size_is_given() {
+    fn cache_size_defaults_to_one_eighth_of_memory() {
         let size =
             |memory, cache| NodeLimits { memory, cache, ..NodeLimits::default() }.cache_memory();
         assert_eq!(size(Some(8 << 30), None), 1 << 30);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_share_the_connection_limit_and_leave_descriptors_for_the_control_side() {
+    fn connection_limit_is_split_across_threads() {
         let configured = NodeLimits { connections: Some(10), ..NodeLimits::default() };
         assert_eq!(configured.bounds(4).connections, 3);
         assert_eq!(configured.bounds(16).connections, 1);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_refused_during_each_spike() {
+    fn sheds_requests_during_each_memory_spike() {
         assert!(changes(60..=90).is_empty());
         let spike = [(60, 5), (91, 2), (88, 2), (86, 1), (85, 5)];
         assert_eq!(changes(steps(&spike)), [5, 10]);
@@ -105,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn refusal_lasts_while_usage_still_falls() {
+    fn shedding_continues_while_memory_usage_falls() {
         let course = [(96, 10), (95, 10), (93, 10), (91, 10), (88, 10), (85, 1)];
         assert_eq!(changes(steps(&course)), [0, 50]);
     }
 
     #[test]
-    fn a_node_that_rests_above_the_threshold_accepts_requests_again() {
+    fn shedding_stops_when_high_memory_usage_stabilises() {
         // At rest between the two thresholds after a spike.
         assert_eq!(changes(steps(&[(80, 1), (92, 2), (87, 100)])), [1, 15]);
         // The threshold for refusing is unchanged from there.
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_above_the_resting_level_is_refused() {
+    fn shedding_resumes_when_memory_grows_above_plateau() {
         assert_eq!(changes(steps(&[(93, 20), (97, 1), (93, 50)])), [0, 12, 20, 33]);
         // A lower floor lowers the threshold.
         assert_eq!(changes(steps(&[(93, 20), (88, 1), (91, 1), (92, 1)])), [0, 12, 22]);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn above_the_hard_threshold_everything_is_refused() {
+    fn always_sheds_requests_above_hard_memory_limit() {
         assert_eq!(changes(steps(&[(98, 1_000)])), [0]);
         // The margin never raises the threshold above the hard one.
         assert_eq!(changes(steps(&[(96, 20), (97, 20), (98, 50), (97, 50)])), [0, 12, 40, 102]);

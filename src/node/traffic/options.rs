@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_ports_share_an_address() {
+    fn rejects_overlapping_ports_and_oversized_ranges() {
         for (ports, is_valid) in [
             ("a=10.0.0.5:80 b=10.0.0.6:80", true),
             ("a=0.0.0.0:22 a=[::]:22", true),

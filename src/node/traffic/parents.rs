@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_of_a_neighbour_never_replaces_another_one() {
+    fn parent_list_from_neighbour_never_replaces_existing_list() {
         let list = |name: &str| {
             let (node, address) = (NodeId::parse(name).unwrap(), ([127, 0, 0, 1], 7600).into());
             vec![RelayNode { region: "fra".to_owned(), node, address }]

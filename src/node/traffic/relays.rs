@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_has_the_format_of_released_versions() {
+    fn relay_file_format_matches_released_versions() {
         const RELEASED: &str = r#"[["iad","iad1","[::1]:7600"],["sin","sin1","127.0.0.1:7600"]]"#;
         let data = tempfile::tempdir().unwrap();
         let (path, node) = (data.path().join(FILE), NodeId::parse("fra1").unwrap());

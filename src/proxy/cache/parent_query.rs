@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_is_read_as_it_is_written_whatever_its_url_contains() {
+    fn parent_cache_query_round_trips_with_unusual_urls() {
         let rule = RuleId::parse("shop").unwrap();
         let plain = ParentQuery {
             key: CacheKey([7; 32]),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_valid_range_is_cut_and_anything_else_gets_the_whole() {
+    fn only_single_valid_range_selects_partial_content() {
         use Requested::{Part, Unsatisfiable, Whole};
         for (text, expected) in [
             ("bytes=0-0", Part(0..1)),

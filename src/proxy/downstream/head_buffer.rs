@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_uri_type_refuses_is_encoded() {
+    fn only_invalid_uri_characters_are_percent_encoded() {
         for (target, plain) in [
             ("/a?q=\"<b>`", "/a?q=%22%3Cb%3E%60"),
             ("/<a>", "/%3Ca%3E"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_ends_with_its_empty_line_however_it_is_split() {
+    fn finds_end_of_request_head_across_split_reads() {
         let text = b"\r\n\nGET / HTTP/1.1\r\na: 1\nb: 2\r\n\r\nGET /next HTTP/1.1\r\n\r\n";
         for step in [1, 2, 3, 7, text.len()] {
             let mut head = BufferedHead::default();

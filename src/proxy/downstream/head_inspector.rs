@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_line_is_too_long_however_it_is_split() {
+    fn detects_overlong_request_line_across_split_reads() {
         for step in [1, 7, 64, 100] {
             let mut head = HeadScan::default();
             let fits = [b"\r\n".as_slice(), &[b'a'; 64], b"\nX: yyyyyyyyyyyyyyyyyyyy"].concat();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_is_unusual_by_its_target_and_its_fields_and_by_nothing_else() {
+    fn scanner_flags_invalid_uri_characters_and_excess_headers() {
         let few = format!("GET / HTTP/1.1\r\n{}\r\n", "x: \"<\r\n".repeat(USUAL_FIELDS - 2));
         let many = format!("GET / HTTP/1.1\r\n{}", "x: 1\r\n".repeat(USUAL_FIELDS));
         let with_body = format!("{few}{}", "a\n".repeat(USUAL_FIELDS));

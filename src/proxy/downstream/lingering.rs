@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn it_ends_when_the_client_closes_or_is_silent_or_the_time_is_over() {
+    async fn lingering_close_ends_on_eof_silence_or_timeout() {
         let timeout = Duration::from_secs(30);
         for (every, times, lasts) in [(1, 3, 3), (1, 100, 30), (6, 9, 5), (4, 9, 30)] {
             let (near, mut far) = tokio::io::duplex(64);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_http2_client_gets_the_whole_time() {
+    async fn lingering_close_waits_full_timeout_for_silent_http2_client() {
         let (near, _far) = tokio::io::duplex(64);
         let begun = Instant::now();
         linger_http2(near, SILENCE * 6).await;

@@ -109,7 +109,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    async fn a_response_that_fits_into_the_socket_is_watched_until_the_client_has_it() {
+    async fn paused_client_is_watched_until_it_reads_buffered_response() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (socket, mut watch) = (listener.accept().await.unwrap().0, PauseWatch::default());

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_of_one_request_is_an_error_and_nothing_more() {
+    async fn panic_in_request_handler_becomes_error() {
         async fn defect(when: u32) -> u32 {
             for _ in 0..when {
                 tokio::task::yield_now().await;

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_spliced_tunnel_gets_a_larger_send_buffer_only_if_its_client_may_pause_for_long() {
+    async fn spliced_tunnel_enlarges_send_buffer_only_for_long_timeouts() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (seconds, limit) in [(3_600, SPLICED_UNSENT_BYTES), (300, 4_096)] {
             let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -159,7 +159,7 @@ mod tests {
     use crate::exchange::client::Gateway;
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_rate_of_an_untrusted_clients_cancellations_ends_its_connection() {
+    async fn rapid_resets_close_connection_of_untrusted_client() {
         // Streams a second that are cancelled and answered; then GOAWAY and disconnection.
         for (is_trusted, cancelled, answered, seconds, expected) in [
             (false, 100, 0, 600, [false, false]),

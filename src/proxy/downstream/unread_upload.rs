@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn discarding_ends_with_the_upload_or_at_a_limit() {
+    async fn draining_upload_stops_at_eof_timeout_or_size_limit() {
         for (stream, seconds, why) in [
             ((3, 1, 1), 3, "the upload is complete"),
             ((99, 1, 4), 30, "the time is over"),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_may_wait_for_the_upload_and_a_broken_one_does_not() {
+    async fn upload_is_drained_until_response_completes_or_fails() {
         let (tx, rx) = mpsc::channel(1);
         let (_, returned) = Lent::new(rx);
         let read_after_the_upload = async move {

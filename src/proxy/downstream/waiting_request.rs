@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn hyper_is_polled_only_for_its_socket_and_for_the_response() {
+    fn hyper_is_polled_only_on_socket_event_or_response() {
         let (waiting, (respond, request)) = (connection(), oneshot::channel());
         let mut served = waiting.begin(request, false);
         assert!(poll(&mut served).is_pending());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_with_a_body_always_needs_hyper_and_ends_when_hyper_drops_it() {
+    fn request_with_body_is_cancelled_when_hyper_drops_it() {
         let (waiting, (respond, request)) = (connection(), oneshot::channel());
         let mut served = waiting.begin(request, true);
         assert!(poll(&mut served).is_pending());

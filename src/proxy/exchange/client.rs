@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_written_as_the_standard_library_writes_them() {
+    fn ip_address_formatting_matches_std() {
         for octet in 0..=255 {
             let address = Ipv4Addr::new(octet, 0, 255 - octet, octet);
             assert_eq!(address_text(address.into()), address.to_string());

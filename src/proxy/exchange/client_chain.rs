@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_holds_for_its_own_settings_and_until_its_end() {
+    fn client_certificate_check_is_cached_per_config_until_expiry() {
         let settings = Arc::<CertificateAuth>::default;
         let (chain, one, other) = (ClientChain::new(&[]), settings(), settings());
         let refuse = |_: &[_]| (Err(AuthFailure::CertificateExpired), u64::MAX);

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_writes_right_after_a_gap_are_held() {
+    fn relay_delays_writes_only_after_connection_stall() {
         let accepted = Instant::now();
         let clock = SenderClock::new(accepted);
         let ms = Duration::from_millis;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_does_not_move_the_deadline_but_a_faster_clock_does() {
+    fn relayed_deadline_follows_clock_drift_but_not_network_delay() {
         let accepted = Instant::now();
         let clock = SenderClock::new(accepted);
         let seconds = Duration::from_secs;

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shortened_timeout_is_positive_and_has_at_most_eight_digits() {
+    fn shortened_grpc_timeout_stays_positive_within_eight_digits() {
         for (whole, left) in [
             ("2S", "1750000u"),
             ("1H", "3599750m"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_have_a_unit_and_an_end() {
+    fn parses_grpc_timeout_header() {
         let read = |text: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(GRPC_TIMEOUT, HeaderValue::from_static(text));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_delay_during_the_request_explains_its_timeout() {
+    fn timeout_is_attributed_to_lag_only_after_long_stall() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         for (delay, begun, timeout, is_explained) in [
             (2_000, 0, 3_000, true),

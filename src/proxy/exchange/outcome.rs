@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_without_an_error_is_judged_by_how_it_ends() {
+    fn flags_empty_redirected_and_unfinished_responses() {
         for (method, outcome, status, sent, seconds, expected) in [
             (Method::GET, RecordedOutcome::Forwarded, 200, 5, 60, None),
             (Method::GET, RecordedOutcome::Forwarded, 200, 0, 0, Some(Symptom::Empty)),

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn authorities_are_one_name_and_a_port() {
+    fn authority_parser_normalises_host_and_rejects_garbage() {
         let good = [
             ("Shop.Example.COM", "shop.example.com"),
             ("shop.example.com:8080", "shop.example.com"),
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_that_lead_up_are_refused_in_every_spelling() {
+    fn rejects_path_traversal_in_any_encoding() {
         for bad in ["/a/../b", "/..", "/a/%2e%2E/b", "/.%2e", "/a/..", "/a/..%2fb", "/a%2F%2e%2e"] {
             let uri: Uri = bad.parse().unwrap();
             assert_eq!(path(&uri, &Method::GET), Err(BadRequest::BadPath), "{bad}");
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_that_lead_nowhere_are_not_matched() {
+    fn path_normalisation_removes_single_dot_segments() {
         for (sent, matched) in [
             ("/./admin", "/admin"),
             ("/%2e/admin", "/admin"),

@@ -107,7 +107,7 @@ fn named(name: &str) -> CertificateParams {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn certificates_from_the_seeds_are_accepted_only_if_the_ca_allows_them() {
+    fn fuzz_seed_certificates_are_accepted_only_if_ca_allows() {
         crate::fuzzing::seeds::run("client_certificate", super::check);
     }
 }

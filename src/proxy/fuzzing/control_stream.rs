@@ -135,7 +135,7 @@ impl QuicEndpoints {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn streams_from_the_seeds_close_the_connection_with_the_specified_code() {
+    fn control_stream_fuzz_seeds_close_with_specified_error_code() {
         crate::fuzzing::seeds::run("control_stream", super::check);
     }
 }

@@ -26,7 +26,7 @@ pub fn check(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_names_in_the_seeds_are_those_that_rustls_reads() {
+    fn sni_parser_matches_rustls_on_fuzz_seeds() {
         crate::fuzzing::seeds::run("hello", super::check);
     }
 }

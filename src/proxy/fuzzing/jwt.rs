@@ -88,7 +88,7 @@ fn assert_meets_rule(header: &Value, claims: &Value) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn tokens_from_the_seeds_are_accepted_only_if_they_meet_the_rule() {
+    fn fuzz_seed_jwts_are_accepted_only_if_valid() {
         crate::fuzzing::seeds::run("jwt", super::check);
     }
 }

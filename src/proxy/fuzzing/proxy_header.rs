@@ -74,7 +74,7 @@ fn read(bytes: &[u8]) -> Option<(Announced, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn headers_from_the_seeds_are_read_to_their_end_and_no_further() {
+    fn proxy_protocol_parser_never_overreads_fuzz_seeds() {
         crate::fuzzing::seeds::run("proxy_header", super::check);
     }
 }

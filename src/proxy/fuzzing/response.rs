@@ -126,7 +126,7 @@ impl TargetStream for tokio::io::Join<SplitReader, tokio::io::Sink> {}
 #[cfg(test)]
 mod tests {
     #[test]
-    fn responses_from_the_seeds_are_read_however_they_are_split() {
+    fn response_fuzz_seeds_parse_across_split_reads() {
         crate::fuzzing::seeds::run("response", super::check);
     }
 }

@@ -13,7 +13,7 @@ fn sent(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn requests_from_the_seeds_go_on_as_what_they_are() {
+fn request_fuzz_seeds_are_forwarded_or_rejected_as_labelled() {
     let folder = repository_path("fuzz/seeds/request");
     let mut seeds = 0;
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -30,7 +30,7 @@ fn requests_from_the_seeds_go_on_as_what_they_are() {
 }
 
 #[test]
-fn streams_of_http3_from_the_seeds_are_read_whatever_their_pieces() {
+fn http3_fuzz_seeds_are_accepted_or_rejected_as_labelled() {
     let folder = repository_path("fuzz/seeds/http3");
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -44,7 +44,7 @@ fn streams_of_http3_from_the_seeds_are_read_whatever_their_pieces() {
 }
 
 #[test]
-fn the_way_is_the_real_one() {
+fn fuzz_harness_uses_real_forwarding_path() {
     let out = sent(
         b"PUT /7?x HTTP/1.1\r\nHost: edited.example\r\nConnection: x-gone\r\nX-Gone: 1\r\n\
           Cookie: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
@@ -73,7 +73,7 @@ fn is_faulty(sent: &str, body: &[u8], whole: bool) -> bool {
 }
 
 #[test]
-fn the_judge_sees_every_kind_of_fault() {
+fn fuzz_oracle_detects_malformed_forwarded_requests() {
     let own = "via: 1.1 e\r\ncdn-loop: e\r\nx-forwarded-for: 1\r\nx-forwarded-proto: http\r\n";
     let head = |line: &str, fields: &str| format!("POST {line} HTTP/1.1\r\n{own}{fields}\r\n");
     let good = |fields: &str| head("/a?b", &format!("host: plain.example\r\n{fields}"));

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn each_registered_claim_has_its_own_reason() {
+    fn invalid_registered_claims_return_specific_errors() {
         for (more, expected) in [
             (json!({ "exp": 871, "nbf": 930 }), Ok(())),
             (json!({ "exp": 870 }), Err(AuthFailure::TokenExpired)),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_needs_every_required_word_of_its_scope() {
+    fn jwt_must_have_every_required_scope() {
         for (name, granted) in [
             ("scope", json!("a read write")),
             ("scp", json!("write read")),
@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn other_claims_are_not_split_into_words() {
+    fn non_scope_claims_are_not_split_on_spaces() {
         let more = json!({ "role": "former admin", "level": 3 });
         assert_eq!(checked(&more, &[("role", "admin")]), Err(AuthFailure::WrongClaim));
         assert_eq!(checked(&more, &[("role", "former admin"), ("level", "3")]), Ok(()));
     }
 
     #[test]
-    fn a_dot_leads_into_a_claim_unless_it_belongs_to_a_name() {
+    fn dotted_claim_name_prefers_literal_over_nested_claim() {
         let more = json!({
             "realm_access": { "roles": ["user", "admin"] },
             "resource_access": { "shop.example": { "roles": ["buyer"] } },

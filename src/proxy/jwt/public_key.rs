@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coordinates_get_the_size_of_their_curve() {
+    fn ec_coordinates_are_resized_to_fit_curve() {
         let encoded = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let jwk = json!({ "x": encoded(&[0, 200, 1]), "y": encoded(&[7]) });
         assert_eq!(point(&jwk, 2), Some(vec![4, 200, 1, 0, 7]));

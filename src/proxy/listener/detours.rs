@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_node_takes_all_places_and_a_closed_tunnel_frees_its_own() {
+    fn tunnel_limit_applies_per_node_and_in_total() {
         let counts = Mutex::default();
         let all_of =
             |node| Vec::from_iter(std::iter::from_fn(|| Permit::take(&counts, node, false)));

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_strictly() {
+    fn proxy_protocol_v1_is_parsed_strictly() {
         let read = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
         let good = |line: &str| read(line).client.zip(read(line).port).map(SocketAddr::from);
         assert_eq!(
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_headers_are_read_strictly() {
+    fn proxy_protocol_v2_is_parsed_strictly() {
         let v4 = [192, 0, 2, 1, 198, 51, 100, 1, 0, 5, 1, 187];
         let client = "192.0.2.1".parse().ok();
         for (extensions, uses_tls) in [

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_serves_only_if_it_is_started() {
+    fn prepared_thread_serves_only_after_start() {
         let prepare = || {
             let (serves, served) = mpsc::channel();
             (PreparedThread::new(Vec::new(), move |_| serves.send(()).unwrap()).unwrap(), served)

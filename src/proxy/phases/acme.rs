@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_challenges_of_own_names_are_answered() {
+    fn answers_acme_challenges_only_for_managed_names() {
         let names = HashSet::from(["shop.example".to_owned()]);
         let challenges = Challenges { thumbprint: "thumb".to_owned(), names };
         let answer = |host: &str, token: &str| challenges.answer(host, token);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_the_standard_library_does() {
+    fn hex_formatting_matches_std() {
         for number in [0, 9, 10, 0x1234_5678, 0x9abc_def0, u32::MAX] {
             assert_eq!(hexadecimal(number), format!("{number:08x}").as_bytes());
         }

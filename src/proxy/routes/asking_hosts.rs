@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_asked_for_as_long_as_one_rule_for_it_has_the_filter() {
+    fn client_certificate_is_requested_while_any_rule_needs_it() {
         let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
         let mut hosts = AskingHosts::default();
         let mut set = |id: &str, names: &[&str]| {

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_answer_that_says_serving_is_good() {
+    fn grpc_health_check_passes_only_on_complete_serving_response() {
         assert_eq!(&encode_request("a.B")[..], b"\0\0\0\0\x05\x0a\x03a.B");
         assert_eq!(&encode_request("")[..], b"\0\0\0\0\0");
         assert!(is_serving(b"\0\0\0\0\x02\x08\x01"));

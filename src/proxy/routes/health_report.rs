@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_read_as_it_was_written_and_is_bounded() {
+    fn health_report_round_trips() {
         let report = HealthReport(BTreeSet::from([1, u64::MAX]));
         assert_eq!(report.encode()[..], [[0, 0, 0, 0, 0, 0, 0, 1], [0xff; 8]].concat());
         assert_eq!(HealthReport::decode(&report.encode()), Some(report));

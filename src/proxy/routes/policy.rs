@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_with_different_settings_share_no_policy() {
+    fn rules_with_different_settings_do_not_share_policy() {
         let mut recent = RecentPolicies::default();
         let id = RuleId::parse("a").unwrap();
         let sources = AuthSources::default();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_policies_are_shared_and_few_are_kept() {
+    fn bounded_policy_cache_shares_equal_policies() {
         let (mut recent, id) = (RecentPolicies::default(), RuleId::parse("a").unwrap());
         let sources = AuthSources::default();
         let first = recent.of(&id, &rule(1), &sources);

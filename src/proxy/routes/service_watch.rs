@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_frozen_while_several_recent_calls_are_overdue() {
+    fn overdue_calls_freeze_service_until_they_expire() {
         let watch = with_overdue_calls(&[10, 11, 12]);
         let frozen = [14, 15, 131, 132].map(|second| watch.is_frozen(at(second)));
         assert_eq!(frozen, [false, true, true, false]);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_responds_to_other_calls_is_not_frozen() {
+    fn service_is_not_frozen_while_other_calls_succeed() {
         let watch = with_overdue_calls(&[10, 11, 12]);
         watch.note_response(at(20));
         assert!(!watch.is_frozen(at(20)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_abandoned_call_counts_only_if_its_client_has_waited_for_seconds() {
+    async fn abandoned_call_is_overdue_only_after_two_seconds() {
         for (patience_ms, is_frozen) in [(1_900, false), (2_100, true)] {
             let (watch, clock) = (ServiceWatch::default(), Clock::new());
             for _ in 0..FROZEN_CALLS {

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_waits_for_the_first_load_but_not_beyond_the_limit() {
+    async fn request_waits_for_initial_auth_load_until_timeout() {
         let (quick, slow) = (counting(LOAD_WAIT / 2), counting(LOAD_WAIT * 3));
         let started = Instant::now();
         assert!(quick.is_loading());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_share_one_reload_in_each_interval() {
+    async fn concurrent_requests_share_one_auth_reload() {
         let source = counting(Duration::from_millis(300));
         source.content().await;
         let (first, second) = tokio::join!(source.reload(), source.reload());
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_publisher_learns_that_the_source_is_not_used_any_more() {
+    async fn auth_loader_stops_when_source_is_dropped() {
         let (source, mut publisher) = AuthSource::<u32>::new();
         assert!(publisher.next_load(HOUR).await);
         drop(source);

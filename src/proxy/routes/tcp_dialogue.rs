@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_text_may_be_split_and_may_follow_a_greeting() {
+    async fn tcp_check_matches_text_across_reads_and_after_greeting() {
         assert_eq!(probe(&["role:mas", "ter"], 100, true).await.0, Ok(()));
         assert_eq!(probe(&["hello", "master"], 1_500, false).await.0, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_role_is_known_before_the_timeout() {
+    async fn tcp_check_fails_early_on_wrong_role() {
         let unexpected = Err(ProbeFailure::UnexpectedAnswer);
         assert_eq!(probe(&["role:slave"], 0, true).await, (unexpected, ROLE_SILENCE));
         assert_eq!(probe(&["role:slave"], 0, false).await, (unexpected, TIMEOUT));

@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn old_and_new_connections_each_get_one_moment_within_the_spread_of_a_drain() {
+    async fn drain_deadline_is_randomised_once_per_connection() {
         let (minute, old) = (Duration::from_secs(60), ConnectionActivity::new());
         tokio::time::advance(minute * 10).await;
         let since = Instant::now();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_keeps_its_turn_only_while_a_body_arrives() {
+    fn connection_keeps_reading_only_while_body_arrives() {
         let activity = ConnectionActivity::new();
         activity.set_has_read();
         assert!(!activity.is_reading_on(), "that was a head");

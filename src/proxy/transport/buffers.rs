@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_dropped_can_be_taken_again() {
+    fn dropping_reservation_frees_its_bytes() {
         let buffers = Arc::new(Buffers::of(10));
         let first = buffers.hold(7);
         assert!(first.is_some() && buffers.hold(4).is_none());

@@ -127,7 +127,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[tokio::test(start_paused = true)]
-    async fn a_limit_ends_only_its_own_tunnels_and_only_after_their_time() {
+    async fn limit_evicts_only_matching_tunnels_after_grace_period() {
         let all = Arc::<Displaceable>::default();
         let has_ended = |it: &DisplaceableEntry| {
             it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready()

@@ -186,19 +186,19 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_served_completely_and_so_are_the_visitors_behind_it() {
+    fn handshake_burst_is_served_without_dropping_clients() {
         let arrivals = |now| if now < 1_000 { 9 } else { usize::from(now % 10 == 0) };
         assert_eq!(waits(10_000, arrivals).len(), 9_000 + 4_400);
     }
 
     #[test]
-    fn a_queue_that_grows_for_long_sheds_nobody_while_its_clients_wait() {
+    fn growing_handshake_queue_does_not_shed_waiting_clients() {
         let arrivals = |now| if now < 12_000 { 1 + usize::from(now % 4 == 0) } else { 0 };
         assert_eq!(waits(10_000, arrivals).len(), 15_000);
     }
 
     #[test]
-    fn lasting_overload_uses_the_whole_capacity_with_short_waits() {
+    fn handshake_waits_stay_short_under_sustained_overload() {
         for (factor, patience) in [(2, 3_000), (2, 10_000), (12, 3_000), (12, 10_000)] {
             let waits = waits(patience, |_| factor);
             assert!(waits.len() > 44_990, "{factor} {patience}");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn other_tasks_run_between_the_handshakes_of_a_burst() {
+    async fn handshake_burst_does_not_starve_other_tasks() {
         let (tasks, order) = (tokio::task::LocalSet::new(), Rc::new(RefCell::new(String::new())));
         let queue = Rc::new(HandshakeQueue::default());
         queue.spent.set(TIME_SLICE);

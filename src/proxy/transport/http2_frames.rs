@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_found_however_the_bytes_are_split() {
+    fn scanner_finds_http2_frames_across_split_reads() {
         let sent = [
             vec![b'#'; PREFACE_BYTES as usize],
             frame(4, 0, 0, b"123456"),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_depends_on_itself_is_refused() {
+    fn rejects_stream_that_depends_on_itself() {
         for size in [1, 64] {
             for (flags, payload, refused) in [
                 (PRIORITY, &[0, 0, 0, 3, 15, 0x82][..], true),

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_task_sees_its_deadline() {
+    async fn timer_fires_after_task_exhausts_coop_budget() {
         let slot = TimerSlot::default();
         let mut timer = slot.take();
         let until = Instant::now();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reused_timer_keeps_each_deadline() {
+    async fn reused_timer_fires_at_each_deadline() {
         let (slot, begun) = (TimerSlot::default(), Instant::now());
         let after = |millis| begun + Duration::from_millis(millis);
         let mut first = slot.take();

@@ -111,8 +111,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_lasts_as_long_as_its_rule_allows_unless_it_is_the_longest_when_memory_is_short()
-     {
+    async fn memory_pressure_closes_longest_stalled_stream_first() {
         let stalls = Arc::<Stalls>::default();
         configure(stalls.clone(), Duration::from_secs(60));
         let mut all = Vec::new();
@@ -126,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_stall_on_a_full_node_ends_the_longest_whichever_thread_has_it() {
+    async fn new_stall_evicts_oldest_across_threads_when_memory_is_full() {
         fn growing() -> Option<u64> {
             static USED: AtomicU64 = AtomicU64::new(15 << 20);
             Some(USED.fetch_add(1, Relaxed))
@@ -148,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_former_process_ends_long_pauses_only_above_a_quarter_of_the_limit() {
+    async fn old_process_closes_stalled_streams_above_quarter_of_memory() {
         for (used, expected) in [(60, [100, 100]), (70, [20, 100])] {
             let stalls = Arc::<Stalls>::default();
             configure(stalls.clone(), Duration::ZERO);

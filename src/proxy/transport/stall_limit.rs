@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn stalls_end_only_as_far_as_their_real_size_requires() {
+    fn stalled_streams_are_closed_only_as_memory_requires() {
         assert_eq!(burst(25 * KIB), (78, 2_000));
         for bytes in [64 * KIB, 400 * KIB, 2_000 * KIB] {
             let (percent, stalled) = burst(bytes);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_rests_above_the_threshold_ends_stalls_only_for_further_growth() {
+    fn steady_high_memory_closes_stalled_streams_only_on_growth() {
         let (mut limit, start) = (StallLimit::new(LIMIT), Instant::now());
         let mut read = |percent, stalled, second| {
             limit.update(LIMIT / 100 * percent, stalled, start + Duration::from_secs(second))

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_that_are_ready_together_write_together() {
+    async fn concurrent_requests_batch_their_writes() {
         let batch = Rc::default();
         for _ in 0..100 {
             assert_eq!(steps(&batch, 3).await, "pppwww");
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_quiet_thread_rarely_yields_and_batches_again_when_it_gets_busy() {
+    async fn write_batching_backs_off_when_idle_and_resumes() {
         let batch = Rc::new(WriteBatch::default());
         let mut yields = 0;
         for _ in 0..1_000 {

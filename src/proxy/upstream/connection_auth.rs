@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schemes_that_authenticate_connections_are_recognised() {
+    fn detects_ntlm_and_negotiate_auth_schemes() {
         let cases = [
             ("NTLM", true),
             ("ntlm TlRMTVNTUAAB", true),

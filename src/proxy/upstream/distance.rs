@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_round_trip_takes_twice_the_distance() {
+    async fn simulated_delay_applies_in_both_directions() {
         let (near, mut far) = tokio::io::duplex(64);
         let mut near = Delayed::new(near, Duration::from_millis(40));
         let echo = tokio::spawn(async move {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_stream_comes_after_its_bytes() {
+    async fn delayed_stream_delivers_data_before_eof() {
         let (near, mut far) = tokio::io::duplex(64);
         let mut near = Delayed::new(near, Duration::from_millis(10));
         far.write_all(b"last bytes").await.unwrap();

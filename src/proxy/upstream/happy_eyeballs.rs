@@ -126,7 +126,7 @@ mod tests {
     use crate::transport::failure::RequestFailure;
 
     #[test]
-    fn connections_are_spread_over_the_addresses_of_a_family() {
+    fn connections_rotate_over_addresses_of_same_family() {
         let v4 = |last| IpAddr::from([192, 0, 2, last]);
         let v6 = IpAddr::from([0xfd, 0, 0, 0, 0, 0, 0, 1]);
         let addresses = [v4(1), v4(2), v6, v4(3)];
@@ -138,19 +138,21 @@ mod tests {
     }
 
     /// The result of an attempt after so many milliseconds; `None`: no result.
-    type Course = Option<(u64, Result<(), RequestFailure>)>;
+    type AttemptOutcome = Option<(u64, Result<(), RequestFailure>)>;
 
     const REFUSED: Result<(), RequestFailure> = Err(RequestFailure::ConnectRefused);
 
     /// Connects to addresses with these results; returns the first connection and its time, the
     /// start of each attempt, and the addresses that are left.
-    async fn race(courses: &[Course]) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
-        race_with(courses, courses.len(), &mut None::<Pin<Box<Ready<_>>>>).await
+    async fn race(
+        outcomes: &[AttemptOutcome],
+    ) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
+        race_with(outcomes, outcomes.len(), &mut None::<Pin<Box<Ready<_>>>>).await
     }
 
     /// The same with `known` addresses, while `more` resolves others.
     async fn race_with(
-        courses: &[Course],
+        outcomes: &[AttemptOutcome],
         known: usize,
         more: &mut Option<Pin<Box<impl Future<Output = Vec<SocketAddr>>>>>,
     ) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
@@ -159,8 +161,8 @@ mod tests {
         let (begun, asked) = (Instant::now(), RefCell::new(Vec::new()));
         let connect = async |address: SocketAddr| {
             asked.borrow_mut().push(begun.elapsed().as_millis());
-            let course = courses[usize::from(address.port())];
-            let Some((after, end)) = course else { return std::future::pending().await };
+            let outcome = outcomes[usize::from(address.port())];
+            let Some((after, end)) = outcome else { return std::future::pending().await };
             sleep(Duration::from_millis(after)).await;
             end.map(|()| address.port())
         };
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unresponsive_address_delays_the_next_by_the_stagger_only() {
+    async fn unresponsive_address_delays_next_attempt_by_250_ms() {
         let raced = race(&[None, Some((20, Ok(()))), None]).await;
         assert_eq!(raced, (Ok(1), 270, vec![0, 250], vec![0, 2]));
         let raced = race(&[None, None, None, Some((1, Ok(())))]).await;
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_attempt_is_followed_at_once() {
+    async fn failed_connect_starts_next_attempt_immediately() {
         let raced = race(&[Some((3, REFUSED)), Some((5, REFUSED)), Some((7, Ok(())))]).await;
         assert_eq!(raced, (Ok(2), 15, vec![0, 3, 8], vec![]));
         // Also by the third while the first has no result; the stagger starts anew.
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_earlier_attempt_may_still_be_the_first_to_succeed() {
+    async fn earlier_connect_attempt_can_still_win_race() {
         let raced = race(&[Some((400, Ok(()))), Some((300, Ok(()))), None]).await;
         assert_eq!(raced, (Ok(0), 400, vec![0, 250], vec![1, 2]));
         let raced = race(&[Some((240, Ok(()))), Some((1, Ok(())))]).await;
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_connection_the_last_error_is_returned() {
+    async fn returns_last_error_when_all_addresses_fail() {
         let unknown = Err(RequestFailure::NameUnknown);
         let raced = race(&[Some((300, REFUSED)), Some((10, unknown))]).await;
         assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 300, vec![0, 250], vec![]));
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_is_resolved_again_where_its_addresses_fail_or_are_unresponsive() {
+    async fn resolves_name_again_when_addresses_fail_or_hang() {
         let found = |ports: &[u16]| {
             let found = ports.iter().map(|port| ([192, 0, 2, 1], *port).into()).collect();
             Some(Box::pin(async move {

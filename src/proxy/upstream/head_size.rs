@@ -127,31 +127,31 @@ mod tests {
     }
 
     #[test]
-    fn head_is_large_beyond_ordinary_bytes() {
+    fn request_head_is_large_above_size_threshold() {
         assert_eq!(size_with(&[vec![b'a'; ORDINARY_BYTES - 100]]), None);
         assert!(size_with(&[vec![b'a'; ORDINARY_BYTES]]).is_some());
     }
 
     #[test]
-    fn long_path_makes_head_large() {
+    fn long_path_makes_request_head_large() {
         let request = Request::get(format!("https://a/?{}", "a".repeat(ORDINARY_BYTES)));
 
         assert!(HeadSize::if_large(&request.body(()).unwrap()).is_some());
     }
 
     #[test]
-    fn many_short_fields_make_head_large() {
+    fn many_short_headers_make_request_head_large() {
         assert_eq!(size_with(&vec![vec![b'a']; 90]), None);
         assert!(size_with(&vec![vec![b'a']; 100]).is_some());
     }
 
     #[test]
-    fn short_field_that_codes_badly_makes_head_large() {
+    fn poorly_compressible_header_makes_request_head_large() {
         assert!(size_with(&["ä".repeat(1_500).into_bytes()]).is_some());
     }
 
     #[test]
-    fn accepted_head_does_not_cover_larger_heads() {
+    fn accepted_head_size_does_not_cover_larger_heads() {
         let compressible = size_with(&[vec![b'a'; 12_000]]).unwrap();
 
         let accepted = HeadSize::ORDINARY.raised_by(compressible);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_total_does_not_cover_one_field_of_that_length() {
+    fn accepted_total_size_does_not_cover_single_large_header() {
         let several_fields = size_with(&vec![vec![b'a'; 4_000]; 6]).unwrap();
 
         let accepted = HeadSize::ORDINARY.raised_by(several_fields);

@@ -154,24 +154,24 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_closed_at_the_limit_and_a_batch_beyond_it() {
+    fn idle_connections_are_evicted_in_batches_above_limit() {
         assert_eq!(kept(&[(100, 1)]), [100]);
         assert_eq!(kept(&[(101, 1)]), [88]);
     }
 
     #[test]
-    fn a_rule_with_many_targets_does_not_displace_a_quiet_rule() {
+    fn large_rule_does_not_evict_connections_of_quiet_rule() {
         assert_eq!(kept(&[(100, 10), (2, 5_000)]), [86, 2]);
     }
 
     #[test]
-    fn unused_connections_do_not_displace_those_of_a_busy_rule() {
+    fn unused_connections_are_evicted_before_busy_ones() {
         let rules = [vec![(50, 1)], vec![(1, 10_000); 60]].concat();
         assert_eq!(kept(&rules)[0], 50);
     }
 
     #[test]
-    fn a_peak_raises_the_default_limit_for_two_periods_and_a_fixed_limit_never() {
+    fn traffic_peak_temporarily_raises_only_default_idle_limit() {
         let after_peak = |max| {
             let budget = IdleBudget::new(max, Arc::default());
             (0..5_000).for_each(|_| budget.exchange_begun());

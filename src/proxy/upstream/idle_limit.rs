@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_be_repeated_uses_connections_that_may_be_closed() {
+    fn only_retryable_requests_use_possibly_closed_connections() {
         let (limit, near) = (IdleLimit::default(), round_trip(1, 1));
         assert!(limit.allows(200 * MS, near, false) && !limit.allows(300 * MS, near, false));
         assert!(!limit.allows(200 * MS, round_trip(200, 200), false), "it arrives too late");
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_distance_behind_a_tcp_proxy_shows_in_the_response_time() {
+    fn idle_limit_accounts_for_latency_behind_tcp_proxy() {
         let limit = IdleLimit::default();
         limit.survived(500 * MS);
         assert!(limit.allows(400 * MS, round_trip(0, 1), false));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_to_a_slow_target_are_reused() {
+    fn connections_to_slow_target_are_reused() {
         let (limit, slow) = (IdleLimit::default(), round_trip(1, 20_000));
         assert!(limit.allows(50 * MS, slow, false) && !limit.allows(1_000 * MS, slow, false));
         limit.survived(2_000 * MS);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_has_closed_early_is_trusted_only_as_far_as_connections_survive() {
+    fn early_close_lowers_idle_limit_until_connections_survive_longer() {
         let (limit, far) = (IdleLimit::default(), round_trip(100, 100));
         assert!(limit.allows(80 * MS, far, false));
         limit.survived(80 * MS);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stated_limit_holds_for_all_requests() {
+    fn configured_idle_timeout_applies_to_all_requests() {
         let (limit, near) = (IdleLimit::default(), round_trip(1, 20_000));
         limit.set_configured(Some(5_000 * MS));
         assert!(limit.allows(3_900 * MS, near, false) && !limit.allows(4_000 * MS, near, true));

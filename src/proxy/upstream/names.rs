@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replicas_are_the_allowed_addresses_of_one_family() {
+    fn replicas_are_allowed_addresses_of_one_ip_family() {
         for (found, replicas) in [
             ("192.0.2.2 192.0.2.1 192.0.2.2", "192.0.2.1 192.0.2.2"),
             ("fd00::2 fd00::1 192.0.2.1", "192.0.2.1"),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_addresses_of_one_host_fall_back_to_each_other() {
+    async fn dual_stack_host_falls_back_to_other_address() {
         let name = resolved("fd00::1 192.0.2.1");
         let host = replica(&name, "192.0.2.1");
         assert_eq!(host.addresses(), ips("fd00::1 192.0.2.1"));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_stands_in_for_a_replica_only_while_ipv4_works_nowhere_and_the_name_has_the_address() {
+    fn replica_falls_back_to_ipv6_only_while_ipv4_is_down() {
         let name = resolved("fd00::2 fd00::1 192.0.2.2 192.0.2.1");
         let [first, second] = ["192.0.2.1", "192.0.2.2"].map(|ip| replica(&name, ip));
         assert_eq!(second.addresses(), ips("192.0.2.2 fd00::2"));
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_the_name_has_lost_is_never_connected_to() {
+    fn address_removed_from_dns_is_not_used() {
         let name = resolved("192.0.2.1 192.0.2.2");
         let first = replica(&name, "192.0.2.1");
         assert!(first.is_current() && first.addresses() == ips("192.0.2.1"));
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_other_replicas_are_a_change_and_a_slow_failure_delays_the_next_query() {
+    async fn slow_dns_failure_keeps_replicas_and_delays_next_query() {
         let name = resolved("192.0.2.1 192.0.2.2");
         assert_eq!(name.changes.take().len(), 1);
         name.finish_query(Ok(ips("192.0.2.2 192.0.2.1")), |_| true);

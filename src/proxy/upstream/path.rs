@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_applies_to_the_connections_that_have_received_nothing_since() {
+    fn path_loss_affects_only_connections_silent_since_outage() {
         let learned = Arc::<Learned>::default();
         let [silent, working] = [(); 2].map(|()| NetworkPath::new(learned.clone()));
         learned.path.set_down(true);

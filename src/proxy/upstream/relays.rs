@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn draining_relays_come_after_those_in_service_and_failed_ones_last() {
+    fn draining_and_failed_relays_are_tried_last() {
         let relays = relays(&[1, 2, 3, 4, 4], &RelayTable::default());
         let [failed, draining, _unprobed, serving] = relays.of_region("sin") else { panic!() };
         failed.replace_state(RelayState::Serving);
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_spread_over_the_relays_and_keep_theirs_when_another_one_goes() {
+    fn threads_keep_their_relay_when_another_is_removed() {
         let all = relays(&[1, 2, 3], &RelayTable::default());
         let fewer = relays(&[2, 1], &all);
         let mut used = BTreeSet::new();

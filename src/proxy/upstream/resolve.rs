@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_policy_holds_for_names_as_for_literals() {
+    async fn address_policy_applies_to_hostnames_and_ip_literals() {
         let strict = Resolver::new(Arc::default());
         for host in ["127.0.0.1", "::1", "localhost", "169.254.169.254", "::ffff:127.0.0.1"] {
             let found = on_one_thread(strict.resolve(&target(host, 80))).await;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn old_addresses_are_used_while_the_resolver_does_not_respond() {
+    async fn stale_addresses_are_used_while_dns_is_unresponsive() {
         let old = [IpAddr::from([192, 0, 2, 1])];
         let (resolver, name) = (slow(), name("3600"));
         name.finish_query(Ok(old.to_vec()), |_| true);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_that_is_late_for_one_request_serves_the_next() {
+    async fn late_dns_response_serves_next_request() {
         let (resolver, name) = (slow(), name("4"));
         on_one_thread(async {
             let begun = Instant::now();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn names_in_use_are_resolved_every_five_seconds_but_not_together() {
+    async fn dns_refreshes_are_spread_over_five_seconds() {
         let names: Vec<_> = (0..300).map(|_| name("0")).chain([name("3600")]).collect();
         let mut counts = Vec::new();
         on_one_thread(async {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_control_port_on_all_addresses_is_detected_by_the_ends_of_a_connection() {
+    async fn detects_connection_to_own_wildcard_control_port() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         let stream = TcpStream::connect(at).await.unwrap();
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allowed_network_allows_no_other_address_of_this_machine() {
+    fn allowing_one_loopback_address_does_not_allow_others() {
         let loopback = vec![Network::parse("127.0.0.9/32").unwrap()];
         let policy = AddressPolicy { loopback, ..AddressPolicy::default() };
         let allows = |address: [u8; 4]| policy.allows(SocketAddr::from((address, 80)));
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn control_ports_are_no_targets_even_if_the_loopback_is_allowed() {
+    async fn own_control_port_is_rejected_even_if_loopback_is_allowed() {
         let own = vec![SocketAddr::from(([127, 0, 0, 1], 7500))];
         let loopback = Network::everywhere;
         let here = AddressPolicy { loopback: loopback(), own, ..AddressPolicy::default() };
@@ -416,7 +416,7 @@ mod tests {
         assert!(wide.resolve(&target("127.0.0.1", 7500)).await.is_err());
     }
     #[tokio::test]
-    async fn control_ports_of_the_fleet_are_no_targets() {
+    async fn fleet_control_ports_are_rejected_as_targets() {
         let fleet = BTreeSet::from([SocketAddr::from(([192, 0, 2, 7], 7600))]);
         let policy = AddressPolicy {
             fleet: Arc::new(ArcSwap::from_pointee(fleet)),

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn one_revoked_node_or_too_many_nodes_invalidate_an_address() {
+    fn revoked_or_too_many_certificates_invalidate_address() {
         let seen = SeenCertificates::default();
         for number in (0..MAX_NODES).chain(0..MAX_NODES) {
             seen.add(&node(format!("fra{number}"), true));

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_crowd_gets_fresh_tests_and_causes_few_even_with_many_hosts() {
+    async fn concurrent_requests_share_bounded_number_of_probes() {
         let crowd = async {
             for (hosts, most) in [(1, 5), (1_000, MAX_TESTS + 5)] {
                 let shared = SharedTests::default();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn sharing_resumes_after_suspension() {
+    async fn connection_sharing_resumes_after_suspension() {
         let sharing = Sharing::default();
         assert!(sharing.reserve_if_suspended().is_none());
 

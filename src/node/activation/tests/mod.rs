@@ -34,7 +34,7 @@ fn file_rule(set: &mut RuleSet, id: &RuleId, version: u64, data: &Bytes) {
 }
 
 #[test]
-fn small_changes_are_activated_directly_and_in_order() {
+fn small_rule_changes_are_activated_inline_and_in_order() {
     let directory = tempfile::tempdir().unwrap();
     let disk = crate::disk::open(directory.path(), |_, _| {}).unwrap().disk;
     let routes = Arc::new(Mutex::new(RoutesState::new(Arc::default())));
@@ -85,7 +85,7 @@ fn small_changes_are_activated_directly_and_in_order() {
 }
 
 #[test]
-fn targets_of_other_regions_count_as_far_until_they_are_measured() {
+fn targets_in_other_regions_default_to_high_latency() {
     let text = "id: one\ndata:\n  targets:\n  - { url: 'http://10.1.0.1', region: FRA }\n  \
                 - { url: 'http://10.2.0.1', region: iad }\n  - { url: 'http://10.3.0.1', region: \
                 sin, latencyHint: 4ms }\n  - { url: 'http://10.4.0.1' }\n";
@@ -103,7 +103,7 @@ fn targets_of_other_regions_count_as_far_until_they_are_measured() {
 }
 
 #[test]
-fn a_loopback_target_is_refused_only_by_nodes_that_would_connect_to_it() {
+fn loopback_target_is_rejected_only_by_nodes_connecting_directly() {
     let is_accepted = |region: &str, via: &str| {
         let target = format!("{{ url: 'http://127.0.0.1:8080', region: sin{via} }}");
         let text = format!("id: one\ndata: {{ targets: [{target}] }}");
@@ -131,7 +131,7 @@ fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> Act
 }
 
 #[test]
-fn a_rule_without_memory_for_its_expressions_is_activated_when_there_is_some() {
+fn rejected_regex_rule_activates_once_memory_is_freed() {
     let directory = tempfile::tempdir().unwrap();
     let mut worker = worker(directory.path(), BTreeMap::new());
     let one = compiled_bytes("/a[0-9]+").unwrap();
@@ -153,7 +153,7 @@ fn a_rule_without_memory_for_its_expressions_is_activated_when_there_is_some() {
 }
 
 #[test]
-fn a_deleted_and_recreated_rule_does_not_fall_back_to_its_old_version() {
+fn recreated_rule_does_not_fall_back_to_deleted_version() {
     let directory = tempfile::tempdir().unwrap();
     let id = RuleId::parse("one").unwrap();
     let parsed = rules_from_yaml_or_json("id: one\ndata: { respond: {} }\n").unwrap();
@@ -197,7 +197,7 @@ fn staged_data(old: Option<&str>, new: &str, nodes: &[&str]) -> Bytes {
 }
 
 #[test]
-fn a_node_uses_the_version_that_its_stage_says_and_the_old_one_if_it_cannot() {
+fn node_uses_version_of_its_rollout_stage_or_falls_back() {
     let directory = tempfile::tempdir().unwrap();
     let mut worker = worker(directory.path(), BTreeMap::new());
     let id = RuleId::parse("one").unwrap();
@@ -244,7 +244,7 @@ fn a_node_uses_the_version_that_its_stage_says_and_the_old_one_if_it_cannot() {
 }
 
 #[test]
-fn a_node_without_the_port_of_a_rule_neither_checks_nor_rejects_its_targets() {
+fn node_skips_target_checks_for_ports_it_lacks() {
     let is_checked = |port: &str, target: &str| {
         let text = format!(
             "id: one\ndata: {{ match: {{ ports: [{port}] }}, health: {{ active: {{ tcp: true }} }}, \

@@ -86,7 +86,7 @@ fn pool(name: &str, numbers: &[u32]) -> String {
 }
 
 #[test]
-fn a_change_of_a_pool_compiles_only_the_rules_that_use_it_and_keeps_their_state() {
+fn pool_change_recompiles_only_dependent_rules() {
     let mut node = Node::new("fra");
     node.write("shop", "targets: [{ pool: shop }], filters: [{ rateLimit: { rate: 1/s } }]");
     node.write("blog", "targets: [{ pool: blog }]");
@@ -112,7 +112,7 @@ fn a_change_of_a_pool_compiles_only_the_rules_that_use_it_and_keeps_their_state(
 }
 
 #[test]
-fn rules_share_their_targets_if_they_use_their_pools_alike() {
+fn rules_with_compatible_settings_share_pool_targets() {
     let mut node = Node::new("fra");
     node.write("fra", &pool("shop", &[1, 2]));
     let check = "health: { active: { path: / } }";
@@ -141,7 +141,7 @@ fn rules_share_their_targets_if_they_use_their_pools_alike() {
 }
 
 #[test]
-fn targets_leave_a_pool_with_the_rule_that_added_them() {
+fn targets_leave_pool_when_their_rule_is_removed() {
     let mut node = Node::new("fra");
     node.write("iad", &pool("shop", &[2, 3]));
     node.write("shop", "targets: [{ pool: shop }]");
@@ -160,7 +160,7 @@ fn targets_leave_a_pool_with_the_rule_that_added_them() {
 }
 
 #[test]
-fn the_figures_that_a_rollout_reads_keep_the_responses_of_departed_targets() {
+fn rollout_stats_keep_responses_of_removed_targets() {
     let mut node = Node::new("fra");
     node.write("shop", "targets: [{ pool: shop }]");
     for number in 1..=3 {
@@ -176,7 +176,7 @@ fn the_figures_that_a_rollout_reads_keep_the_responses_of_departed_targets() {
 }
 
 #[test]
-fn a_pool_has_the_share_of_its_entry_however_many_targets_it_has() {
+fn pool_weight_is_independent_of_target_count() {
     let mut node = Node::new("fra");
     let own = "{ url: 'http://10.0.0.9', weight: 10 }";
     node.write(
@@ -197,7 +197,7 @@ fn a_pool_has_the_share_of_its_entry_however_many_targets_it_has() {
 }
 
 #[test]
-fn an_address_in_two_pools_belongs_to_the_one_that_gets_requests() {
+fn duplicate_address_belongs_to_pool_that_receives_traffic() {
     let mut node = Node::new("fra");
     node.write("a", &pool("a", &[1, 2]));
     node.write("b", &pool("b", &[2]));
@@ -209,7 +209,7 @@ fn an_address_in_two_pools_belongs_to_the_one_that_gets_requests() {
 }
 
 #[test]
-fn an_address_in_several_pools_has_its_part_of_each() {
+fn address_in_several_pools_sums_its_weights() {
     let mut node = Node::new("fra");
     node.write("a", &pool("a", &[1, 2]));
     node.write("b", &pool("b", &[1, 2]));
@@ -233,7 +233,7 @@ fn an_address_in_several_pools_has_its_part_of_each() {
 }
 
 #[test]
-fn of_an_address_that_several_regions_add_a_node_takes_its_own_copy() {
+fn node_prefers_own_region_for_duplicate_address() {
     for (region, expected) in [("fra", "fra"), ("iad", "iad"), ("sin", "fra")] {
         let mut node = Node::new(region);
         node.write("fra", &pool_with("shop", &[1], "region: fra"));
@@ -245,7 +245,7 @@ fn of_an_address_that_several_regions_add_a_node_takes_its_own_copy() {
 }
 
 #[test]
-fn beyond_the_limit_a_node_keeps_the_targets_of_its_region_and_some_of_every_other() {
+fn oversized_pool_drops_remote_targets_first() {
     let large = |region: &str, net: usize, count: usize| {
         let target =
             |n| format!("{{ url: 'http://10.{net}.{}.{}', region: {region} }}", n / 256, n % 256);
@@ -268,7 +268,7 @@ fn beyond_the_limit_a_node_keeps_the_targets_of_its_region_and_some_of_every_oth
 }
 
 #[test]
-fn a_rejected_pool_keeps_its_targets_and_a_rejected_rule_follows_its_pool() {
+fn rejected_pool_or_rule_keeps_previous_version_working() {
     let mut node = Node::new("fra");
     node.write("shop", "targets: [{ pool: shop }]");
     node.write("fra", &pool("shop", &[1]));
@@ -288,7 +288,7 @@ fn a_rejected_pool_keeps_its_targets_and_a_rejected_rule_follows_its_pool() {
 }
 
 #[test]
-fn a_relay_serves_the_pool_targets_of_both_versions_of_a_rollout() {
+fn relay_serves_pool_targets_of_both_rollout_versions() {
     let mut node = Node::new("sin");
     let [old, new] = ["old", "new"].map(|name| format!("{{ targets: [{{ pool: {name} }}] }}"));
     node.write_bytes("shop", Some(staged_data(Some(&old), &new, &["n7"])));
@@ -311,7 +311,7 @@ fn a_relay_serves_the_pool_targets_of_both_versions_of_a_rollout() {
 }
 
 #[test]
-fn a_node_takes_the_rule_of_its_own_region_or_else_the_oldest() {
+fn node_prefers_rule_of_own_region_then_oldest() {
     for (region, expected) in [("fra", "a-fra"), ("IAD", "b-iad"), ("sin", "a-fra"), ("", "a-fra")]
     {
         let mut node = Node::new(region);
@@ -328,7 +328,7 @@ fn a_node_takes_the_rule_of_its_own_region_or_else_the_oldest() {
 }
 
 #[test]
-fn home_does_not_decide_against_an_older_rule_without_one() {
+fn home_region_does_not_override_older_global_rule() {
     let matching = "match: { hosts: [shop.test] }, respond: {}";
     let mut node = Node::new("fra");
     node.write("b-plain", matching);
@@ -343,7 +343,7 @@ fn home_does_not_decide_against_an_older_rule_without_one() {
 }
 
 #[test]
-fn a_path_of_another_region_counts_only_where_this_region_has_no_rule_for_the_host() {
+fn local_catch_all_rule_overrides_path_from_other_region() {
     let rule = |host: &str, path: &str, home: &str| {
         let any = format!("[{{ path: {{ prefix: {path} }} }}]");
         format!("match: {{ hosts: ['{host}'], any: {any} }}, respond: {{}}, home: {home}")
@@ -360,7 +360,7 @@ fn a_path_of_another_region_counts_only_where_this_region_has_no_rule_for_the_ho
 }
 
 #[test]
-fn a_site_of_this_region_replaces_only_those_of_other_regions() {
+fn local_site_overrides_only_sites_from_other_regions() {
     let site = "match: { hosts: [shop.test] }, site: {}";
     let mut node = Node::new("fra");
     node.write("a-iad", &format!("{site}, home: iad"));

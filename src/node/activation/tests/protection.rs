@@ -95,7 +95,7 @@ fn with(data: &Value, more: &[u8]) -> Bytes {
 }
 
 #[test]
-fn a_rejected_version_closes_what_its_open_predecessor_serves() {
+fn rejected_update_that_adds_protection_fails_closed() {
     let mut node = TestNode::start();
     node.put("all", &bytes(&route("/", &[], ALLOWED)));
     node.put("help", &bytes(&route("/admin/help", &[], ALLOWED)));
@@ -112,7 +112,7 @@ fn a_rejected_version_closes_what_its_open_predecessor_serves() {
 }
 
 #[test]
-fn a_rejected_rule_that_is_gone_from_a_new_ledger_closes_nothing() {
+fn deleting_rejected_rule_unblocks_its_paths() {
     let mut node = TestNode::start();
     node.put("all", &bytes(&route("/", &[], ALLOWED)));
     node.put("admin", &bytes(&route("/admin", &[office()], REFUSED)));
@@ -123,7 +123,7 @@ fn a_rejected_rule_that_is_gone_from_a_new_ledger_closes_nothing() {
 }
 
 #[test]
-fn a_rejected_rule_is_closed_when_its_hosts_lose_protection() {
+fn rejected_rule_fails_closed_when_hosts_lose_protection() {
     let site = |host: &str, filter: Value| {
         bytes(&json!({ "site": {}, "match": { "hosts": [host] }, "filters": [filter] }))
     };
@@ -159,7 +159,7 @@ fn a_rejected_rule_is_closed_when_its_hosts_lose_protection() {
 }
 
 #[test]
-fn fields_of_later_releases_close_what_may_be_protected() {
+fn protected_rule_with_unknown_fields_fails_closed() {
     let site =
         |filters: Value| json!({ "site": {}, "match": { "hosts": ["a.x"] }, "filters": filters });
     let admin = json!([{ "path": { "prefix": "/admin" } }]);
@@ -193,7 +193,7 @@ fn fields_of_later_releases_close_what_may_be_protected() {
 }
 
 #[test]
-fn every_kind_of_protection_is_recognised_in_a_rejected_rule() {
+fn rejected_rule_fails_closed_for_every_protective_filter() {
     for filter in [
         office(),
         json!({ "rateLimit": { "rate": "1/s" } }),
@@ -211,7 +211,7 @@ fn every_kind_of_protection_is_recognised_in_a_rejected_rule() {
 }
 
 #[test]
-fn a_node_in_the_stage_of_a_rollout_closes_what_the_new_version_protects() {
+fn rejected_rollout_fails_closed_only_on_staged_nodes() {
     let old = route("/", &[], ALLOWED).to_string();
     let new = route("/", &[office()], REFUSED).to_string();
     let mut node = TestNode::start();
@@ -273,7 +273,7 @@ fn random_version(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
 /// commits singly, merged, or as a whole ledger. Each activation publishes one table.
 #[test]
 #[ignore = "slow"]
-fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses() {
+fn rejected_rules_never_let_forbidden_requests_through() {
     let (mut complete, mut node) = (TestNode::start(), TestNode::start());
     let (mut closed, mut served) = (0, 0);
     for seed in seeds(25, 400) {

@@ -67,7 +67,7 @@ fn plain(text: &str) -> Option<Bytes> {
 }
 
 #[test]
-fn both_versions_of_a_rollout_are_served_until_it_is_completed_or_reverted() {
+fn relay_serves_both_versions_until_rollout_ends() {
     let (old, new) = (via_sin(OLD, ""), via_sin(NEW, ""));
     for (stage, own) in [("n1", NEW), ("n7", OLD)] {
         for (end, left) in [(&old, [true, false]), (&new, [false, true])] {
@@ -86,7 +86,7 @@ fn both_versions_of_a_rollout_are_served_until_it_is_completed_or_reverted() {
 }
 
 #[test]
-fn a_rule_that_is_not_for_the_relay_is_served_only_to_other_nodes_until_it_is_deleted() {
+fn relay_serves_rule_for_other_nodes_until_deleted() {
     let for_others = plain(&via_sin(NEW, "nodes: { labels: { tier: edge } }"));
     for data in [for_others, Some(staged_data(None, &via_sin(NEW, ""), &["n7"]))] {
         let mut relay = Relay::new();
@@ -100,7 +100,7 @@ fn a_rule_that_is_not_for_the_relay_is_served_only_to_other_nodes_until_it_is_de
 }
 
 #[test]
-fn only_allowed_targets_with_via_for_the_region_of_the_relay_are_served() {
+fn relay_serves_only_allowed_targets_in_its_region() {
     let targets = "targets: [{ url: 'http://10.0.0.1', region: sin }, \
                    { url: 'http://10.0.0.1', region: iad, via: region }, \
                    { url: 'http://127.0.0.1', region: sin, via: region }, \
@@ -117,7 +117,7 @@ fn only_allowed_targets_with_via_for_the_region_of_the_relay_are_served() {
 }
 
 #[test]
-fn a_version_for_other_nodes_has_its_health_check_only_for_as_long_as_it_is_served() {
+fn relay_stops_health_check_when_rule_is_deleted() {
     let mut relay = Relay::new();
     let checks = |relay: &Relay| relay.worker.routes.locked().verdicts().len();
     let more = "nodes: { labels: { tier: edge } }, health: { active: { path: /health } }";
@@ -129,7 +129,7 @@ fn a_version_for_other_nodes_has_its_health_check_only_for_as_long_as_it_is_serv
 }
 
 #[test]
-fn edits_that_change_no_target_do_not_displace_a_replaced_version() {
+fn relay_keeps_previous_targets_across_unrelated_edits() {
     let mut relay = Relay::new();
     relay.activate(plain(&via_sin(OLD, "")));
     for number in 0..20 {

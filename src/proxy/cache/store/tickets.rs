@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_fetch_is_found_in_whichever_shard_it_is() {
+    fn finds_oldest_running_fetch_across_shards() {
         let all = Arc::<RunningFetches>::default();
         let running: Vec<_> = (0..200).map(|number| all.begin(Stamp(number / 2))).collect();
         for fetch in running {

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_has_the_parts_of_other_versions() {
+    fn parses_http3_request_headers() {
         let parts = with(&[("te", "trailers"), ("x", "1"), ("x", "2")]).unwrap();
         assert_eq!((parts.method, parts.version), (Method::GET, Version::HTTP_3));
         assert_eq!(parts.uri, "https://a:1/x?y");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_websocket_may_be_asked_for() {
+    fn accepts_websocket_connect_over_http3() {
         let parts = read(section(&[
             (":method", "CONNECT"),
             (":protocol", "websocket"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_heads_are_refused() {
+    fn rejects_malformed_http3_request_headers() {
         let more: [&[(&str, &str)]; 11] = [
             &[("connection", "close")],
             &[("transfer-encoding", "chunked")],

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_flushed_can_be_read_at_once() {
+    fn flushed_compressed_data_is_immediately_decodable() {
         let text = "one line of a page\n".repeat(100);
         for mut encoder in encoders() {
             let coding = encoder.coding();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_does_not_depend_on_those_that_its_thread_has_compressed_before() {
+    fn reused_encoder_produces_identical_output() {
         let page = "one line of a page\n".repeat(1_000);
         let other = "another line\n".repeat(30_000);
         for coding in Coding::ALL {
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_collects_a_body_only_up_to_its_limit() {
+    fn gzip_buffers_body_only_up_to_limit() {
         for length in [1, MAX_COLLECTED_BYTES, MAX_COLLECTED_BYTES + 1, 10 * MAX_COLLECTED_BYTES] {
             // Noise gives the largest output.
             let mut body = vec![0; length];
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_skips_the_copy_only_for_a_small_body_in_one_piece() {
+    fn gzip_skips_copy_only_for_small_unsplit_body() {
         let mut encoder = Encoder::new(Coding::Gzip, None, None).unwrap();
         assert!(encoder.takes_whole(MAX_COLLECTED_BYTES));
         assert!(!encoder.takes_whole(MAX_COLLECTED_BYTES + 1));
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_one_stream_however_it_arrives() {
+    fn compression_round_trips_for_any_chunk_size() {
         let mut noise = vec![0; 100_000];
         rand_chacha::ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut noise);
         let mixed = ["a line\n".repeat(10_000).as_bytes(), &noise].concat();

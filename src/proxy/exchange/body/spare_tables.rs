@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_keeps_few_tables_and_uses_them_again() {
+    fn thread_reuses_bounded_number_of_compressors() {
         let many: Vec<_> = (0..5).map(|_| (take_zstd(None).unwrap(), take_deflate())).collect();
         for (zstd, deflate) in many {
             keep_zstd(zstd);

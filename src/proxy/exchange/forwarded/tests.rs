@@ -24,8 +24,8 @@ fn sent_by(
 }
 
 #[test]
-fn the_client_is_the_last_that_is_not_trusted() {
-    for (said, client) in [
+fn client_ip_is_last_untrusted_forwarded_address() {
+    for (value, client) in [
         ("203.0.113.9", "203.0.113.9"),
         ("6.6.6.6, 203.0.113.9", "203.0.113.9"),
         ("6.6.6.6, 203.0.113.9, 10.0.0.7", "203.0.113.9"),
@@ -39,9 +39,9 @@ fn the_client_is_the_last_that_is_not_trusted() {
         ("nonsense", "0.0.0.0"),
         ("\"6.6.6.6, 203.0.113.9", "203.0.113.9"),
     ] {
-        let trusted = trusted(&[("x-forwarded-for", said)]).unwrap();
-        assert_eq!(trusted.client, client, "{said}");
-        assert_eq!(trusted.forwarded_for, format!("{said}, 10.0.0.1"));
+        let trusted = trusted(&[("x-forwarded-for", value)]).unwrap();
+        assert_eq!(trusted.client, client, "{value}");
+        assert_eq!(trusted.forwarded_for, format!("{value}, 10.0.0.1"));
         assert_eq!((trusted.scheme, trusted.forwarded), ("http", None));
     }
     assert!(trusted(&[("accept", "*/*")]).is_none());
@@ -49,15 +49,15 @@ fn the_client_is_the_last_that_is_not_trusted() {
 }
 
 #[test]
-fn the_scheme_is_taken_where_it_is_one() {
-    let scheme = |said| trusted(&[("x-forwarded-proto", said)]).unwrap().scheme;
+fn forwarded_proto_is_normalised_to_http_or_https() {
+    let scheme = |value| trusted(&[("x-forwarded-proto", value)]).unwrap().scheme;
     assert_eq!(["https", "HTTPS", "http"].map(scheme), ["https", "https", "http"]);
     assert_eq!(["https, http", "ftp"].map(scheme), ["http", "http"]);
     assert_eq!(["wss", "ws", "https, https"].map(scheme), ["https", "http", "https"]);
 }
 
 #[test]
-fn of_several_schemes_that_of_the_client_counts() {
+fn forwarded_proto_list_uses_entry_of_client() {
     for (addresses, schemes, scheme) in [
         ("203.0.113.9", "https, https", "https"),
         ("203.0.113.9, 10.0.0.7", "https, http", "https"),
@@ -75,14 +75,14 @@ fn of_several_schemes_that_of_the_client_counts() {
 }
 
 #[test]
-fn the_client_that_a_balancer_announces_is_a_hop_like_others() {
-    for (peer, said, client, forwarded_for) in [
+fn proxy_protocol_address_is_treated_as_forwarding_hop() {
+    for (peer, value, client, forwarded_for) in [
         ("203.0.113.9", "203.0.113.9", "203.0.113.9", "203.0.113.9"),
         ("203.0.113.9", "6.6.6.6", "203.0.113.9", "6.6.6.6, 203.0.113.9"),
         ("203.0.113.9", "6.6.6.6, 203.0.113.9", "203.0.113.9", "6.6.6.6, 203.0.113.9"),
         ("10.0.0.7", "203.0.113.9", "203.0.113.9", "203.0.113.9, 10.0.0.7"),
     ] {
-        let sent = sent_by(peer, true, &[("x-forwarded-for", said)]).unwrap();
+        let sent = sent_by(peer, true, &[("x-forwarded-for", value)]).unwrap();
         assert_eq!(
             (sent.client, sent.forwarded_for),
             (client.parse().unwrap(), forwarded_for.parse().unwrap())
@@ -96,12 +96,12 @@ fn the_client_that_a_balancer_announces_is_a_hop_like_others() {
 }
 
 #[test]
-fn the_words_of_the_standard_say_the_same() {
-    let said = "for=6.6.6.6;proto=http, For=\"[2001:db8::9]:80\"; Proto=https;host=a";
-    let both = trusted(&[("forwarded", said)]).unwrap();
+fn forwarded_header_yields_client_ip_and_scheme() {
+    let value = "for=6.6.6.6;proto=http, For=\"[2001:db8::9]:80\"; Proto=https;host=a";
+    let both = trusted(&[("forwarded", value)]).unwrap();
     assert_eq!((both.client.to_str().unwrap(), both.scheme), ("2001:db8::9", "https"));
     assert_eq!(both.forwarded_for, "6.6.6.6, [2001:db8::9]:80, 10.0.0.1");
-    assert_eq!(both.forwarded.unwrap(), format!("{said}, for=10.0.0.1"));
+    assert_eq!(both.forwarded.unwrap(), format!("{value}, for=10.0.0.1"));
     let tricked = "for=203.0.113.9;host=\"a,for=6.6.6.6;for=6.6.6.6\\\",for=6.6.6.6\";proto=https";
     let tricked = trusted(&[("forwarded", tricked)]).unwrap();
     assert_eq!((tricked.client.to_str().unwrap(), tricked.scheme), ("203.0.113.9", "https"));
@@ -112,7 +112,7 @@ fn the_words_of_the_standard_say_the_same() {
 }
 
 #[test]
-fn element_without_sender_reports_no_client() {
+fn forwarded_element_without_for_falls_back_to_peer_address() {
     let forwarding = trusted(&[("forwarded", "for=6.6.6.6, host=shop.example")]).unwrap();
 
     assert_eq!(forwarding.client, "10.0.0.1");

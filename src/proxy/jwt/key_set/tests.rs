@@ -64,7 +64,7 @@ fn verified(jwk: &Value, token: &str) -> Result<(), AuthFailure> {
 }
 
 #[test]
-fn an_rsa_key_verifies_every_algorithm_unless_it_states_one() {
+fn rsa_key_accepts_any_rsa_algorithm_unless_pinned() {
     let algorithms: [(&str, &'static dyn RsaEncoding); 6] = [
         ("RS256", &signature::RSA_PKCS1_SHA256),
         ("RS384", &signature::RSA_PKCS1_SHA384),
@@ -87,7 +87,7 @@ fn an_rsa_key_verifies_every_algorithm_unless_it_states_one() {
 }
 
 #[test]
-fn a_curve_verifies_only_its_own_algorithm() {
+fn elliptic_curve_key_accepts_only_matching_algorithm() {
     let random = SystemRandom::new();
     for (curve, signing, algorithm, other) in [
         ("P-256", &signature::ECDSA_P256_SHA256_FIXED_SIGNING, "ES256", "ES384"),
@@ -111,7 +111,7 @@ fn a_curve_verifies_only_its_own_algorithm() {
 }
 
 #[test]
-fn numbers_may_have_padding_leading_zeros_and_the_standard_alphabet() {
+fn jwk_accepts_padding_leading_zeros_and_standard_base64() {
     let token = rsa_token(&json!({ "alg": "RS256" }), &signature::RSA_PKCS1_SHA256);
     let (_, RsaPublicKeyComponents { n, e }) = rsa_key();
     let with_zero = |number: &[u8]| BASE64.encode([&[0], number].concat());
@@ -129,7 +129,7 @@ fn numbers_may_have_padding_leading_zeros_and_the_standard_alphabet() {
 }
 
 #[test]
-fn a_key_that_can_verify_nothing_is_not_usable() {
+fn key_set_without_usable_key_is_rejected() {
     let short = BASE64.encode([255; 128]);
     for (field, value) in [("use", "enc"), ("alg", "RSA-OAEP"), ("n", &short), ("n", "?")] {
         let mut jwk = rsa_jwk();
@@ -140,7 +140,7 @@ fn a_key_that_can_verify_nothing_is_not_usable() {
 }
 
 #[test]
-fn each_fault_of_a_token_has_its_reason() {
+fn invalid_jwt_header_or_signature_returns_specific_error() {
     for (header, reason) in [
         (json!({ "alg": "none" }), AuthFailure::WrongAlgorithm),
         (json!({ "alg": "HS256", "kid": "a" }), AuthFailure::WrongAlgorithm),
@@ -157,7 +157,7 @@ fn each_fault_of_a_token_has_its_reason() {
 }
 
 #[test]
-fn the_key_id_is_read_without_a_valid_signature() {
+fn key_id_is_read_without_verifying_signature() {
     let id_of = |header: Value| key_id(&token(&header, |_| Vec::new()));
     assert_eq!(id_of(json!({ "kid": "b" })).as_deref(), Some("b"));
     assert_eq!([id_of(json!({})), id_of(json!({ "kid": 1 })), key_id("a")], [None, None, None]);

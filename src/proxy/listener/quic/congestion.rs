@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn light_loss_is_ignored_with_and_without_jitter() {
+    fn congestion_control_ignores_light_loss_despite_jitter() {
         let mut path = Path::new();
         for _ in 0..100 {
             assert!(!path.slows_down(&[0], 2));
@@ -206,14 +206,14 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_heavy_loss_and_a_mark_are_congestion() {
+    fn window_shrinks_on_queueing_heavy_loss_or_ecn() {
         assert!(Path::new().slows_down(&[20], 1));
         assert!(Path::new().slows_down(&[0], 20));
         assert!(Path::new().slows_down(&[0], 0));
     }
 
     #[test]
-    fn near_a_bottleneck_without_a_visible_queue_every_loss_is_congestion() {
+    fn light_loss_shrinks_window_near_shallow_bottleneck() {
         let mut short = Path::new();
         assert!(short.slows_down(&[5], 20));
         assert_eq!([(); 3].map(|()| short.slows_down(&[5], 1)), [true, true, false]);

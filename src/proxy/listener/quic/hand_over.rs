@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_arrives_with_what_is_known_of_it() {
+    fn forwarded_datagram_preserves_its_metadata() {
         let v4: IpAddr = "192.0.2.1".parse().unwrap();
         let mapped: IpAddr = "::ffff:192.0.2.1".parse().unwrap();
         for (from, to) in [(v4, Some(v4)), (mapped, Some(mapped)), (mapped, None)] {

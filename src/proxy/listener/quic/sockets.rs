@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn each_thread_has_an_endpoint_at_each_address() {
+    fn each_thread_gets_quic_endpoint_per_address() {
         let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let everywhere = SocketAddr::from(([0, 0, 0, 0], free.port()));
         let sockets = opened(&[free, everywhere]).unwrap();

@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_names_its_endpoint_to_those_who_have_the_key() {
+    fn connection_id_reveals_endpoint_only_with_key() {
         let steering = DatagramSteering::new(EndpointSecret([1; 32]), 3, 2);
         let endpoint_id = EndpointId { generation: 3, endpoint: 700 };
         let (one, other) = (steering.encode_id(endpoint_id), steering.encode_id(endpoint_id));
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_of_one_buffer_go_to_their_endpoints() {
+    fn batched_datagrams_are_steered_to_their_endpoints() {
         let steering = Arc::new(DatagramSteering::new(EndpointSecret([1; 32]), 0, 2));
         let [own, other] = [0, 1]
             .map(|endpoint| datagram(&steering.encode_id(EndpointId { generation: 0, endpoint })));

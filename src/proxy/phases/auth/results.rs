@@ -102,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn the_boundaries_between_parts_belong_to_the_key() {
+    fn auth_cache_key_preserves_field_boundaries() {
         assert_eq!(key(&("ab", "c")), key(&("ab", "c")));
         assert_ne!(key(&("ab", "c")), key(&("a", "bc")));
         assert_ne!(key(&(&b"ab"[..], &b"c"[..])), key(&(&b"a"[..], &b"bc"[..])));
     }
 
     #[test]
-    fn a_result_expires() {
+    fn cached_auth_result_expires() {
         let results = AuthCache::default();
         results.insert(key(&1), true, Moment::START, MINUTE);
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(true));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_can_be_renewed_until_it_expires() {
+    fn cached_auth_result_can_be_renewed_until_expiry() {
         let results = AuthCache::default();
         results.insert(key(&1), (), Moment::START, MINUTE);
         assert!(results.renew(&key(&1), Moment::START + MINUTE / 2, MINUTE));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_results_make_room_first_and_the_number_is_bounded() {
+    fn full_auth_cache_evicts_expired_results_first() {
         let results = AuthCache::default();
         let later = Moment::START + MINUTE;
         results.insert(key(&"lasting"), true, Moment::START, MINUTE * 5);

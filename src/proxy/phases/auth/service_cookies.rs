@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_service_sees_renewed_new_and_deleted_cookies() {
+    fn cookies_set_by_auth_service_update_request() {
         let sent = ["session=1; cart=7", "session_1=old"];
         let mut request =
             HeaderMap::from_iter(sent.map(|it| (COOKIE, HeaderValue::from_static(it))));

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_browser_may_store_a_private_response() {
+    fn private_response_drops_shared_cache_directives() {
         for (sent, expected) in [
             (&[][..], "private"),
             (&["Public, max-age=60", "s-maxage=600"], "private, max-age=60"),

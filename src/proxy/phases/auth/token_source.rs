@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_taken_only_from_the_named_places() {
+    fn token_is_read_only_from_configured_header_or_cookie() {
         let both = source(Some("authorization"), Some("jwt"));
         for (source, lines, token) in [
             (&TokenLocation::default(), "authorization: bearer  a\ncookie: jwt=b", Some("a")),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn no_unverified_token_stays_in_the_named_places() {
+    fn unverified_tokens_are_stripped_from_request() {
         for (sent, kept) in [
             ("x-jwt: a\nx-jwt: b\nx_jwt: c\ncookie: jwt=d", "x-jwt: a"),
             ("x-jwt: a\ncookie: jwt=a;c=d", "x-jwt: a\ncookie: jwt=a;c=d"),

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_line_of_a_file_affects_no_other() {
+    fn users_file_skips_only_invalid_lines() {
         let lines: [&[u8]; 6] = [
             b"\xef\xbb\xbfanna:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.\r",
             b"",
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_of_the_wrong_length_is_named() {
+    fn users_file_reports_hash_of_wrong_length() {
         for (start, length) in
             [("$2y$05$", 53), ("$apr1$s$", 22), ("$5$s$", 43), ("$6$rounds=5000$s$", 86)]
         {

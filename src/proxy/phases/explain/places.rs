@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_has_the_numbers_and_marks_defaults() {
+    fn latency_explanation_marks_default_values() {
         let said = |svc: f64, net: f64, open_requests, is_default| {
             let cost =
                 Cost { total: 0.0, est: svc + net, svc, price: 1.0, stall: 1.0, q: 0.0, err: 0.0 };

@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_report_has_the_heaviest_clients_and_counts_the_others() {
+    fn full_rate_limit_report_keeps_heaviest_clients() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
         let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };
         let id = |number: u128| BucketId(number.to_le_bytes());
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn many_clients_do_not_displace_a_busy_one() {
+    fn rate_limiter_keeps_busy_client_when_flooded_with_others() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
         let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };
         let usage = |number: u32, passed: u32| {

@@ -40,7 +40,7 @@ mod tests {
     use crate::transport::failure::RequestFailure;
 
     #[test]
-    fn a_503_announces_a_restart_for_ten_minutes_and_a_crash_announces_nothing() {
+    fn graceful_shutdown_is_planned_downtime_for_ten_minutes() {
         let leaving = ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
         let refused = ProbeFailure::from(RequestFailure::ConnectRefused);
         for (failures, is_planned) in [

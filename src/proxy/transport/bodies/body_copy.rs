@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_mirror_leaves_memory_for_the_copies_of_another_one() {
+    fn slow_mirror_leaves_memory_for_other_mirrors() {
         let (buffers, data) = (Arc::new(Buffers::of(1 << 20)), Bytes::from(vec![0; 10_000]));
         let copy = |is_one_of_many| {
             let body = http_body_util::Full::new(data.clone());

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_refused_twice_is_complete_and_in_order() {
+    fn body_replays_intact_after_two_refusals() {
         let mut first = Replay::of(&Full::new(Bytes::from_static(b"abcd")));
         let trailers = HeaderMap::from_iter([(http::header::ETAG, "x".parse().unwrap())]);
         assert!(first.keep(&data(b"ab".to_vec())) && first.keep(&data(b"cd".to_vec())));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_is_bounded() {
+    fn replay_buffer_is_bounded() {
         let empty = || Replay::of(&Full::new(Bytes::new()));
         let mut large = empty();
         assert!(large.keep(&data(vec![0; BYTES_MAX])) && !large.keep(&data(vec![0])));

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_field_is_found() {
+    fn header_scan_detects_well_known_headers() {
         let of = |name: &str| {
             let name: HeaderName = name.parse().unwrap();
             HeaderPresence::of(&[(name, HeaderValue::from_static("1"))].into_iter().collect())

@@ -524,7 +524,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cookies_are_joined_without_empty_ones_unless_one_is_malformed() {
+    fn joining_cookies_skips_empty_and_malformed_values() {
         for (last, joined) in [("b=2", "a=1; b=2"), ("", "a=1"), (" b=2", "a=1")] {
             let mut fields = map(&[("cookie", "a=1"), ("cookie", last)]);
             join_cookies(&mut fields);
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn hop_by_hop_fields_are_not_passed_on() {
+    fn strips_hop_by_hop_and_untrusted_forwarding_headers() {
         let own = HeaderValue::from_static("fra1");
         let received = map(&[
             ("host", "shop.example"),
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_a_duration_or_a_date() {
+    fn parses_retry_after_as_seconds_or_date() {
         let wait = |fields: &[(&'static str, &'static str)]| {
             retry_after(StatusCode::SERVICE_UNAVAILABLE, &map(fields)).map(|wait| wait.as_secs())
         };
@@ -618,7 +618,7 @@ mod tests {
     }
 
     #[test]
-    fn trailers_hold_no_forwarding_headers() {
+    fn forwarding_headers_are_stripped_from_trailers() {
         let mut trailers = map(&[
             ("x-forwarded-for", "6.6.6.6"),
             ("x_forwarded_for", "6.6.6.6"),

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_may_pass_a_node_a_few_times() {
+    fn loop_is_detected_after_repeated_passes_through_node() {
         let (cdn_loop, via) = (("cdn-loop", "a, fra1 ; x=1"), ("via", "1.1 a, 2.0  fra1 (x)"));
         for fields in [&[cdn_loop][..], &[via], &[cdn_loop, via]] {
             assert!(!refuses(fields, MAX_PASSES - 1), "{fields:?}");
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn other_proxies_count_only_towards_the_limit_of_hops() {
+    fn other_proxies_only_count_towards_hop_limit() {
         for field in [("cdn-loop", "fra10"), ("via", "1.1 fra10"), ("via", "1.1 a (fra1)")] {
             assert!(!refuses(&[field], MAX_HOPS - 1), "{field:?}");
             assert!(refuses(&[field], MAX_HOPS), "{field:?}");

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_relay_says_why_and_whether_the_request_was_processed() {
+    fn relay_failure_header_round_trips() {
         let read = |value| RelayFailure::of(&HeaderMap::from_iter([(FAILURE, value)]));
         for failure in TARGET_FAILURES {
             for unsent in [false, true] {

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_flush_waits_only_while_the_connection_is_corked() {
+    async fn flush_is_deferred_only_while_corked() {
         let (mut stream, mut far) = corked(MAX_CORKED);
         let frames = [frame(b"small"), frame(&[7; 16 << 10])];
         for frame in &frames {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_client_gets_all_bytes_in_order_before_the_end() {
+    async fn corked_stream_delivers_all_bytes_to_slow_client() {
         let body: Vec<u8> = (0..100_000_u32).flat_map(u32::to_le_bytes).collect();
         for (room, frame_bytes) in [(1_000, 300), (1_000, 70_000), (100_000, 16_384)] {
             let (mut stream, mut far) = corked(room);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_reads_nothing_stops_the_writer() {
+    fn corked_stream_blocks_when_client_stops_reading() {
         let (mut stream, _far) = corked(1);
         let frame = frame(&[0; 1_024 - FRAME_HEAD_BYTES]);
         let cx = &mut Context::from_waker(Waker::noop());

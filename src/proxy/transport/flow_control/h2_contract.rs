@@ -116,7 +116,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// `Wear::received_empty_frame` counts both kinds of frames, for the whole connection.
 #[tokio::test(start_paused = true)]
-async fn connection_ends_beyond_limit_of_empty_frames() {
+async fn h2_closes_connection_after_too_many_empty_frames() {
     for (flags, payload) in [(0, &[][..]), (PADDED, &[1, 0])] {
         let mut peer = Peer::connect(&mut Builder::new()).await;
         for _ in 0..2 {
@@ -135,7 +135,7 @@ async fn connection_ends_beyond_limit_of_empty_frames() {
 
 /// `FlowControlled` hides empty frames by giving them this type.
 #[tokio::test(start_paused = true)]
-async fn frames_of_unknown_type_count_towards_no_limit() {
+async fn h2_ignores_any_number_of_unknown_frames() {
     let mut peer = Peer::connect(&mut Builder::new()).await;
     let (stream, mut body) = peer.begin_response().await;
 
@@ -147,7 +147,7 @@ async fn frames_of_unknown_type_count_towards_no_limit() {
 
 /// `Wear::sent_reset` counts one error for each reset with an error code.
 #[tokio::test(start_paused = true)]
-async fn connection_ends_beyond_limit_of_stream_errors() {
+async fn h2_closes_connection_after_too_many_stream_errors() {
     const MAX_ERRORS: usize = 8;
     let mut peer =
         Peer::connect(Builder::new().max_local_error_reset_streams(Some(MAX_ERRORS))).await;
@@ -181,7 +181,7 @@ async fn cancellations_are_not_stream_errors() {
 
 /// `REMEMBERED_RESETS` keeps the late frames of cancelled streams from wearing a connection.
 #[tokio::test(start_paused = true)]
-async fn late_frame_is_error_only_once_its_stream_is_forgotten() {
+async fn h2_rejects_late_frame_only_after_forgetting_stream() {
     let (count, duration) = REMEMBERED_RESETS;
     let mut builder = Builder::new();
     // h2 reads the real clock, so the test forgets a stream by count and not by time.
@@ -205,7 +205,7 @@ async fn late_frame_is_error_only_once_its_stream_is_forgotten() {
 
 /// `Wear` counts the frames of cancelled streams, because h2 never forgives them.
 #[tokio::test(start_paused = true)]
-async fn late_frames_count_towards_lifetime_limits() {
+async fn h2_closes_connection_after_too_many_late_frames() {
     const SMALL_FRAMES: usize = 1_000;
     for (payload, limit) in [(&b""[..], MAX_EMPTY_FRAMES), (b"x", SMALL_FRAMES)] {
         let mut peer = Peer::connect(Builder::new().data_frame_budget(255 * SMALL_FRAMES)).await;
@@ -252,7 +252,7 @@ async fn unread_small_frame_costs_about_250_bytes_of_budget() {
 
 /// Connections to targets and nodes set no budget, but `Wear` assumes one of `MAX_LATE_FRAMES`.
 #[tokio::test(start_paused = true)]
-async fn default_budget_for_small_frames_grows_with_connection_window() {
+async fn small_frame_budget_grows_with_connection_window() {
     let mut builder = Builder::new();
     builder
         .initial_window_size(H2_STREAM_WINDOW)
@@ -267,7 +267,7 @@ async fn default_budget_for_small_frames_grows_with_connection_window() {
 
 /// `FlowControlled` sends its window updates when h2 flushes, after it has woken h2's task.
 #[tokio::test]
-async fn every_poll_of_connection_flushes() {
+async fn h2_flushes_on_every_poll() {
     struct FlushCounter(Rc<Cell<usize>>);
     impl AsyncWrite for FlushCounter {
         fn poll_write(self: Pin<&mut Self>, _: &mut Context, it: &[u8]) -> Poll<io::Result<usize>> {
@@ -297,7 +297,7 @@ async fn every_poll_of_connection_flushes() {
 
 /// A request for which `ExchangeError::is_refusal` holds is sent again, whatever its method.
 #[tokio::test(start_paused = true)]
-async fn goaway_error_reaches_only_streams_above_last_id() {
+async fn goaway_refuses_only_streams_above_last_id() {
     for reason in [Reason::NO_ERROR, Reason::ENHANCE_YOUR_CALM] {
         let mut peer = Peer::connect(&mut Builder::new()).await;
         let (last_id, processed) = peer.request().await;
@@ -315,7 +315,7 @@ async fn goaway_error_reaches_only_streams_above_last_id() {
 
 /// `HeadSize` computes the length of a field on the wire.
 #[tokio::test(start_paused = true)]
-async fn fields_are_huffman_coded_even_if_that_is_longer() {
+async fn h2_uses_huffman_coding_even_when_longer() {
     let mut peer = Peer::connect(&mut Builder::new()).await;
     let value = "ä".repeat(5_000);
     let request = Request::get("http://a/").header("x", value.as_bytes()).body(()).unwrap();

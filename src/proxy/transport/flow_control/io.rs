@@ -273,7 +273,7 @@ mod tests {
     use crate::transport::flow_control::wear::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES};
 
     #[test]
-    fn a_connection_to_a_server_yields_after_each_turns_bytes() {
+    fn upstream_connection_yields_after_read_budget() {
         let zeros = vec![0; 3 * READ_PER_TURN];
         let mut stream = FlowControlled::to_server(&zeros[..], FlowControl::new());
         let cx = &mut Context::from_waker(std::task::Waker::noop());
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_of_cancelled_streams_wear_connection() {
+    async fn frames_on_cancelled_streams_retire_connection() {
         let empty = [0, 0, 0, DATA, 0, 0, 0, 0, 1].repeat(MAX_EMPTY_FRAMES / 2 + 1);
         let small = [0, 0, 1, DATA, 0, 0, 0, 0, 1, b'x'].repeat(MAX_LATE_FRAMES / 2 + 1);
 
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_uncorked_connection_keeps_no_buffer() {
+    async fn uncorking_releases_write_buffer() {
         let mut stream = FlowControlled::from_client(sink(), FlowControl::of_client());
         stream.cork();
         let empty_data_frame = [0, 0, 0, 0, 0, 0, 0, 0, 1];

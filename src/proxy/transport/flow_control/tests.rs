@@ -86,13 +86,13 @@ fn reserved(downloads: &[Download]) -> u32 {
 }
 
 #[test]
-fn a_single_download_has_its_full_window_from_the_first_round_trip() {
+fn single_download_starts_with_full_window() {
     assert_eq!(Download::begin().read(4 * MIB), 1);
     assert!(Download::begin().read(400 * MIB) <= 100);
 }
 
 #[test]
-fn an_announced_length_opens_the_window_beside_long_polls_and_within_the_budget() {
+fn content_length_opens_window_within_budget_despite_long_polls() {
     let polls = paused(2_000, 0);
     assert_eq!(Download::announced(3 * MIB).held, 3 * MIB);
 
@@ -105,14 +105,14 @@ fn an_announced_length_opens_the_window_beside_long_polls_and_within_the_budget(
 }
 
 #[test]
-fn long_polls_cost_a_download_without_a_length_two_round_trips() {
+fn long_polls_delay_download_by_at_most_two_round_trips() {
     let polls = paused(2_000, 0);
     assert_eq!(reserved(&polls), ADVANCE_BUDGET);
     assert!(Download::begin().read(40 * MIB) <= 10 + 2);
 }
 
 #[test]
-fn clients_that_only_fill_their_socket_buffers_leave_a_long_download_its_full_window() {
+fn stalled_clients_do_not_shrink_window_of_long_download() {
     let mut running = Download::begin();
     running.read(8 * MIB);
     let clients = paused(2_000, 4 * MIB);
@@ -125,7 +125,7 @@ fn clients_that_only_fill_their_socket_buffers_leave_a_long_download_its_full_wi
 }
 
 #[test]
-fn an_exhausted_budget_leaves_the_base_window_and_is_returned_by_streams_that_end() {
+fn exhausted_budget_limits_window_until_streams_end() {
     let clients = paused(100, 100 * MIB);
     assert!((BUDGET - 8 * MIB..=BUDGET).contains(&reserved(&clients)));
     assert_eq!(Download::begin().read(100 * BASE_WINDOW), 100);
@@ -134,7 +134,7 @@ fn an_exhausted_budget_leaves_the_base_window_and_is_returned_by_streams_that_en
 }
 
 #[test]
-fn paused_downloads_stay_within_the_lower_budget_of_a_small_node() {
+fn paused_downloads_stay_within_reduced_memory_budget() {
     limit_budget(16 * MIB);
     assert_eq!(Download::begin().read(4 * MIB), 1, "a single download is as fast as before");
     for (after, most) in [(0, 4 * MIB), (4 * MIB, 12 * MIB), (20 * MIB, 16 * MIB)] {
@@ -146,7 +146,7 @@ fn paused_downloads_stay_within_the_lower_budget_of_a_small_node() {
 }
 
 #[test]
-fn the_window_of_a_slow_reader_shrinks_while_the_peer_sees_progress() {
+fn window_of_slow_reader_shrinks_without_stalling_sender() {
     let mut download = Download::begin();
     download.read(16 * MIB);
     assert!(download.held >= GROWTH);
@@ -170,7 +170,7 @@ fn update(stream: u32, increment: u32) -> Vec<u8> {
 }
 
 #[test]
-fn only_stream_windows_are_replaced_however_the_bytes_are_split() {
+fn only_stream_windows_are_rewritten_across_split_writes() {
     let settings = |window: u32| {
         frame(SETTINGS, 0, 0, &[&[0, 3, 0, 0, 0, 4, 0, 4][..], &window.to_be_bytes()].concat())
     };
@@ -219,20 +219,20 @@ async fn updates_after(frames: &[Vec<u8>], consumed: usize, round_trip: Duration
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_distant_peer_gets_a_window_in_advance() {
+async fn only_distant_peer_gets_larger_initial_window() {
     assert_eq!(updates_after(&[], 0, ROUND_TRIP).await, update(1, 8 * MIB));
     assert_eq!(updates_after(&[], 0, Duration::from_millis(1)).await, b"");
 }
 
 #[tokio::test(start_paused = true)]
-async fn padding_is_returned_to_the_window() {
+async fn padding_is_credited_back_to_window() {
     const PADDED: u8 = 0x8;
     let frames = [frame(DATA, PADDED, 1, &[2, b'x', 0, 0]), frame(DATA, 0, 1, &[9; 20])];
     assert_eq!(updates_after(&frames, 21, Duration::ZERO).await, update(1, 3));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_has_ended_gets_no_update() {
+async fn closed_stream_gets_no_window_update() {
     assert_eq!(updates_after(&[], 64 << 10, Duration::ZERO).await, update(1, 64 << 10));
     for end in [frame(DATA, END_STREAM, 1, b""), frame(RESET, 0, 1, &[0; 4])] {
         assert_eq!(updates_after(&[end], 64 << 10, Duration::ZERO).await, b"");
@@ -322,14 +322,14 @@ fn growth(uploads: &[Upload]) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_distant_client_uploads_32_mib_in_two_round_trips() {
+async fn distant_client_uploads_32_mib_in_two_round_trips() {
     let mut client = Client::connect().await;
     assert_eq!(client.round_trips(Some(32 * MIB), 32 * MIB).await, 2);
     assert_eq!(client.round_trips(None, 32 * MIB).await, 5, "without a length it has to grow");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_gets_no_more_in_advance_than_it_has_announced() {
+async fn initial_upload_window_is_capped_by_content_length() {
     let mut client = Client::connect().await;
     assert_eq!(client.begin(Some(MIB)).await.credit, MIB);
     assert_eq!(client.begin(Some(100)).await.credit, BASE_WINDOW);
@@ -337,7 +337,7 @@ async fn a_client_gets_no_more_in_advance_than_it_has_announced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_slow_client_leaves_half_of_the_advance_to_the_next() {
+async fn each_slow_upload_gets_half_of_remaining_window_budget() {
     let mut uploads = Vec::new();
     for mebibytes in [16, 8, 4, 2] {
         uploads.push(Client::connect().await.begin(Some(1024 * MIB)).await);
@@ -346,7 +346,7 @@ async fn each_slow_client_leaves_half_of_the_advance_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stalled_uploads_of_one_client_leave_the_budget_to_others() {
+async fn one_stalled_client_cannot_exhaust_window_budget() {
     let mut greedy = Client::connect().await;
     let mut stalled = vec![greedy.stalled(8 * MIB).await];
     assert!(greedy.round_trips(Some(32 * MIB), 32 * MIB).await <= 5, "and room for its next one");
@@ -361,7 +361,7 @@ async fn the_stalled_uploads_of_one_client_leave_the_budget_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn uploads_to_a_stalled_target_leave_a_long_upload_its_full_window() {
+async fn stalled_target_does_not_shrink_window_of_other_uploads() {
     let mut stalled = Vec::new();
     for _ in 0..50 {
         // The socket buffers of the target take the first bytes.
@@ -375,7 +375,7 @@ async fn uploads_to_a_stalled_target_leave_a_long_upload_its_full_window() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_may_fill_its_window_and_loses_its_connection_beyond_it() {
+async fn exceeding_flow_control_window_closes_connection() {
     let mut client = Client::connect().await;
     let upload = client.begin(Some(MIB)).await;
     for _ in 0..MIB / FRAME {
@@ -385,7 +385,7 @@ async fn a_client_may_fill_its_window_and_loses_its_connection_beyond_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_streams_that_have_not_ended_count_towards_the_limit_of_a_client() {
+async fn only_open_streams_count_towards_stream_limit() {
     let mut client = Client::connect().await;
     for _ in 0..5_000 {
         let stream = client.open_stream().await.unwrap();
@@ -398,7 +398,7 @@ async fn only_streams_that_have_not_ended_count_towards_the_limit_of_a_client() 
 }
 
 #[tokio::test]
-async fn uncopied_payloads_keep_their_place_when_the_peer_takes_few_bytes_at_a_time() {
+async fn vectored_writes_preserve_frame_order_on_partial_writes() {
     let payload: Vec<u8> = (0..FRAME).map(|at| at as u8).collect();
     let data = frame(DATA, 0, 1, &payload);
     let head = [update(1, 6), update(0, 5), data[..9].to_vec()].concat();

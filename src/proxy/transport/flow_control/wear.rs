@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_wear_a_connection_well_before_h2_ends_it_and_cancellations_never_do() {
+    fn connection_is_retired_before_reaching_h2_error_limits() {
         let worn_after = |step: fn(&Wear)| {
             let wear = Wear::new(true);
             (1..5_000).find(|_| {

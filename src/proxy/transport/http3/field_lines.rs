@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_specification_is_read() {
+    fn qpack_decodes_rfc_example() {
         // RFC 9204, appendix B.1.
         let coded = b"\x00\x00\x51\x0b/index.html";
         assert_eq!(read(coded), Ok(vec![(":path".to_owned(), "/index.html".to_owned())]));
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn qpack_field_section_round_trips() {
         let mut fields = HeaderMap::new();
         let long = "v".repeat(20_000);
         let all = [
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_is_limited_by_what_it_stands_for() {
+    fn qpack_limits_decoded_header_size() {
         // Each byte stands for `user-agent` with an empty value and 32 more: 42 bytes.
         let many = |count| [&[0, 0][..], &[0xff, 32].repeat(count)].concat();
         assert!(read(&many(1_560)).is_ok());
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_dynamic_table_is_refused() {
+    fn qpack_rejects_dynamic_table_references_and_malformed_input() {
         let cases: [&[u8]; 9] = [
             b"",
             b"\x01\x00",

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_read_in_whatever_pieces_it_arrives() {
+    fn decodes_http3_request_across_split_reads() {
         let large = vec![b'x'; 70_000];
         let message = [
             frame(RESERVED, b"nothing"),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_in_a_wrong_place_are_refused() {
+    fn rejects_unexpected_http3_frames() {
         let head = frame(HEADERS, b"head");
         let trailers = [head.clone(), head.clone()].concat();
         let cases = [
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_is_refused_by_its_length() {
+    fn rejects_oversized_http3_headers_frame() {
         let mut header = vec![HEADERS as u8];
         varint::write(u64::from(REQUEST_HEAD_BYTES) + 1, &mut header);
         assert_eq!(read(&header, 1).err(), Some(FrameError::TooLarge));

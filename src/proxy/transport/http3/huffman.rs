@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_the_specification_are_decoded() {
+    fn huffman_decodes_rfc_examples() {
         // RFC 7541, appendix C.4 and C.6.
         let cases: [(&str, &[u8]); 4] = [
             ("www.example.com", b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn long_codes_are_decoded_and_wrong_ends_refused() {
+    fn huffman_decodes_long_codes_and_rejects_bad_padding() {
         // `\n` has 30 bits: 0x3ffffffc.
         assert_eq!(decode(b"\xff\xff\xff\xf3").as_deref(), Some(&b"\n"[..]));
         assert_eq!(decode(b"\xff"), None, "a whole byte of padding");

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_is_that_of_its_field() {
+    fn qpack_static_table_lookups_are_consistent() {
         for (at, (name, value)) in ENTRIES.iter().enumerate() {
             let parsed = QpackName::parse(name.as_bytes()).unwrap();
             assert_eq!(parsed.as_str(), *name);

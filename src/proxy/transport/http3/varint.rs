@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_of_every_length_are_read_as_written() {
+    fn varints_of_every_length_round_trip() {
         let values = [0, 63, 64, 16_383, 16_384, (1 << 30) - 1, 1 << 30, (1 << 62) - 1];
         for value in values {
             let mut written = Vec::new();

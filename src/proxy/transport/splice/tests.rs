@@ -42,7 +42,7 @@ async fn read(uploads: &Uploads, socket: &TcpStream, space: &mut [u8]) -> usize 
 }
 
 #[tokio::test]
-async fn hyper_reads_the_length_of_the_body_even_if_the_sender_is_gone() {
+async fn spliced_upload_stops_at_body_end_after_sender_drops() {
     let socket = received(MIN_SPLICED_BYTES as usize + 5).await;
     let (uploads, upload) = waiting(8 << 10);
     assert_eq!(read(&uploads, &socket, &mut [0; 1_000]).await, 1_000);
@@ -54,7 +54,7 @@ async fn hyper_reads_the_length_of_the_body_even_if_the_sender_is_gone() {
 }
 
 #[tokio::test]
-async fn a_pipe_is_sent_after_all_its_placeholders_and_after_no_other_frame() {
+async fn pipe_is_sent_only_after_all_placeholder_bytes_arrive() {
     let socket = received(1_500).await;
     let (uploads, mut upload) = waiting(8 << 10);
     let mut space = [0; 1_000];
@@ -70,14 +70,14 @@ async fn a_pipe_is_sent_after_all_its_placeholders_and_after_no_other_frame() {
 }
 
 #[tokio::test]
-async fn an_upload_that_arrives_in_small_pieces_is_copied() {
+async fn upload_in_small_chunks_is_not_spliced() {
     let socket = received(1_000).await;
     let (uploads, _upload) = waiting(1_000);
     assert_eq!(read(&uploads, &socket, &mut [0; 1_000]).await, 0);
 }
 
 #[tokio::test]
-async fn pipes_are_limited_and_one_with_bytes_is_not_used_again() {
+async fn pipe_with_leftover_bytes_is_not_reused() {
     let pipes = Pipes::new(1, Arc::default());
     let mut pipe = pipes.take().unwrap();
     assert!(pipes.take().is_none());

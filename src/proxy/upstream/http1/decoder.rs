@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_decoded_however_they_are_split() {
+    fn decodes_chunks_across_split_reads() {
         let whole = b"5;a=\"b\"\r\nhello\r\n1 \r\n \r\n00a\r\nhow do\r\nyo\r\n0\r\n\
                       x-sum: 7\r\nx-too: 8\r\n\r\nHTTP/1.1";
         let seed = tradewind_test_support::seed_or(1);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_chunks_are_refused() {
+    fn rejects_malformed_chunks() {
         for bad in [
             "\r\n",
             "g\r\n",
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn trailers_that_end_early_for_other_parsers_are_refused() {
+    fn rejects_trailers_with_bare_line_feeds() {
         for bad in [
             "0\r\nx: y\n\n\r\n\r\n",
             "0\r\nx: y\n\r\n\r\n",
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn chunk_sizes_may_be_padded() {
+    fn accepts_whitespace_after_chunk_size() {
         let padded = format!("1{}\r\na\r\n1 \t ;x\r\nb\r\n", " ".repeat(WHITESPACE_MAX));
         let whole = padded.repeat(EXTENSION_BYTES_MAX / 2) + "0  \r\n\r\n";
         let (body, _, _) = read(&mut Decoder::chunked(), whole.as_bytes(), || 9_999).unwrap();
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_connection_completes_only_a_body_without_framing() {
+    fn eof_completes_only_close_delimited_body() {
         let (body, _, behind) = read(&mut Decoder::Length(3), b"abcd", || 2).unwrap();
         assert_eq!((&body[..], behind), (&b"abc"[..], 1));
         assert!(read(&mut Decoder::Length(5), b"abcd", || 4).is_err(), "it is incomplete");
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn small_chunks_are_joined_and_precede_a_later_error() {
+    fn small_chunks_are_merged_and_delivered_before_error() {
         let mut decoder = Decoder::chunked();
         let mut bytes = Bytes::from_static(b"1\r\na\r\n2\r\nbc\r\n2\r\nd");
         assert_eq!(decoder.step(&mut bytes), Ok(DecodeStep::Data("abcd".into())));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_is_released_with_its_last_chunk() {
+    fn read_buffer_is_released_after_last_chunk() {
         let buffer = Bytes::from(b"1\r\na\r\n".to_vec());
         let mut unread = buffer.clone();
         assert_eq!(Decoder::chunked().step(&mut unread), Ok(DecodeStep::Data("a".into())));

@@ -120,7 +120,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn said(value: &str) -> KeepAliveHeader {
+    fn keep_alive(value: &str) -> KeepAliveHeader {
         KeepAliveHeader::of(&[
             Header { name: "content-length", value: b"5" },
             Header { name: "Keep-Alive", value: value.as_bytes() },
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alive_is_parsed() {
+    fn parses_keep_alive_header() {
         let (timeout, max) = (|seconds| Some(Duration::from_secs(seconds)), Some);
         for (text, timeout, max) in [
             ("timeout=5", timeout(5), None),
@@ -139,31 +139,31 @@ mod tests {
             ("timeout=soon, x=1, timeout=-1, \u{e9}", None, None),
             ("timeout=99999999999", None, None),
         ] {
-            assert_eq!(said(text), KeepAliveHeader { timeout, max }, "{text}");
+            assert_eq!(keep_alive(text), KeepAliveHeader { timeout, max }, "{text}");
         }
     }
 
     /// For how many milliseconds a connection may be reused after a response with this field that
     /// was read at once.
-    fn usable(text: &str, rtt: u32) -> u32 {
+    fn reusable_ms(text: &str, rtt: u32) -> u32 {
         let (now, mut limits) = (Instant::now(), ReuseLimits::UNLIMITED);
-        limits.response(Some(said(text)), MS * rtt, || now);
+        limits.response(Some(keep_alive(text)), MS * rtt, || now);
         (0..).find(|after| !limits.allow_reuse(now + MS * *after)).unwrap()
     }
 
     #[test]
-    fn the_last_request_is_sent_before_the_timeout() {
-        assert_eq!(usable("timeout=5", 0), 4_000);
-        assert_eq!(usable("timeout=5", 80), 3_920, "minus a round trip");
-        assert_eq!(usable("timeout=1", 80), 420);
-        assert_eq!(usable("timeout=1", 600), 0);
-        assert_eq!(usable("timeout=0", 0), 0);
-        assert_eq!(usable("timeout=5, max=1", 0), 0);
-        assert_eq!(usable("max=0", 0), 0);
+    fn connection_reuse_stops_before_keep_alive_timeout() {
+        assert_eq!(reusable_ms("timeout=5", 0), 4_000);
+        assert_eq!(reusable_ms("timeout=5", 80), 3_920, "minus a round trip");
+        assert_eq!(reusable_ms("timeout=1", 80), 420);
+        assert_eq!(reusable_ms("timeout=1", 600), 0);
+        assert_eq!(reusable_ms("timeout=0", 0), 0);
+        assert_eq!(reusable_ms("timeout=5, max=1", 0), 0);
+        assert_eq!(reusable_ms("max=0", 0), 0);
     }
 
     #[test]
-    fn the_number_of_requests_is_limited() {
+    fn keep_alive_max_limits_requests_per_connection() {
         let now = Instant::now();
         // Node.js repeats the number, Apache counts down.
         for after in [|_| 4, |sent: u32| 4 - sent] {
@@ -171,17 +171,17 @@ mod tests {
             let mut sent = 0u32;
             while limits.allow_reuse(now) {
                 sent += 1;
-                let said = KeepAliveHeader { timeout: None, max: Some(after(sent)) };
-                limits.response(Some(said), MS, || now);
+                let keep_alive = KeepAliveHeader { timeout: None, max: Some(after(sent)) };
+                limits.response(Some(keep_alive), MS, || now);
             }
             assert!((2..=4).contains(&sent), "{sent} requests");
         }
     }
 
     #[test]
-    fn a_response_that_is_left_unread_does_not_restart_the_timeout() {
+    fn late_read_does_not_restart_keep_alive_timeout() {
         let (begun, mut limits) = (Instant::now(), ReuseLimits::UNLIMITED);
-        limits.response(Some(said("timeout=5")), MS, || begun);
+        limits.response(Some(keep_alive("timeout=5")), MS, || begun);
         let late = begun + MS * 10_000;
         limits.read(|| late);
         assert!(!limits.allow_reuse(late), "it may have been received long before");

@@ -152,7 +152,7 @@ mod tests {
         head(&mut bytes, to_head).map(|parsed| (parsed, bytes.len()))
     }
 
-    fn understood(text: &str, to_head: bool) -> Option<(ResponseHead, usize)> {
+    fn complete_head(text: &str, to_head: bool) -> Option<(ResponseHead, usize)> {
         match parsed(text, to_head)? {
             (ParsedHead::Head(head), left) => Some((*head, left)),
             _ => panic!("{text:?} is no whole head"),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_determines_the_end_of_the_body() {
+    fn response_head_determines_body_length_and_keep_alive() {
         let (one, zero) = ("HTTP/1.1 200 OK\r\n", "HTTP/1.0 200 OK\r\n");
         let cases = [
             (one, "content-length: 5\r\n", Some(5), true),
@@ -179,16 +179,16 @@ mod tests {
             ("HTTP/1.1 101 Switching Protocols\r\n", "upgrade: websocket\r\n", Some(0), false),
         ];
         for (line, fields, left, keeps) in cases {
-            let (head, _) = understood(&format!("{line}{fields}\r\nrest"), false).unwrap();
+            let (head, _) = complete_head(&format!("{line}{fields}\r\nrest"), false).unwrap();
             assert_eq!((head.body.left(), head.keeps), (left, keeps), "{line}{fields}");
         }
         let (head, left) =
-            understood(&format!("{one}content-length: 5\r\n\r\nrest"), true).unwrap();
+            complete_head(&format!("{one}content-length: 5\r\n\r\nrest"), true).unwrap();
         assert_eq!((head.body.left(), head.keeps, left), (Some(0), true, 4), "an answer to HEAD");
     }
 
     #[test]
-    fn a_length_is_plain_only_if_it_was_parsed_and_is_stated_once() {
+    fn content_length_is_canonical_only_if_single_and_valid() {
         for (fields, to_head, is_plain) in [
             ("content-length: 5\r\n", false, true),
             ("content-length: 5\r\nx: 1\r\nx: 2\r\n", false, true),
@@ -197,13 +197,13 @@ mod tests {
             ("content-length: five\r\n", true, false),
         ] {
             let (head, _) =
-                understood(&format!("HTTP/1.1 200 OK\r\n{fields}\r\n"), to_head).unwrap();
+                complete_head(&format!("HTTP/1.1 200 OK\r\n{fields}\r\n"), to_head).unwrap();
             assert_eq!(head.response.body().plain_length, is_plain, "{fields}");
         }
     }
 
     #[test]
-    fn ambiguous_and_malformed_heads_are_refused() {
+    fn rejects_ambiguous_and_malformed_response_heads() {
         for bad in [
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\ncontent-length: 6\r\n\r\n",
             "HTTP/1.1 200 OK\r\ncontent-length: +5\r\n\r\n",
@@ -227,10 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_fields_is_limited() {
+    fn accepts_response_headers_up_to_count_limit() {
         for many in [USUAL_FIELDS, USUAL_FIELDS + 1, MAX_FIELDS] {
             let text = format!("HTTP/1.1 200 OK\r\n{}\r\nrest", "x: 1\r\n".repeat(many));
-            let (head, left) = understood(&text, false).unwrap();
+            let (head, left) = complete_head(&text, false).unwrap();
             assert_eq!((head.response.headers().len(), left), (many, 4));
             assert!(matches!(
                 parsed(&text[..text.len() - 6], false),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn interim_responses_are_skipped_and_reason_phrases_kept() {
+    fn preserves_reason_phrase_after_interim_response() {
         let text = "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 Fine\r\n\r\n";
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());
         assert!(matches!(head(&mut bytes, false), Some(ParsedHead::Interim(_))));

@@ -81,12 +81,12 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_cookies_stay_in_one_field() {
+    fn ordinary_cookies_stay_in_one_header() {
         assert_eq!(fields_for(&cookies(3, &"a".repeat(2_000))).len(), 1);
     }
 
     #[test]
-    fn large_cookies_are_split_into_few_ordinary_fields() {
+    fn large_cookies_are_split_into_few_headers() {
         for (count, value) in [(6, "a".repeat(2_000)), (600, "a".repeat(15)), (4, "ä".repeat(500))]
         {
             let fields = fields_for(&cookies(count, &value));
@@ -98,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn target_joins_fields_into_original_value(
+        fn split_cookies_rejoin_to_original_value(
             cookies in prop::collection::vec(
                 (0..5_000_usize, select(&["; ", "; ", ";", ";  ", " ; ", "; ; ", ";\t"][..])),
                 1..12,

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_clear_while_it_neither_loses_nor_queues() {
+    fn link_is_clear_without_loss_or_queueing() {
         let mut line = LineQuality::default();
         for (mebibytes, disturbed_packets, unsent_bytes, is_clear) in [
             (1, 0, 0, false),

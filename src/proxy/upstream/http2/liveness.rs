@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_abandoned_request_resets_a_silent_connection_only_if_nobody_else_uses_it() {
+    async fn abandoned_request_resets_silent_connection_only_if_unshared() {
         let test = async {
             for (others, silent_ms) in [(0, 390), (0, 400), (1, 30_000)] {
                 let (liveness, _stream) = pinged(others);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_receives_or_has_delivered_the_request_is_not_reset() {
+    async fn responsive_connection_is_not_reset_by_abandoned_request() {
         let test = async {
             let (liveness, _stream) = pinged(0);
             for _ in 0..100 {

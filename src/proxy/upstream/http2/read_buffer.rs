@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_keep_their_order_and_leave_no_memory() {
+    fn read_buffer_preserves_order_and_frees_memory() {
         let sent: Vec<u8> = (0..3 * READ_BYTES).map(|at| (at % 251) as u8).collect();
         let mut stream = &sent[..];
         let mut buffer = ReadBuffer::default();

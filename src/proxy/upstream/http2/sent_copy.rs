@@ -89,12 +89,12 @@ mod tests {
     }
 
     #[test]
-    fn copy_of_unread_body_is_limited() {
+    fn retry_copy_of_unread_body_is_bounded() {
         assert_eq!(kept_bytes(100 * MAX_BYTES, false), MAX_BYTES);
     }
 
     #[test]
-    fn copy_leaves_half_of_budget_to_others() {
+    fn retry_copy_uses_at_most_half_of_budget() {
         let budget = 1 << 20;
 
         let charged = kept_bytes(budget, false) - replay::BYTES_MAX;
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn body_that_target_reads_needs_no_budget() {
+    fn retry_copy_needs_no_budget_while_target_reads() {
         assert_eq!(kept_bytes(100 * MAX_BYTES, true), replay::BYTES_MAX);
     }
 }

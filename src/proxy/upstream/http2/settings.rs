@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_who_wait_are_woken_when_the_limit_is_known() {
+    async fn settings_frame_wakes_all_waiters() {
         let settings = PeerSettings::default();
         let wait = || poll_fn(|cx| settings.poll(cx));
         tokio::join!(wait(), wait(), async { settings.set_max_streams(7) });
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_connection_has_no_limit_to_wait_for() {
+    async fn closing_connection_ends_wait_for_settings() {
         let settings = PeerSettings::default();
         assert!(poll_fn(|cx| Poll::Ready(settings.poll(cx).is_pending())).await);
         settings.close();

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_is_unsent_from_the_end_of_its_response_until_its_own_end() {
+    async fn tracks_requests_still_unsent_after_response_ends() {
         let mut streams = StreamTracker::default();
         let frame = |kind, flags, stream| FrameHead { kind, flags, stream, error: None };
         streams.sent(frame(HEADERS, 0, 1));

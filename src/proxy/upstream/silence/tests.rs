@@ -42,7 +42,7 @@ async fn ends_within(seconds: u64, connection: &mut Watched) -> bool {
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_works() {
+async fn unacknowledged_write_times_out_sooner_if_alternative_works() {
     let test = async {
         for (finding, limit) in
             [(ComparisonResult::OtherTarget(1), 20), (ComparisonResult::NothingPasses, 120)]
@@ -67,7 +67,7 @@ async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
+async fn idle_or_blocked_peer_keeps_its_connection() {
     let test = async {
         let (mut near, _far) = connected(&Arc::default(), ComparisonResult::OtherTarget(1));
         near.write_all(b"message").await.unwrap();
@@ -83,7 +83,7 @@ async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tunnel_through_a_relay_that_fails_its_probes_ends_only_if_it_waits_for_an_answer() {
+async fn tunnel_through_failed_relay_closes_only_when_awaiting_response() {
     let test = async {
         let learned = Arc::<Learned>::default();
         let (mut near, mut far) = connected(&learned, ComparisonResult::OtherTarget(1));

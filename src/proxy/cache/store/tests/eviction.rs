@@ -54,7 +54,7 @@ fn hit_ratio(objects: u32, length: usize, threads: u32) -> f64 {
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
+fn nightly_cache_hit_ratio_reaches_66_percent_on_zipf_workload() {
     for (length, threads) in [(100 << 10, 2), (1 << 10, 1), (1 << 10, 8), (16 << 10, 8)] {
         let ratio = hit_ratio(100_000, length, threads);
         println!("{length} bytes, {threads} threads: {ratio:.4}");
@@ -63,14 +63,14 @@ fn nightly_the_hit_ratio_with_room_for_a_tenth_is_66_percent() {
 }
 
 #[test]
-fn the_hit_ratio_of_a_small_cache_is_better_than_that_of_lru() {
+fn small_cache_has_better_hit_ratio_than_lru() {
     // LRU reaches 54 % with these numbers.
     let ratio = hit_ratio(5_000, 16 << 10, 4);
     assert!(ratio >= 0.57, "{ratio}");
 }
 
 #[test]
-fn ten_times_as_many_bytes_stay_within_the_limit_and_fill_it() {
+fn cache_fills_up_without_exceeding_memory_limit() {
     let store = CacheStore::new(8 * MIB);
     let mut fetched = 0;
     for number in 0.. {
@@ -90,7 +90,7 @@ fn ten_times_as_many_bytes_stay_within_the_limit_and_fill_it() {
 }
 
 #[test]
-fn evicted_bodies_count_until_their_readers_are_done() {
+fn evicted_bodies_use_memory_until_readers_finish() {
     let store = CacheStore::new(8 * MIB);
     let fetch = |number| sized(number, 100_000).fetch(&store).map(|it| it.body().slice(..1));
     let held: Vec<_> = (0..800).filter_map(|number| fetch(number).ok()).collect();
@@ -104,7 +104,7 @@ fn evicted_bodies_count_until_their_readers_are_done() {
 }
 
 #[test]
-fn running_fetches_evict_entries_but_leave_them_a_part() {
+fn pending_fetches_cannot_evict_entire_cache() {
     let store = CacheStore::new(8 * MIB);
     for number in 0..500 {
         sized(number, 20_000).fetch(&store).unwrap();
@@ -116,7 +116,7 @@ fn running_fetches_evict_entries_but_leave_them_a_part() {
 }
 
 #[test]
-fn a_restricted_store_shrinks_at_once_and_grows_again() {
+fn cache_shrinks_and_grows_with_its_memory_limit() {
     let store = CacheStore::new(8 * MIB);
     for allowed in [u64::MAX, 2 * MIB, 0, u64::MAX] {
         store.restrict(allowed);
@@ -133,7 +133,7 @@ fn a_restricted_store_shrinks_at_once_and_grows_again() {
 }
 
 #[test]
-fn many_variants_and_tags_of_one_target_displace_nothing_that_is_in_use() {
+fn flood_of_variants_does_not_evict_popular_entries() {
     let store = CacheStore::new(8 * MIB);
     // Running fetches have reduced the room, too.
     let _fetches = store.charge(2 << 20).unwrap();
@@ -154,7 +154,7 @@ fn many_variants_and_tags_of_one_target_displace_nothing_that_is_in_use() {
 }
 
 #[test]
-fn bodies_of_unknown_length_leave_half_of_the_memory_to_others() {
+fn bodies_of_unknown_length_use_at_most_half_of_cache() {
     let store = CacheStore::new(16 * MIB);
     let kept = sized(0, 1 << 20);
     kept.fetch(&store).unwrap();

@@ -21,7 +21,7 @@ fn tagged(name: &str) -> Page {
 }
 
 #[test]
-fn a_purge_takes_effect_at_once_and_stays_after_a_sweep() {
+fn purge_applies_immediately_and_survives_sweep() {
     let store = CacheStore::default();
     let pages = ["hard", "soft", "other"].map(tagged);
     for page in &pages {
@@ -43,7 +43,7 @@ fn a_purge_takes_effect_at_once_and_stays_after_a_sweep() {
 }
 
 #[test]
-fn a_purge_covers_the_fetches_that_are_running() {
+fn purge_applies_to_in_flight_fetches() {
     let store = CacheStore::default();
     let pages = ["hard", "soft", "other"].map(tagged);
     let tickets = pages.each_ref().map(|page| page.begin(&store));
@@ -60,7 +60,7 @@ fn a_purge_covers_the_fetches_that_are_running() {
 }
 
 #[test]
-fn a_304_does_not_bring_back_a_body_that_was_purged() {
+fn revalidation_does_not_restore_purged_body() {
     let store = CacheStore::default();
     let old = tagged("a").fetch(&store).unwrap();
     store.apply(&[tag("a")], at(1));
@@ -72,7 +72,7 @@ fn a_304_does_not_bring_back_a_body_that_was_purged() {
 }
 
 #[test]
-fn emptying_drops_entries_and_running_fetches() {
+fn clearing_cache_drops_entries_and_in_flight_fetches() {
     let store = CacheStore::default();
     page("/a").fetch(&store).unwrap();
     let ticket = page("/b").begin(&store);
@@ -86,7 +86,7 @@ fn emptying_drops_entries_and_running_fetches() {
 }
 
 #[test]
-fn a_body_from_a_revoked_parent_goes_although_another_has_confirmed_it() {
+fn revoking_parent_cache_drops_its_entries_even_if_revalidated() {
     let store = CacheStore::default();
     let [revoked, other] = ["p1", "p2"].map(|name| NodeId::parse(name).unwrap());
     for (page, parent) in [(page("/a"), &revoked), (page("/b"), &other)] {
@@ -101,7 +101,7 @@ fn a_body_from_a_revoked_parent_goes_although_another_has_confirmed_it() {
 }
 
 #[test]
-fn a_write_drops_all_variants_and_fetches_of_its_url_only() {
+fn invalidation_drops_all_variants_of_one_url() {
     let store = CacheStore::default();
     let pages = [page("/a").variant(0), page("/a").variant(1), page("/b")];
     for page in &pages {
@@ -118,7 +118,7 @@ fn a_write_drops_all_variants_and_fetches_of_its_url_only() {
 }
 
 #[test]
-fn older_entries_are_stale_only_while_the_node_is_alone() {
+fn old_entries_are_stale_only_while_node_is_isolated() {
     let store = CacheStore::default();
     page("/a").fetch(&store).unwrap();
     let is_fresh = |now| page("/a").find_at(&store, now).unwrap().freshness.is_fresh(now);
@@ -129,7 +129,7 @@ fn older_entries_are_stale_only_while_the_node_is_alone() {
 }
 
 #[test]
-fn continuous_purges_leave_the_memory_constant() {
+fn continuous_purges_do_not_grow_memory() {
     let store = CacheStore::default();
     page("/kept").fetch(&store).unwrap();
     let mut sizes = Vec::new();
@@ -148,7 +148,7 @@ fn continuous_purges_leave_the_memory_constant() {
 }
 
 #[test]
-fn neither_an_endless_fetch_nor_a_missing_sweep_lets_the_table_grow() {
+fn purge_table_stays_bounded_when_fetch_or_sweep_stalls() {
     let store = CacheStore::default();
     page("/kept").fetch(&store).unwrap();
     let endless = page("/a").begin(&store);
@@ -168,7 +168,7 @@ fn neither_an_endless_fetch_nor_a_missing_sweep_lets_the_table_grow() {
 }
 
 #[test]
-fn purges_that_overflow_the_table_leave_other_hosts_and_rules_alone() {
+fn purge_table_overflow_spares_other_hosts_and_rules() {
     let of_host = Purge { hosts: vec![HostPattern::Exact("other.example".to_owned())], ..tag("") };
     let of_rules = Purge { rule_prefixes: vec!["other-".to_owned()], ..tag("") };
     for limited in [of_host, of_rules] {
@@ -187,7 +187,7 @@ fn purges_that_overflow_the_table_leave_other_hosts_and_rules_alone() {
 }
 
 #[test]
-fn no_thread_finds_what_was_fetched_before_a_purge_that_has_returned() {
+fn concurrent_readers_never_see_purged_entry() {
     const PURGES: usize = 2_000;
     let store = CacheStore::default();
     // The target's version is the length of the body.

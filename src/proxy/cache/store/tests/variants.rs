@@ -6,7 +6,7 @@ use super::*;
 use crate::cache::store::contents::MAX_VARIANTS;
 
 #[test]
-fn a_key_has_at_most_32_variants_and_keeps_those_in_use() {
+fn variant_limit_evicts_unused_variants_first() {
     let store = CacheStore::default();
     let variant = |number| page("/a").variant(number);
     variant(0).fetch(&store).unwrap();
@@ -23,7 +23,7 @@ fn a_key_has_at_most_32_variants_and_keeps_those_in_use() {
 }
 
 #[test]
-fn each_set_of_targets_has_its_own_entry() {
+fn different_target_sets_get_separate_cache_entries() {
     let store = CacheStore::default();
     let (stable, canary) = (page("/a"), Page { port: 81, length: 7, ..page("/a") });
     stable.fetch(&store).unwrap();
@@ -37,7 +37,7 @@ fn each_set_of_targets_has_its_own_entry() {
 }
 
 #[test]
-fn a_request_with_credentials_finds_only_shared_entries() {
+fn authorised_request_only_hits_shareable_entries() {
     let store = CacheStore::default();
     let mut authorized = page("/a");
     authorized.request.insert("authorization", "x".parse().unwrap());
@@ -48,7 +48,7 @@ fn a_request_with_credentials_finds_only_shared_entries() {
 }
 
 #[tokio::test]
-async fn a_coding_is_made_once_is_counted_and_outlives_a_revalidation() {
+async fn cached_body_is_compressed_once_and_survives_revalidation() {
     let store = CacheStore::default();
     let page = page("/a");
     let entry = page.fetch(&store).unwrap();
@@ -78,7 +78,7 @@ async fn a_coding_is_made_once_is_counted_and_outlives_a_revalidation() {
 }
 
 #[test]
-fn a_mark_lasts_two_minutes_for_its_kind_of_request() {
+fn uncacheable_marker_applies_per_credential_type_for_two_minutes() {
     let store = CacheStore::default();
     let key = page("/a").key();
     let marked = |credentials, second| store.is_unstorable(&key, credentials, at(second));

@@ -20,7 +20,7 @@ fn mapping<'r>(target: &'r TargetAddress, prefix: Option<(&'r str, &'r str)>) ->
 }
 
 #[test]
-fn a_target_with_its_own_host_can_send_a_visitor_to_https() {
+fn virtual_host_target_can_redirect_client_to_https() {
     for (scheme, expected) in
         [(Scheme::Http, "https://shop.example/a"), (Scheme::Https, "http://shop.example:8443/a")]
     {
@@ -32,7 +32,7 @@ fn a_target_with_its_own_host_can_send_a_visitor_to_https() {
 }
 
 #[test]
-fn urls_that_name_the_target_are_mapped_and_no_others() {
+fn rewrites_only_urls_that_point_to_target() {
     let target = target();
     let mapping = mapping(&target, None);
     let cases = [
@@ -56,7 +56,7 @@ fn urls_that_name_the_target_are_mapped_and_no_others() {
 }
 
 #[test]
-fn map_paths_also_maps_urls_of_the_requested_host() {
+fn path_mapping_also_rewrites_urls_of_requested_host() {
     let target = target();
     let mapping = Mapping { relative: true, ..mapping(&target, Some(("", "/docs"))) };
     for (url, expected) in [
@@ -93,7 +93,7 @@ fn redirect_to_requested_url_keeps_https() {
 }
 
 #[test]
-fn only_redirect_to_identical_request_loops() {
+fn only_redirect_to_identical_request_is_loop() {
     for (method, status, sets_cookie, loops) in [
         ("GET", 302, false, true),
         ("GET", 301, true, true),
@@ -112,7 +112,7 @@ fn only_redirect_to_identical_request_loops() {
 }
 
 #[test]
-fn url_in_refresh_is_mapped_in_every_syntax() {
+fn rewrites_url_in_every_refresh_header_syntax() {
     let target = target();
     let mapping = mapping(&target, None);
 
@@ -126,7 +126,7 @@ fn url_in_refresh_is_mapped_in_every_syntax() {
 }
 
 #[test]
-fn a_replaced_prefix_comes_back_once() {
+fn rewritten_path_prefix_is_restored_only_once() {
     let target = target();
     for (own, clients, path, expected) in [
         ("", "/docs", "/guide/", "/docs/guide/"),
@@ -145,7 +145,7 @@ fn a_replaced_prefix_comes_back_once() {
 }
 
 #[test]
-fn cookies_get_the_requested_domain_and_on_request_its_paths() {
+fn rewrites_cookie_domain_and_optionally_path() {
     let target = target();
     let domain = mapping(&target, Some(("", "/docs")));
     let cookie = "s=1; Domain=.shop.internal; Path=/; Secure";

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_of_a_name_applies_and_the_rule_comes_before_the_file() {
+    fn first_entry_wins_for_duplicate_user_name() {
         let users = |lines: &[(&str, &str)]| {
             let user = |(name, hash): &(&str, &str)| User {
                 name: (*name).to_owned(),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_one_ipv6_network_are_one_client() {
+    fn ipv6_addresses_in_same_subnet_are_one_client() {
         let client = |text: &str| client_network(text.parse().unwrap());
         assert_eq!(client("2001:db8:0:1::1"), client("2001:db8:0:1:ffff::2"));
         assert_ne!(client("2001:db8:0:1::1"), client("2001:db8:0:2::1"));

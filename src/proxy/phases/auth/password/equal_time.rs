@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_of_a_mixed_list_does_the_same_work() {
+    fn failed_login_does_equal_work_for_every_user() {
         let list = [
             "$2y$05$a",
             "$2b$12$a",
@@ -103,13 +103,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_does_no_work_that_no_user_of_the_list_would_cause() {
+    fn failed_login_costs_no_more_than_listed_hashes() {
         let cheap = BTreeMap::from([(HashKind::Apr1 { salt: 1 }, 1_000)]);
         assert_eq!(rounds(None, &["$apr1$a$b", "$apr1$c$d", "$2y$31$a", "…"]), cheap);
     }
 
     #[test]
-    fn only_the_users_own_password_is_right() {
+    fn password_verifies_only_against_own_hash() {
         let anna = "$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.";
         let ben = bcrypt::hash("other", 4).unwrap();
         let list = || [anna, &ben, "$5$rounds=1000$a$b", "$6$rounds=1000$$b"].into_iter();

@@ -86,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn hosts_take_turns_and_so_do_the_clients_of_a_host() {
+    fn fair_queue_alternates_between_hosts_and_clients() {
         let mut queue = queue("ax1 ax2 ax3 ax4 ay1 bx1 bx2");
         assert_eq!(drain(&mut queue), "ax1 bx1 ay1 bx2 ax2 ax3 ax4");
     }
 
     #[test]
-    fn a_group_that_is_not_ready_keeps_its_place() {
+    fn blocked_group_keeps_its_position_in_queue() {
         let mut queue = queue("ax1 bx1 bx2");
         assert_eq!(queue.pop(&|item| item.starts_with('b')), Some("bx1"));
         assert_eq!(queue.pop(&|_| false), None);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_group_loses_its_newest_items_first() {
+    fn queue_evicts_newest_item_of_largest_group() {
         let mut queue = queue("ax1 ax2 ax3 ay1 bz1");
         assert_eq!([queue.evict(), queue.evict()], [Some("ax3"), Some("ax2")]);
         assert_eq!(drain(&mut queue), "ax1 bz1 ay1");

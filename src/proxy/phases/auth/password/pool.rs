@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_host_does_not_wait_for_the_checks_of_a_busy_one() {
+    async fn busy_host_does_not_delay_other_password_checks() {
         let busy = BusyPool::start();
         let _waiting = busy.submit("blog", "b", "wrong");
         assert_eq!(busy.submit("wiki", "a", "right").result().await, Some(true));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn equal_checks_are_computed_once_and_abandoned_ones_never() {
+    async fn duplicate_and_abandoned_password_checks_are_skipped() {
         let busy = BusyPool::start();
         drop(busy.submit("blog", "a", "abandoned"));
         let mut tickets: Vec<CheckTicket> =
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_fills_the_queue_loses_its_own_checks() {
+    async fn full_password_queue_drops_checks_of_flooding_client() {
         let busy = BusyPool::start();
         let guess = |number: usize| busy.submit("blog", "a", &number.to_string());
         let mut guesses: Vec<CheckTicket> = (0..MAX_WAITING).map(guess).collect();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_check_that_panics_is_a_refusal_and_frees_its_thread() {
+    async fn panicking_password_check_fails_without_blocking_pool() {
         let pool = HashPool::new(1);
         let requester = requester("blog", "a");
         let broken =

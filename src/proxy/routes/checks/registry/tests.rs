@@ -49,7 +49,7 @@ fn health(path: &str) -> ActiveHealth {
 }
 
 #[test]
-fn the_first_result_takes_effect_at_once_and_later_ones_after_two() {
+fn health_changes_after_two_results_except_on_first_probe() {
     let mut checks = Checks::default();
     let check = checks.check(&endpoint(1), &health("/"));
     assert!(!check.is_down(), "up until there is a result");
@@ -65,14 +65,14 @@ fn the_first_result_takes_effect_at_once_and_later_ones_after_two() {
 }
 
 #[test]
-fn the_id_of_a_check_is_part_of_the_protocol_between_nodes() {
+fn health_check_id_is_stable_across_nodes() {
     let check = Checks::default().check(&endpoint(1), &health("/"));
     let text = "http://10.0.0.1:1\nhttp\n/\n\n10000\n2000\n\n";
     assert_eq!(check.id, hash::identity(text.as_bytes()));
 }
 
 #[test]
-fn an_edited_check_starts_with_the_known_state() {
+fn edited_health_check_inherits_known_state() {
     let mut checks = Checks::default();
     let before = checks.check(&endpoint(1), &health("/"));
     before.record(false);
@@ -92,7 +92,7 @@ fn an_edited_check_starts_with_the_known_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_first_results_are_awaited() {
+async fn waits_only_for_first_health_check_results() {
     let mut checks = Checks::default();
     let waited = async |checks: &Checks, most| {
         let begun = tokio::time::Instant::now();
@@ -109,7 +109,7 @@ async fn only_first_results_are_awaited() {
 }
 
 #[test]
-fn a_check_uses_the_host_of_requests() {
+fn health_check_uses_same_host_header_as_requests() {
     let host = |data: &str| {
         let text = format!("{{ id: a, data: {{ {data} }} }}");
         let rules = tradewind_rules::wire::document::rules_from_yaml_or_json(&text).unwrap();
@@ -143,7 +143,7 @@ fn a_check_uses_the_host_of_requests() {
 }
 
 #[test]
-fn rules_with_the_same_settings_share_a_check_until_the_last_is_gone() {
+fn rules_with_same_settings_share_health_check() {
     let mut checks = Checks::default();
     let one = checks.check(&endpoint(1), &health("/a"));
     assert!(Arc::ptr_eq(&one, &checks.check(&endpoint(1), &health("/a"))));
@@ -167,7 +167,7 @@ fn rules_with_the_same_settings_share_a_check_until_the_last_is_gone() {
 }
 
 #[test]
-fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_together() {
+fn hosts_beyond_first_four_share_one_health_check() {
     let mut checks = Checks::default();
     let hosts: Vec<_> =
         (0..150).map(|at| checks.of_host(1, &format!("shop{at}.example"))).collect();
@@ -188,7 +188,7 @@ fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_toge
 }
 
 #[test]
-fn after_a_change_of_the_host_only_the_healthy_targets_count_as_checked() {
+fn changing_check_host_carries_over_only_healthy_state() {
     let mut checks = Checks::default();
     let old = [1, 2].map(|port| checks.of_host(port, "old.example"));
     assert!(old.iter().all(|check| check.is_unchecked()));
@@ -201,31 +201,31 @@ fn after_a_change_of_the_host_only_the_healthy_targets_count_as_checked() {
 }
 
 /// The hosts `00` to `39` at one target behind a relay. Those from `04` on share a check.
-struct Sites {
+struct VirtualHosts {
     checks: Checks,
     hosts: Vec<Arc<HostCheck>>,
     round: ProbeRound,
 }
 
-impl Sites {
+impl VirtualHosts {
     const COUNT: usize = 40;
 
-    fn new() -> Sites {
+    fn new() -> VirtualHosts {
         let mut checks = Checks::default();
-        let hosts = Sites::hosts(&mut checks, &health("/"));
+        let hosts = VirtualHosts::hosts(&mut checks, &health("/"));
         let round = ProbeRound {
             check: hosts[SEPARATE_HOSTS].check.clone(),
             number: 0,
             clock: Clock::new(),
         };
-        Sites { checks, hosts, round }
+        VirtualHosts { checks, hosts, round }
     }
 
     fn hosts(checks: &mut Checks, health: &ActiveHealth) -> Vec<Arc<HostCheck>> {
         let address = TargetAddress { via: Some("sin".into()), ..(*endpoint(1).address).clone() };
         let endpoint = Endpoint::new(Arc::new(address), None, false);
         let of = |number| ActiveHealth { host: Some(format!("{number:02}")), ..health.clone() };
-        (0..Sites::COUNT).map(|number| checks.check(&endpoint, &of(number))).collect()
+        (0..VirtualHosts::COUNT).map(|number| checks.check(&endpoint, &of(number))).collect()
     }
 
     /// Runs the shared check while these hosts fail. Returns the highest number of probes in a round.
@@ -250,54 +250,54 @@ impl Sites {
     }
 
     fn down(&self) -> Vec<usize> {
-        (0..Sites::COUNT).filter(|at| self.hosts[*at].is_down()).collect()
+        (0..VirtualHosts::COUNT).filter(|at| self.hosts[*at].is_down()).collect()
     }
 }
 
 #[tokio::test]
-async fn a_host_that_fails_alone_is_down_alone_until_it_recovers() {
-    let mut sites = Sites::new();
-    assert_eq!(sites.run(Sites::COUNT, &[]).await, 1);
-    sites.run(Sites::COUNT, &[20]).await;
-    assert_eq!(sites.down(), [20]);
-    assert_eq!(sites.hosts[20].failure(), Some(ProbeFailure::NotServing));
-    assert!(!sites.checks.verdicts()[0].2);
+async fn shared_health_check_marks_only_failing_host_down() {
+    let mut vhosts = VirtualHosts::new();
+    assert_eq!(vhosts.run(VirtualHosts::COUNT, &[]).await, 1);
+    vhosts.run(VirtualHosts::COUNT, &[20]).await;
+    assert_eq!(vhosts.down(), [20]);
+    assert_eq!(vhosts.hosts[20].failure(), Some(ProbeFailure::NotServing));
+    assert!(!vhosts.checks.verdicts()[0].2);
 
     let failing = FailingChecks::default();
-    failing.note(&sites.round.check);
-    assert_eq!(failing.report().encode()[..], sites.hosts[20].id.to_be_bytes());
+    failing.note(&vhosts.round.check);
+    assert_eq!(failing.report().encode()[..], vhosts.hosts[20].id.to_be_bytes());
 
     let often = ActiveHealth { interval: Duration::from_secs(5), ..health("/") };
-    let edited = Sites::hosts(&mut sites.checks, &often);
+    let edited = VirtualHosts::hosts(&mut vhosts.checks, &often);
     assert!(edited[20].is_down() && !edited[21].is_down());
 
-    assert_eq!(sites.run(2, &[]).await, 2);
-    assert!(sites.down().is_empty() && failing.report().encode().is_empty());
-    assert_eq!(sites.run(1, &[]).await, 1);
+    assert_eq!(vhosts.run(2, &[]).await, 2);
+    assert!(vhosts.down().is_empty() && failing.report().encode().is_empty());
+    assert_eq!(vhosts.run(1, &[]).await, 1);
 }
 
 #[tokio::test]
-async fn many_failing_hosts_take_a_bounded_number_of_probes_and_no_other_host_down() {
-    let mut sites = Sites::new();
-    sites.run(Sites::COUNT, &[]).await;
+async fn probes_stay_bounded_when_many_hosts_fail() {
+    let mut vhosts = VirtualHosts::new();
+    vhosts.run(VirtualHosts::COUNT, &[]).await;
     let failing = Vec::from_iter(10..35);
-    for _ in 0..Sites::COUNT {
-        assert!(sites.run(1, &failing).await <= MAX_SHARED_PROBES + MAX_SEPARATE_PROBES);
-        assert!(sites.down().iter().all(|host| failing.contains(host)));
+    for _ in 0..VirtualHosts::COUNT {
+        assert!(vhosts.run(1, &failing).await <= MAX_SHARED_PROBES + MAX_SEPARATE_PROBES);
+        assert!(vhosts.down().iter().all(|host| failing.contains(host)));
     }
-    assert_eq!(sites.down(), failing);
-    sites.run(2 * failing.len().div_ceil(MAX_SEPARATE_PROBES), &[]).await;
-    assert!(sites.down().is_empty());
+    assert_eq!(vhosts.down(), failing);
+    vhosts.run(2 * failing.len().div_ceil(MAX_SEPARATE_PROBES), &[]).await;
+    assert!(vhosts.down().is_empty());
 }
 
 #[tokio::test]
-async fn a_whole_target_fails_and_recovers_for_all_hosts_in_two_rounds() {
-    let mut sites = Sites::new();
-    sites.run(1, &[]).await;
-    let all = Vec::from_iter(SEPARATE_HOSTS..Sites::COUNT);
-    sites.run(2, &all).await;
-    assert_eq!(sites.down(), all);
-    assert_eq!(sites.run(Sites::COUNT, &all).await, MAX_SHARED_PROBES);
-    sites.run(2, &[]).await;
-    assert!(sites.down().is_empty());
+async fn target_outage_affects_all_hosts_within_two_probe_rounds() {
+    let mut vhosts = VirtualHosts::new();
+    vhosts.run(1, &[]).await;
+    let all = Vec::from_iter(SEPARATE_HOSTS..VirtualHosts::COUNT);
+    vhosts.run(2, &all).await;
+    assert_eq!(vhosts.down(), all);
+    assert_eq!(vhosts.run(VirtualHosts::COUNT, &all).await, MAX_SHARED_PROBES);
+    vhosts.run(2, &[]).await;
+    assert!(vhosts.down().is_empty());
 }

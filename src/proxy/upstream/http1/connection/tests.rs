@@ -12,26 +12,26 @@ use super::*;
 
 impl TargetStream for DuplexStream {}
 
-type Tested = Http1Connection<BoxBody<Bytes, Infallible>>;
-type Giving = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
+type TestConnection = Http1Connection<BoxBody<Bytes, Infallible>>;
+type BodySender = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
 
-fn connected(room: usize) -> (Tested, DuplexStream) {
+fn connected(room: usize) -> (TestConnection, DuplexStream) {
     let (near, far) = tokio::io::duplex(room);
     (Http1Connection::new(Box::new(near)), far)
 }
 
 /// A body that is given frame by frame.
-fn given() -> (Giving, BoxBody<Bytes, Infallible>) {
-    let (give, frames) = mpsc::channel(4);
-    (give, BoxBody::new(StreamBody::new(ReceiverStream::new(frames))))
+fn channel_body() -> (BodySender, BoxBody<Bytes, Infallible>) {
+    let (sender, frames) = mpsc::channel(4);
+    (sender, BoxBody::new(StreamBody::new(ReceiverStream::new(frames))))
 }
 
-fn ask(connection: &mut Tested) {
+fn begin_get(connection: &mut TestConnection) {
     let head = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
     connection.begin(head, false, BodyFraming::Nothing, BoxBody::new(Empty::new()));
 }
 
-async fn body(connection: &mut Tested) -> Result<Vec<u8>, ExchangeError> {
+async fn body(connection: &mut TestConnection) -> Result<Vec<u8>, ExchangeError> {
     let mut whole = Vec::new();
     while let Some(frame) = poll_fn(|cx| connection.poll_frame(cx)).await {
         whole.extend_from_slice(&frame?.into_data().unwrap_or_default());
@@ -40,12 +40,12 @@ async fn body(connection: &mut Tested) -> Result<Vec<u8>, ExchangeError> {
 }
 
 #[tokio::test]
-async fn a_response_is_parsed_however_it_is_split() {
+async fn parses_response_across_split_reads() {
     let text = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nx: 1\r\n\
                  transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
     for cut in 1..text.len() {
         let (mut connection, mut far) = connected(1 << 16);
-        ask(&mut connection);
+        begin_get(&mut connection);
         let (first, second) = text.split_at(cut);
         far.write_all(first).await.unwrap();
         let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;
@@ -62,11 +62,11 @@ async fn a_response_is_parsed_however_it_is_split() {
 }
 
 #[tokio::test]
-async fn a_connection_with_unexpected_bytes_or_an_end_is_not_reused() {
+async fn connection_is_not_reused_after_unexpected_bytes_or_eof() {
     let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\na";
     for (unasked, with) in [(&b""[..], true), (b"x", false), (b"HTTP/1.1 408 Late\r\n", false)] {
         let (mut connection, mut far) = connected(1 << 16);
-        ask(&mut connection);
+        begin_get(&mut connection);
         far.write_all(answer).await.unwrap();
         poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap();
         body(&mut connection).await.unwrap();
@@ -79,7 +79,7 @@ async fn a_connection_with_unexpected_bytes_or_an_end_is_not_reused() {
     }
     // Also if they arrive together with the response.
     let (mut connection, mut far) = connected(1 << 16);
-    ask(&mut connection);
+    begin_get(&mut connection);
     far.write_all(&[&answer[..], b"x"].concat()).await.unwrap();
     poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap();
     assert_eq!(body(&mut connection).await.unwrap(), b"a");
@@ -87,17 +87,17 @@ async fn a_connection_with_unexpected_bytes_or_an_end_is_not_reused() {
 }
 
 #[tokio::test]
-async fn the_size_of_a_head_is_limited() {
+async fn rejects_oversized_response_head() {
     for (length, good) in [(RESPONSE_HEAD_BYTES - 40, true), (RESPONSE_HEAD_BYTES + 1, false)] {
         let (mut connection, mut far) = connected(1 << 20);
-        ask(&mut connection);
+        begin_get(&mut connection);
         let text = format!("HTTP/1.1 204 No Content\r\nx: {}\r\n\r\n", "y".repeat(length));
         far.write_all(text.as_bytes()).await.unwrap();
         let answered = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
         assert_eq!(answered.is_ok(), good, "{length}");
     }
     let (mut connection, mut far) = connected(1 << 20);
-    ask(&mut connection);
+    begin_get(&mut connection);
     far.write_all(b"H").await.unwrap();
     far.write_all("TTP/1.1 200 OK\r\n".as_bytes()).await.unwrap();
     far.write_all("x: 1\r\n".repeat(RESPONSE_HEAD_BYTES / 6 + 1).as_bytes()).await.unwrap();
@@ -106,10 +106,10 @@ async fn the_size_of_a_head_is_limited() {
 }
 
 #[tokio::test]
-async fn the_number_of_interim_responses_is_limited() {
+async fn rejects_too_many_interim_responses() {
     for (many, good) in [(200, true), (300, false)] {
         let (mut connection, mut far) = connected(1 << 20);
-        ask(&mut connection);
+        begin_get(&mut connection);
         far.write_all("HTTP/1.1 102 Wait\r\n\r\n".repeat(many).as_bytes()).await.unwrap();
         far.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
         let answered = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
@@ -118,19 +118,19 @@ async fn the_number_of_interim_responses_is_limited() {
 }
 
 #[tokio::test]
-async fn a_chunked_body_is_sent_as_announced_in_small_writes() {
+async fn chunked_body_with_trailers_survives_partial_writes() {
     let (mut connection, far) = connected(7);
-    let (give, source) = given();
+    let (sender, source) = channel_body();
     let head = |out: &mut Vec<u8>| out.extend_from_slice(b"POST / HTTP/1.1\r\n");
     let announced = BodyFraming::Chunks(vec![http::HeaderName::from_static("x-sum")]);
     connection.begin(head, false, announced, source);
-    give.send(Ok(Frame::data(Bytes::from_static(b"hello")))).await.unwrap();
-    give.send(Ok(Frame::data(Bytes::from_static(b" there, world")))).await.unwrap();
+    sender.send(Ok(Frame::data(Bytes::from_static(b"hello")))).await.unwrap();
+    sender.send(Ok(Frame::data(Bytes::from_static(b" there, world")))).await.unwrap();
     let mut trailers = http::HeaderMap::new();
     trailers.insert("x-sum", "1".parse().unwrap());
     trailers.insert("x-other", "2".parse().unwrap());
-    give.send(Ok(Frame::trailers(trailers))).await.unwrap();
-    drop(give);
+    sender.send(Ok(Frame::trailers(trailers))).await.unwrap();
+    drop(sender);
     let (mut read, mut write) = tokio::io::split(far);
     let target = async {
         let mut got = Vec::new();
@@ -152,19 +152,19 @@ async fn a_chunked_body_is_sent_as_announced_in_small_writes() {
 }
 
 #[tokio::test]
-async fn a_body_is_returned_only_if_nothing_was_sent() {
-    let post = |connection: &mut Tested, body| {
+async fn request_body_is_returned_only_if_unsent() {
+    let post = |connection: &mut TestConnection, body| {
         let head = |out: &mut Vec<u8>| out.extend_from_slice(b"POST / HTTP/1.1\r\n");
         connection.begin(head, false, BodyFraming::Length(5), body);
     };
     let (mut connection, far) = connected(1 << 10);
     drop(far);
-    let (give, source) = given();
+    let (sender, source) = channel_body();
     post(&mut connection, source);
     let failed = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
     assert!(matches!(failed, Err(ExchangeError::Ended)), "{failed:?}");
     assert!(connection.take_unsent().is_some(), "nothing was sent");
-    drop(give);
+    drop(sender);
     let (mut connection, mut far) = connected(1 << 10);
     post(&mut connection, BoxBody::new(Full::new(Bytes::from_static(b"money"))));
     let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;

@@ -30,7 +30,7 @@ fn post(connection: &Rc<Multiplexed>, body: Vec<u8>) -> Http2Exchange {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unused_connection_ends_even_if_frames_are_left() {
+async fn unused_connection_closes_despite_unsent_frames() {
     let local = tokio::task::LocalSet::new();
     let until_it_ends = async {
         let (near, _never_read) = tokio::io::duplex(1);
@@ -49,7 +49,7 @@ async fn an_unused_connection_ends_even_if_frames_are_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_carries_as_many_exchanges_as_allowed_and_one_before_the_limit_is_known() {
+async fn connection_allows_one_stream_until_settings_arrive() {
     let local = tokio::task::LocalSet::new();
     let rooms = async {
         let (near, mut far) = tokio::io::duplex(1 << 16);
@@ -98,7 +98,7 @@ async fn a_connection_carries_as_many_exchanges_as_allowed_and_one_before_the_li
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_goaway_only_existing_exchanges_continue() {
+async fn only_existing_streams_continue_after_goaway() {
     let local = tokio::task::LocalSet::new();
     let leaving = async {
         let (near, mut far) = tokio::io::duplex(1 << 16);
@@ -131,7 +131,7 @@ async fn after_a_goaway_only_existing_exchanges_continue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_call_continues_and_pings_are_rare_enough_for_grpc_servers() {
+async fn keepalive_pings_stay_within_grpc_server_limit() {
     let local = tokio::task::LocalSet::new();
     let silent = async {
         let (near, mut far) = tokio::io::duplex(1 << 16);
@@ -171,8 +171,8 @@ async fn a_silent_call_continues_and_pings_are_rare_enough_for_grpc_servers() {
 }
 
 /// A target that reads so many bytes of a request and responds before it has all; it reads the rest
-/// once `told` resolves.
-async fn early(mut stream: DuplexStream, window: u8, told: impl Future<Output = ()>) {
+/// once `resume` resolves.
+async fn respond_early(mut stream: DuplexStream, window: u8, resume: impl Future<Output = ()>) {
     let mut preface = [0; 24];
     stream.read_exact(&mut preface).await.unwrap();
     // SETTINGS_INITIAL_WINDOW_SIZE.
@@ -188,11 +188,11 @@ async fn early(mut stream: DuplexStream, window: u8, told: impl Future<Output = 
     // :status 200, and the end (RFC 7541, appendix A).
     stream.write_all(&[0, 0, 1, 1, 5, 0, 0, 0, 1, 0x88]).await.unwrap();
     let more = [0, 0, 4, 8, 0, 0, 0, 0, 1, 0, 0, 1, 0];
-    let (mut told, mut may_tell) = (pin!(told), true);
+    let (mut resume, mut may_resume) = (pin!(resume), true);
     loop {
         tokio::select! {
-            () = told.as_mut(), if may_tell => {
-                may_tell = false;
+            () = resume.as_mut(), if may_resume => {
+                may_resume = false;
                 stream.write_all(&more).await.unwrap();
             }
             read = stream.read_buf(&mut seen) => {
@@ -206,9 +206,9 @@ async fn early(mut stream: DuplexStream, window: u8, told: impl Future<Output = 
 }
 
 /// Whether a connection to it can still be reused some time after its early response.
-async fn lasts(told: impl Future<Output = ()> + 'static) -> bool {
+async fn is_reusable(resume: impl Future<Output = ()> + 'static) -> bool {
     let (near, far) = tokio::io::duplex(1 << 16);
-    let target = spawn_local(early(far, 10, told));
+    let target = spawn_local(respond_early(far, 10, resume));
     let Ok(connection) = Multiplexed::open(Box::new(near), Remote::default()).await else {
         panic!("no HTTP/2")
     };
@@ -228,25 +228,25 @@ async fn lasts(told: impl Future<Output = ()> + 'static) -> bool {
     tokio::time::sleep(UNSENT_MAX - Duration::from_millis(1)).await;
     assert!(connection.has_capacity(), "it may still be sent");
     tokio::time::sleep(Duration::from_millis(2)).await;
-    let lasts = connection.is_good();
+    let is_reusable = connection.is_good();
     drop(connection);
     tokio::time::sleep(CLOSE_WAIT * 3).await;
     assert!(target.is_finished(), "the connection has ended");
-    lasts
+    is_reusable
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_with_an_unsent_request_end_is_not_reused() {
+async fn connection_with_unfinished_request_is_not_reused() {
     let local = tokio::task::LocalSet::new();
     let both = async {
-        assert!(!lasts(std::future::pending()).await);
-        assert!(lasts(tokio::time::sleep(Duration::from_secs(1))).await);
+        assert!(!is_reusable(std::future::pending()).await);
+        assert!(is_reusable(tokio::time::sleep(Duration::from_secs(1))).await);
     };
     local.run_until(both).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_requests() {
+async fn downloads_complete_after_cancelled_and_rejected_requests() {
     const LENGTH: usize = 16 << 20;
     let downloads = async {
         let (near, far) = tokio::io::duplex(1 << 16);
@@ -289,7 +289,7 @@ async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_r
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_of_one_turn_are_completed_in_their_order() {
+async fn batched_requests_are_sent_in_order() {
     use crate::transport::http2_frames::{DATA, END_STREAM, FrameScanner, HEADERS};
 
     let requests = async {
@@ -313,7 +313,7 @@ async fn requests_of_one_turn_are_completed_in_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_request_that_was_never_written_is_returned_as_unsent() {
+async fn only_unwritten_request_is_returned_as_unsent() {
     let requests = async {
         let (near, far) = tokio::io::duplex(1 << 16);
         let connection = open(near).await;
@@ -331,7 +331,7 @@ async fn only_a_request_that_was_never_written_is_returned_as_unsent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_frames_that_arrive_together_are_one_piece_and_none_waits() {
+async fn small_data_frames_are_coalesced_without_delay() {
     let messages = async {
         let (near, far) = tokio::io::duplex(1 << 16);
         let mut exchange = post(&open(near).await, Vec::new());

@@ -75,7 +75,7 @@ async fn occupies(is_distant: bool, piece_bytes: usize, pause: Duration) -> bool
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_running_download_from_afar_occupies_a_connection() {
+async fn only_active_long_distance_download_occupies_connection() {
     let test = async {
         assert!(occupies(FAR, 5_000, Duration::ZERO).await);
         assert!(occupies(FAR, 5_000, Duration::from_secs(2)).await, "packets were lost");
@@ -87,7 +87,7 @@ async fn only_a_running_download_from_afar_occupies_a_connection() {
 }
 
 #[tokio::test]
-async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behind() {
+async fn downloads_get_dedicated_connections_up_to_limit() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
