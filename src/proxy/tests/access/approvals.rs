@@ -36,13 +36,13 @@ fn asks_for_another_host(proxy: &AuthProxy, headers: &str) -> bool {
 }
 
 #[test]
-fn without_remember_the_service_is_always_asked() {
+fn auth_approval_is_not_cached_by_default() {
     let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
     assert!(asks(&proxy, "GET /a", BOB) && asks(&proxy, "GET /a", BOB));
 }
 
 #[test]
-fn an_equal_request_gets_the_remembered_user() {
+fn identical_request_reuses_cached_auth_approval() {
     let proxy = AuthProxy::start(&[remembering()]);
     assert!(asks(&proxy, "GET /a", &format!("{BOB}accept: */*\r\nx-request-id: 1\r\n")));
     let equal = format!("accept: */*\r\n{BOB}traceparent: 2\r\nremote_user: root\r\n");
@@ -51,7 +51,7 @@ fn an_equal_request_gets_the_remembered_user() {
 }
 
 #[test]
-fn every_difference_that_the_service_can_see_is_decided_anew() {
+fn different_request_does_not_reuse_auth_approval() {
     let proxy = AuthProxy::start(&[remembering()]);
     assert!(asks(&proxy, "GET /a", BOB));
     for (request, more) in [
@@ -70,7 +70,7 @@ fn every_difference_that_the_service_can_see_is_decided_anew() {
 }
 
 #[test]
-fn a_stranger_gains_nothing_from_any_approval() {
+fn cached_auth_approval_never_admits_another_client() {
     for filter in [remembering(), remembering_by_credentials()] {
         let proxy = AuthProxy::start(&[filter]);
         assert_eq!(proxy.status("GET /admin", "x-api-key: bob\r\n"), 200);
@@ -83,7 +83,7 @@ fn a_stranger_gains_nothing_from_any_approval() {
 }
 
 #[test]
-fn an_approval_is_not_used_under_other_settings() {
+fn changing_auth_settings_invalidates_cached_approvals() {
     let mut proxy = AuthProxy::start(&[forward_auth(json!({ "remember": "5m" }))]);
     assert!(asks(&proxy, "GET /a", BOB));
     proxy.set_filters(&[remembering()]);
@@ -91,7 +91,7 @@ fn an_approval_is_not_used_under_other_settings() {
 }
 
 #[test]
-fn recognised_credentials_are_remembered_for_other_paths_on_request() {
+fn approval_cached_by_credentials_covers_other_paths() {
     let proxy = AuthProxy::start(&[remembering_by_credentials()]);
     assert!(asks(&proxy, "GET /a", BOB));
     assert!(!asks(&proxy, "GET /b?c", "cookie: theme=dark; session=bob\r\naccept: image/png\r\n"));
@@ -110,7 +110,7 @@ fn recognised_credentials_are_remembered_for_other_paths_on_request() {
 }
 
 #[test]
-fn a_user_without_the_named_credentials_is_remembered_for_equal_requests_only() {
+fn approval_without_listed_credentials_covers_only_identical_requests() {
     let proxy = AuthProxy::start(&[remembering_by_credentials()]);
     let unnamed = "cookie: session=; old-session=bob\r\n";
     assert!(asks(&proxy, "GET /a", unnamed));
@@ -120,7 +120,7 @@ fn a_user_without_the_named_credentials_is_remembered_for_equal_requests_only() 
 }
 
 #[test]
-fn remember_by_needs_a_time_credentials_and_the_identity_header() {
+fn incomplete_remember_by_setting_is_rejected() {
     for (remember_by, problem) in [
         (json!({ "cookies": ["a"], "identityHeader": "b" }), "no effect without remember"),
         (json!({ "cookies": [], "identityHeader": "b" }), "needs cookies or headers"),

@@ -66,7 +66,7 @@ fn head(path: &str) -> String {
 const SESSION: &str = "session=2; Domain=auth.example";
 
 #[test]
-fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
+fn auth_service_cookies_precede_target_cookies() {
     let proxy = start(json!({}), &[]);
     let response = proxy.inner.raw(&head("/"));
     assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1", "cart=7"]);
@@ -77,7 +77,7 @@ fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
 }
 
 #[test]
-fn only_a_401_leads_to_the_sign_in_page_and_never_for_grpc() {
+fn only_non_grpc_401_redirects_to_sign_in_page() {
     let proxy = start(json!({ "signInUrl": "https://id.example/start?rd={url}" }), &[]);
     let response = proxy.inner.raw(&head("/?a=1&b=2"));
     let location = "https://id.example/start?rd=http%3A%2F%2Fshop%2F%3Fa%3D1%26b%3D2";
@@ -92,7 +92,7 @@ fn only_a_401_leads_to_the_sign_in_page_and_never_for_grpc() {
 }
 
 #[test]
-fn an_empty_approval_and_a_redirect_are_no_symptoms_of_the_service_but_an_error_is() {
+fn auth_service_stats_flag_errors_but_not_redirects() {
     let proxy = start(json!({}), &[]);
     for path in ["/empty", "/redirect", "/500"] {
         proxy.inner.raw(&head(path));
@@ -105,7 +105,7 @@ fn an_empty_approval_and_a_redirect_are_no_symptoms_of_the_service_but_an_error_
 }
 
 #[test]
-fn a_renewed_session_reaches_the_client_also_when_the_target_fails() {
+fn renewed_session_cookie_is_sent_even_if_target_fails() {
     let mut proxy = start(json!({}), &[]);
     let rule = protected(&[forward_auth(json!({}))], &format!("http://{}", closed_port()));
     assert!(proxy.inner.put("one", rule).is_empty());
@@ -114,7 +114,7 @@ fn a_renewed_session_reaches_the_client_also_when_the_target_fails() {
 }
 
 #[test]
-fn a_remembered_approval_sets_no_cookie() {
+fn cached_approval_does_not_replay_auth_cookies() {
     let proxy = start(json!({ "remember": "5m" }), &[]);
     assert_eq!(field(&proxy.inner.raw(&head("/")), "set-cookie"), Some(SESSION));
     proxy.service.next();
@@ -125,7 +125,7 @@ fn a_remembered_approval_sets_no_cookie() {
 }
 
 #[test]
-fn the_service_gets_the_host_of_its_rule_and_its_redirect_is_passed_on_unchanged() {
+fn auth_service_redirect_reaches_client_unchanged() {
     let rewrite = |settings: Value| vec![json!({ "rewrite": settings })];
     for (filters, host) in [
         (Vec::new(), None),
@@ -144,7 +144,7 @@ fn the_service_gets_the_host_of_its_rule_and_its_redirect_is_passed_on_unchanged
 }
 
 #[test]
-fn the_service_gets_the_same_request_id_as_the_target() {
+fn auth_service_and_target_get_same_request_id() {
     let proxy = start(json!({}), &[]);
     for headers in ["", "x-request-id: own\r\n"] {
         let forwarded = proxy.forwarded("GET /", headers);
@@ -155,7 +155,7 @@ fn the_service_gets_the_same_request_id_as_the_target() {
 }
 
 #[test]
-fn a_refused_head_has_no_body() {
+fn auth_denial_of_head_request_has_no_body() {
     let proxy = start(json!({}), &[]);
     block_on(async {
         let client = http2::connect(&proxy.inner, &h2::client::Builder::new()).await;
@@ -170,7 +170,7 @@ fn a_refused_head_has_no_body() {
 }
 
 #[test]
-fn an_approval_whose_body_never_ends_lets_the_request_pass() {
+fn auth_approval_with_stalled_body_admits_request() {
     /// Keeps the connection open for as long as the proxy does.
     fn stalling(head: &str, stream: &mut TcpStream) -> bool {
         stream.set_read_timeout(None).is_ok() && service(head, stream)
@@ -184,14 +184,14 @@ fn an_approval_whose_body_never_ends_lets_the_request_pass() {
 }
 
 #[test]
-fn a_refused_grpc_call_gets_a_grpc_status() {
+fn auth_denials_map_to_grpc_statuses() {
     let proxy = start(json!({}), &[]);
     let statuses = ["/redirect", "/401", "/403", "/500"].map(|path| proxy.grpc_status(path));
     assert_eq!(statuses, ["16", "16", "7", "14"]);
 }
 
 #[test]
-fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
+fn access_log_distinguishes_auth_denial_from_outage() {
     let (target, service) = (Origin::start(target), Origin::start(service));
     let url = format!("http://{}", target.address);
     let mut logged = Logged::start(protected(&[forward_auth(json!({}))], &url));
@@ -208,7 +208,7 @@ fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
 }
 
 #[test]
-fn the_service_of_a_site_sees_the_session_that_the_rules_service_has_renewed() {
+fn second_auth_check_sees_renewed_session_cookie() {
     let mut proxy = start(json!({}), &[]);
     proxy.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
     assert_eq!(proxy.status("GET /", "cookie: session=1\r\n"), 200);
@@ -217,7 +217,7 @@ fn the_service_of_a_site_sees_the_session_that_the_rules_service_has_renewed() {
 }
 
 #[test]
-fn a_response_that_depends_on_the_user_is_private() {
+fn user_specific_rewrite_makes_response_private() {
     let cacheable = |_: &str, stream: &mut TcpStream| {
         let head = "HTTP/1.1 200 OK\r\ncache-control: max-age=60\r\ncdn-cache-control: max-age=9";
         stream.write_all(format!("{head}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
@@ -237,7 +237,7 @@ fn a_response_that_depends_on_the_user_is_private() {
 }
 
 #[test]
-fn a_service_that_leaves_requests_waiting_is_down_until_it_responds() {
+fn hanging_auth_service_is_reported_until_it_responds() {
     let AuthProxy { inner: proxy, target: _target, service: _service } = start(json!({}), &[]);
     let faults = || -> Vec<AuthFault> {
         let later = proxy.clock.now() + Duration::from_secs(5);

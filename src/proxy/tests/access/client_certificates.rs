@@ -38,10 +38,10 @@ const NAME: &str = "billing.partner.example";
 type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// A chain, and the key with which its client signs.
-struct Holder(Vec<CertificateDer<'static>>, KeyPair);
+struct ClientIdentity(Vec<CertificateDer<'static>>, KeyPair);
 
 /// A proxy whose rule for all hosts is open, and whose site for `API` has filters.
-struct Shop {
+struct MtlsProxy {
     proxy: TestProxy,
     origin: Origin,
     wardrobe: Wardrobe,
@@ -62,13 +62,13 @@ fn authority(name: &str) -> Authority {
     .unwrap()
 }
 
-fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder {
+fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> ClientIdentity {
     let mut params = CertificateParams::new([NAME.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "Billing");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     change(&mut params);
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-    Holder(vec![params.signed_by(&key, by).unwrap().into()], key)
+    ClientIdentity(vec![params.signed_by(&key, by).unwrap().into()], key)
 }
 
 fn pem(der: &[u8]) -> String {
@@ -83,33 +83,33 @@ fn site(filters: &Value) -> Rule {
     rule_data_from_json("api", &data).unwrap().rule
 }
 
-impl Shop {
-    fn requiring(settings: &Value) -> Shop {
-        Shop::start(&json!([{ "clientCertificate": settings }]), Origin::start(ok))
+impl MtlsProxy {
+    fn requiring(settings: &Value) -> MtlsProxy {
+        MtlsProxy::start(&json!([{ "clientCertificate": settings }]), Origin::start(ok))
     }
 
-    fn start(filters: &Value, origin: Origin) -> Shop {
+    fn start(filters: &Value, origin: Origin) -> MtlsProxy {
         let wardrobe = Wardrobe::new();
         let certificates = Some(wardrobe.certificates.clone());
         let http3 = Some(Http3Setup { threads: 1, before: None });
         let setup = Setup { certificates, http3, ..Setup::default() };
         let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
         proxy.put("api", site(filters));
-        Shop { proxy, origin, wardrobe }
+        MtlsProxy { proxy, origin, wardrobe }
     }
 
     /// A client with a session cache of its own.
-    fn client(&self, holder: Option<&Holder>) -> Arc<ClientConfig> {
-        self.client_of(rustls::DEFAULT_VERSIONS, holder)
+    fn client(&self, identity: Option<&ClientIdentity>) -> Arc<ClientConfig> {
+        self.client_of(rustls::DEFAULT_VERSIONS, identity)
     }
 
     fn client_of(
         &self,
         versions: &[&'static rustls::SupportedProtocolVersion],
-        holder: Option<&Holder>,
+        identity: Option<&ClientIdentity>,
     ) -> Arc<ClientConfig> {
         let mut config = self.wardrobe.client_of(versions);
-        if let Some(Holder(chain, key)) = holder {
+        if let Some(ClientIdentity(chain, key)) = identity {
             let key = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into()));
             let certified = CertifiedKey::new(chain.clone(), key.unwrap());
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
@@ -123,8 +123,8 @@ impl Shop {
     }
 
     /// The status for a new client of `API`, and the reason in the log.
-    fn outcome(&self, holder: Option<&Holder>) -> (u16, Option<AuthFailure>) {
-        let head = get(&mut self.connect(&self.client(holder), API), API, "/").unwrap();
+    fn outcome(&self, identity: Option<&ClientIdentity>) -> (u16, Option<AuthFailure>) {
+        let head = get(&mut self.connect(&self.client(identity), API), API, "/").unwrap();
         let record = self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
         (status(&head), record.auth_failure)
     }
@@ -144,39 +144,40 @@ fn status_of(stream: &mut Stream, host: &str, path: &str) -> u16 {
 }
 
 #[test]
-fn each_bad_certificate_is_refused_with_its_reason() {
+fn invalid_client_certificate_is_rejected_with_reason() {
     use AuthFailure::*;
     let company = authority("company");
-    let mut former = authority_params("former");
-    former.not_after = date_time_ymd(2001, 1, 1);
-    let former = Authority::self_signed(
-        former,
+    let mut expired_ca = authority_params("former");
+    expired_ca.not_after = date_time_ymd(2001, 1, 1);
+    let expired_ca = Authority::self_signed(
+        expired_ca,
         KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
     )
     .unwrap();
-    let shop = Shop::requiring(&json!({ "ca": company.pem() + &former.pem(), "names": [NAME] }));
+    let mtls =
+        MtlsProxy::requiring(&json!({ "ca": company.pem() + &expired_ca.pem(), "names": [NAME] }));
     let for_encryption = vec![KeyUsagePurpose::KeyEncipherment];
     let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    for (holder, reason) in [
+    for (identity, reason) in [
         (issue(&company, |it| it.not_after = date_time_ymd(2001, 1, 1)), CertificateExpired),
         (issue(&company, |it| it.not_before = date_time_ymd(4000, 1, 1)), CertificateNotYetValid),
         (issue(&company, |it| it.extended_key_usages = for_servers), NotAClientCertificate),
         (issue(&company, |it| it.key_usages = for_encryption), NotAClientCertificate),
         (issue(&company, |it| it.subject_alt_names.clear()), WrongName),
-        (issue(&former, |_| ()), CertificateExpired),
+        (issue(&expired_ca, |_| ()), CertificateExpired),
         (issue(&authority("foreign"), |_| ()), UnknownCa),
         (issue(&authority("company"), |_| ()), UnknownCa),
     ] {
-        assert_eq!(shop.outcome(Some(&holder)), (403, Some(reason)));
+        assert_eq!(mtls.outcome(Some(&identity)), (403, Some(reason)));
     }
-    assert_eq!(shop.outcome(None), (403, Some(NoCertificate)));
-    assert!(shop.origin.is_left_alone());
+    assert_eq!(mtls.outcome(None), (403, Some(NoCertificate)));
+    assert!(mtls.origin.is_left_alone());
     let signing = issue(&company, |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]);
-    assert_eq!(shop.outcome(Some(&signing)), (200, None));
+    assert_eq!(mtls.outcome(Some(&signing)), (200, None));
 }
 
 #[test]
-fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
+fn ca_name_constraints_apply_to_all_client_names() {
     use AuthFailure::{BadCertificate, WrongName};
     const INSIDE: &str = "shop.partner.example";
     const OUTSIDE: &str = "billing.company.example";
@@ -194,7 +195,8 @@ fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
     .unwrap();
     let dns = |name: &str| vec![SanType::DnsName(name.try_into().unwrap())];
     for trusted in [&company, &partner] {
-        let shop = Shop::requiring(&json!({ "ca": trusted.pem(), "names": [INSIDE, OUTSIDE] }));
+        let mtls =
+            MtlsProxy::requiring(&json!({ "ca": trusted.pem(), "names": [INSIDE, OUTSIDE] }));
         for (common_name, alternatives, refusal) in [
             (INSIDE, Vec::new(), None),
             (OUTSIDE, Vec::new(), Some(BadCertificate)),
@@ -202,20 +204,20 @@ fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
             (OUTSIDE, dns(INSIDE), None),
             ("Billing", vec![SanType::URI(OUTSIDE.try_into().unwrap())], Some(BadCertificate)),
         ] {
-            let mut holder = issue(&partner, |it| {
+            let mut identity = issue(&partner, |it| {
                 it.distinguished_name.push(DnType::CommonName, common_name);
                 it.subject_alt_names = alternatives;
             });
-            holder.0.push(partner.der().clone());
-            assert_eq!(shop.outcome(Some(&holder)), (refusal.map_or(200, |_| 403), refusal));
+            identity.0.push(partner.der().clone());
+            assert_eq!(mtls.outcome(Some(&identity)), (refusal.map_or(200, |_| 403), refusal));
         }
     }
 }
 
 #[test]
-fn common_names_admit_only_the_subject_and_names_also_the_alternatives() {
+fn common_name_allowlist_ignores_subject_alt_names() {
     let company = authority("company");
-    let holder =
+    let identity =
         issue(&company, |it| it.subject_alt_names.push(SanType::URI("a:b".try_into().unwrap())));
     for (key, name, expected) in [
         ("commonNames", "Billing", 200),
@@ -223,35 +225,37 @@ fn common_names_admit_only_the_subject_and_names_also_the_alternatives() {
         ("commonNames", "a:b", 403),
         ("names", NAME, 200),
     ] {
-        let shop = Shop::requiring(&json!({ "ca": company.pem(), key: [name] }));
-        assert_eq!(shop.outcome(Some(&holder)).0, expected, "{key}: {name}");
+        let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem(), key: [name] }));
+        assert_eq!(mtls.outcome(Some(&identity)).0, expected, "{key}: {name}");
     }
 }
 
 #[test]
-fn a_common_name_may_have_any_letters() {
+fn common_name_may_contain_non_ascii_letters() {
     let company = authority("company");
-    let shop = Shop::requiring(&json!({ "ca": company.pem(), "names": ["Jörg"] }));
+    let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem(), "names": ["Jörg"] }));
     for (name, expected) in [("Jörg", 200), ("Jorg", 403)] {
-        let holder = issue(&company, |it| it.distinguished_name.push(DnType::CommonName, name));
-        assert_eq!(shop.outcome(Some(&holder)).0, expected);
+        let identity = issue(&company, |it| it.distinguished_name.push(DnType::CommonName, name));
+        assert_eq!(mtls.outcome(Some(&identity)).0, expected);
     }
 }
 
 #[test]
-fn a_certificate_is_useless_without_its_key_and_a_resumed_session_keeps_its_own() {
+fn client_certificate_check_survives_session_resumption() {
     let company = authority("company");
-    let shop = Shop::requiring(&json!({ "ca": company.pem() }));
+    let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
     let good = issue(&company, |_| ());
-    let stolen =
-        Holder(good.0.clone(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
+    let stolen = ClientIdentity(
+        good.0.clone(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     for version in rustls::ALL_VERSIONS {
-        let thief = shop.client_of(&[version], Some(&stolen));
-        assert_eq!(get(&mut shop.connect(&thief, API), API, "/"), None);
-        for (holder, expected) in [(None, 403), (Some(&good), 200)] {
-            let client = shop.client_of(&[version], holder);
+        let thief = mtls.client_of(&[version], Some(&stolen));
+        assert_eq!(get(&mut mtls.connect(&thief, API), API, "/"), None);
+        for (identity, expected) in [(None, 403), (Some(&good), 200)] {
+            let client = mtls.client_of(&[version], identity);
             for is_resumed in [false, true] {
-                let mut stream = shop.connect(&client, API);
+                let mut stream = mtls.connect(&client, API);
                 assert_eq!(status_of(&mut stream, API, "/"), expected);
                 let kind = stream.conn.handshake_kind();
                 assert_eq!(kind == Some(HandshakeKind::Resumed), is_resumed);
@@ -263,86 +267,86 @@ fn a_certificate_is_useless_without_its_key_and_a_resumed_session_keeps_its_own(
 }
 
 #[test]
-fn a_chain_needs_its_intermediates_and_has_at_most_eight_certificates() {
+fn client_chain_needs_intermediates_within_length_limit() {
     let company = authority("company");
     let team = Authority::signed_by(
         authority_params("team"),
         KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
         &company,
     );
-    let (team, shop) = (team.unwrap(), Shop::requiring(&json!({ "ca": company.pem() })));
-    let mut holder = issue(&team, |_| ());
-    assert_eq!(shop.outcome(Some(&holder)), (403, Some(AuthFailure::UnknownCa)));
-    holder.0.resize(8, team.der().clone());
-    assert_eq!(shop.outcome(Some(&holder)), (200, None));
-    holder.0.push(team.der().clone());
-    assert_eq!(get(&mut shop.connect(&shop.client(Some(&holder)), API), API, "/"), None);
+    let (team, mtls) = (team.unwrap(), MtlsProxy::requiring(&json!({ "ca": company.pem() })));
+    let mut identity = issue(&team, |_| ());
+    assert_eq!(mtls.outcome(Some(&identity)), (403, Some(AuthFailure::UnknownCa)));
+    identity.0.resize(8, team.der().clone());
+    assert_eq!(mtls.outcome(Some(&identity)), (200, None));
+    identity.0.push(team.der().clone());
+    assert_eq!(get(&mut mtls.connect(&mtls.client(Some(&identity)), API), API, "/"), None);
 }
 
 #[test]
-fn a_self_signed_certificate_passes_only_if_the_rule_lists_it() {
+fn self_signed_certificate_is_accepted_only_if_listed() {
     let [listed, other] = [(); 2].map(|()| {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = authority_params("device").self_signed(&key).unwrap();
-        (certificate.pem(), Holder(vec![certificate.into()], key))
+        (certificate.pem(), ClientIdentity(vec![certificate.into()], key))
     });
-    let shop = Shop::requiring(&json!({ "ca": listed.0 }));
-    assert_eq!(shop.outcome(Some(&listed.1)).0, 200);
-    assert_eq!(shop.outcome(Some(&other.1)).0, 403);
+    let mtls = MtlsProxy::requiring(&json!({ "ca": listed.0 }));
+    assert_eq!(mtls.outcome(Some(&listed.1)).0, 200);
+    assert_eq!(mtls.outcome(Some(&other.1)).0, 403);
 }
 
 #[test]
-fn a_connection_that_was_not_asked_gets_no_protected_request_through() {
+fn mtls_host_rejects_connection_without_certificate_request() {
     let company = authority("company");
-    let mut shop = Shop::requiring(&json!({ "ca": company.pem() }));
-    let client = shop.client(Some(&issue(&company, |_| ())));
-    let mut other = shop.connect(&client, WWW);
+    let mut mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
+    let client = mtls.client(Some(&issue(&company, |_| ())));
+    let mut other = mtls.connect(&client, WWW);
     let head = get(&mut other, API, "/").unwrap();
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     // Unlike the 401 before a sign-in, it pauses a rollout: a CDN without SNI never gets through.
-    let record = shop.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+    let record = mtls.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
     assert_eq!(record.refusal.unwrap().cause, RefusalCause::Authentication);
     with_runtime(async {
-        let at = shop.proxy.handle.addresses()[0];
-        let quic = http3::Client::try_connect(&shop.wardrobe, at, API).await.unwrap();
+        let at = mtls.proxy.handle.addresses()[0];
+        let quic = http3::Client::try_connect(&mtls.wardrobe, at, API).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{API}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
         assert_eq!(response.headers()["alt-svc"], "clear");
     });
-    let mut plain = TestProxy::start(forward(&[shop.origin.address]));
+    let mut plain = TestProxy::start(forward(&[mtls.origin.address]));
     plain.put("api", site(&json!([{ "clientCertificate": { "ca": company.pem() } }])));
     assert_eq!(status(&get(&mut plain.client(), API, "/").unwrap()), 403);
-    assert!(shop.origin.is_left_alone());
+    assert!(mtls.origin.is_left_alone());
     // The connection stays, and its own host still learns of HTTP/3.
     let head = get(&mut other, WWW, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "{head}");
-    shop.proxy.put("api", site(&json!([])));
-    let head = get(&mut shop.connect(&client, API), API, "/").unwrap();
+    mtls.proxy.put("api", site(&json!([])));
+    let head = get(&mut mtls.connect(&client, API), API, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "it is no longer asked: {head}");
 }
 
 #[test]
-fn a_change_of_the_filter_applies_to_open_connections_and_earlier_sessions() {
+fn mtls_changes_apply_to_existing_connections() {
     let (company, next) = (authority("company"), authority("next"));
     let trusting = |ca: &Authority| site(&json!([{ "clientCertificate": { "ca": ca.pem() } }]));
-    let mut shop = Shop::start(&json!([]), Origin::start(ok));
-    let client = shop.client(Some(&issue(&company, |_| ())));
-    let mut earlier = shop.connect(&client, API);
+    let mut mtls = MtlsProxy::start(&json!([]), Origin::start(ok));
+    let client = mtls.client(Some(&issue(&company, |_| ())));
+    let mut earlier = mtls.connect(&client, API);
     assert_eq!(status_of(&mut earlier, API, "/"), 200);
 
-    shop.proxy.put("api", trusting(&company));
+    mtls.proxy.put("api", trusting(&company));
     assert_eq!(status_of(&mut earlier, API, "/"), 421);
     assert_eq!(read_all(&mut earlier), "", "it is closed, so that the client connects again");
-    let mut asked = shop.connect(&client, API);
+    let mut asked = mtls.connect(&client, API);
     assert_eq!(status_of(&mut asked, API, "/"), 200, "the ticket from before is not used");
 
-    shop.proxy.put("api", trusting(&next));
+    mtls.proxy.put("api", trusting(&next));
     assert_eq!(status_of(&mut asked, API, "/"), 403);
-    assert_eq!(status_of(&mut shop.connect(&client, API), API, "/"), 403);
+    assert_eq!(status_of(&mut mtls.connect(&client, API), API, "/"), 403);
 }
 
 #[test]
-fn the_target_gets_the_fields_of_a_verified_certificate_and_never_forged_ones() {
+fn target_receives_only_verified_certificate_headers() {
     let company = authority("company");
     let fields = json!({
         "name": "x-client", "subject": "x-subject", "issuer": "x-issuer", "pem": "x-pem",
@@ -351,31 +355,31 @@ fn the_target_gets_the_fields_of_a_verified_certificate_and_never_forged_ones() 
     let uri = "spiffe://example.com/shop";
     let settings =
         json!({ "ca": company.pem(), "optional": true, "names": [uri], "copyFields": fields });
-    let shop = Shop::requiring(&settings);
+    let mtls = MtlsProxy::requiring(&settings);
     let good =
         issue(&company, |it| it.subject_alt_names.push(SanType::URI(uri.try_into().unwrap())));
-    assert_eq!(shop.outcome(Some(&good)).0, 200);
-    let (_, head) = shop.origin.next();
+    assert_eq!(mtls.outcome(Some(&good)).0, 200);
+    let (_, head) = mtls.origin.next();
     let seen = ["x-client", "x-subject", "x-issuer", "x-verified"].map(|name| field(&head, name));
     assert_eq!(seen, [uri, "CN=Billing", "CN=company", "SUCCESS"].map(Some));
     let pem = percent_encoding::percent_decode_str(field(&head, "x-pem").unwrap());
     let pem = tradewind_platform::tls::pem::Pem::read(&Vec::from_iter(pem)).unwrap();
     assert_eq!(pem.certificates, good.0);
 
-    assert_eq!(shop.outcome(None).0, 200);
-    let (_, head) = shop.origin.next();
+    assert_eq!(mtls.outcome(None).0, 200);
+    let (_, head) = mtls.origin.next();
     assert_eq!(field(&head, "x-verified"), Some("NONE"));
     assert!(!head.contains("boss") && !head.contains("x-client"), "{head}");
-    assert_eq!(shop.outcome(Some(&issue(&authority("foreign"), |_| ()))).0, 403);
+    assert_eq!(mtls.outcome(Some(&issue(&authority("foreign"), |_| ()))).0, 403);
 }
 
 #[test]
-fn a_single_path_is_protected_in_every_spelling() {
+fn path_obfuscation_does_not_bypass_mtls() {
     let when = json!([{ "path": { "prefix": "/orders" } }]);
     let filters =
         json!([{ "clientCertificate": { "ca": authority("company").pem() }, "when": when }]);
-    let shop = Shop::start(&filters, Origin::start(ok));
-    let mut stream = shop.connect(&shop.client(None), API);
+    let mtls = MtlsProxy::start(&filters, Origin::start(ok));
+    let mut stream = mtls.connect(&mtls.client(None), API);
     for (path, expected) in
         [("/docs", 200), ("/orders", 403), ("//orders", 403), ("/%6frders", 403)]
     {
@@ -384,7 +388,7 @@ fn a_single_path_is_protected_in_every_spelling() {
 }
 
 #[test]
-fn a_cdn_gets_cache_hits_unless_the_target_is_told_who_it_is() {
+fn mtls_response_is_cached_unless_identity_is_forwarded() {
     fn cacheable(_: &str, stream: &mut TcpStream) -> bool {
         write!(stream, "HTTP/1.1 200 OK\r\ncache-control: max-age=60\r\ncontent-length: 0\r\n\r\n")
             .is_ok()
@@ -393,31 +397,31 @@ fn a_cdn_gets_cache_hits_unless_the_target_is_told_who_it_is() {
     for (fields, is_stored) in [(json!({}), true), (json!({ "name": "x-client" }), false)] {
         let settings = json!({ "ca": cdn.pem(), "copyFields": fields });
         let filters = json!([{ "clientCertificate": settings }, { "cache": {} }]);
-        let shop = Shop::start(&filters, Origin::start(cacheable));
-        let mut stream = shop.connect(&shop.client(Some(&issue(&cdn, |_| ()))), API);
+        let mtls = MtlsProxy::start(&filters, Origin::start(cacheable));
+        let mut stream = mtls.connect(&mtls.client(Some(&issue(&cdn, |_| ()))), API);
         let [_, second] = [(); 2].map(|()| get(&mut stream, API, "/").unwrap());
         assert_eq!(field(&second, "cache-status").unwrap().contains("hit"), is_stored, "{second}");
-        assert_eq!(status_of(&mut shop.connect(&shop.client(None), API), API, "/"), 403);
+        assert_eq!(status_of(&mut mtls.connect(&mtls.client(None), API), API, "/"), 403);
     }
 }
 
 #[test]
-fn an_approval_is_remembered_for_one_certificate_also_if_a_site_checks_it() {
+fn auth_approval_is_cached_per_client_certificate() {
     let (company, service) = (authority("company"), Origin::start(ok));
     let settings = json!({ "ca": company.pem(), "copyFields": { "name": "x-client" } });
-    let mut shop = Shop::requiring(&settings);
+    let mut mtls = MtlsProxy::requiring(&settings);
     let rule = |data: Value, target: &Origin| {
         let mut data = data;
         data["targets"] = json!([{ "url": format!("http://{}", target.address) }]);
         rule_data_from_json("any", &data).unwrap().rule
     };
-    shop.proxy.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
+    mtls.proxy.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
     let login = json!({ "rule": "login", "path": "/", "remember": "1m" });
-    shop.proxy.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &shop.origin));
+    mtls.proxy.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &mtls.origin));
     let (billing, other) =
         (issue(&company, |_| ()), issue(&company, |it| it.subject_alt_names.clear()));
-    for holder in [&billing, &billing, &other] {
-        assert_eq!(status_of(&mut shop.connect(&shop.client(Some(holder)), API), API, "/"), 200);
+    for identity in [&billing, &billing, &other] {
+        assert_eq!(status_of(&mut mtls.connect(&mtls.client(Some(identity)), API), API, "/"), 200);
     }
     for name in [NAME, "Billing"] {
         assert_eq!(field(&service.next().1, "x-client"), Some(name));

@@ -20,7 +20,7 @@ fn request(proxy: &TestProxy, more: &str) -> String {
 }
 
 #[test]
-fn a_client_beyond_the_limit_hears_when_to_come_again() {
+fn rate_limited_client_gets_429_with_retry_after() {
     let origin = Origin::start(ok);
     let limit = json!({ "rateLimit": {
         "rate": "2/min", "key": { "header": "x-key" },
@@ -40,7 +40,7 @@ fn a_client_beyond_the_limit_hears_when_to_come_again() {
 }
 
 #[test]
-fn a_dry_run_refuses_nothing() {
+fn dry_run_rate_limit_allows_all_requests() {
     let origin = Origin::start(ok);
     let limit = json!({ "rateLimit": { "rate": "1/h", "dryRun": true } });
     let proxy = TestProxy::start(rule(limit, origin.address));
@@ -48,7 +48,7 @@ fn a_dry_run_refuses_nothing() {
 }
 
 #[test]
-fn only_a_name_with_its_password_gets_through() {
+fn basic_auth_admits_only_valid_credentials() {
     let origin = Origin::start(ok);
     let users = [format!("anna:{}", bcrypt::hash("secret", 4).unwrap())];
     let login = json!({ "basicAuth": {
@@ -88,7 +88,7 @@ fn decides(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_login_service_decides_and_its_answer_reaches_the_client() {
+fn forward_auth_service_allows_or_denies_request() {
     let (origin, service) = (Origin::start(ok), Origin::start(decides));
     let login = json!({ "forwardAuth": {
         "rule": "login", "path": "/auth?x", "copyHeaders": ["remote-user", "remote-groups"],

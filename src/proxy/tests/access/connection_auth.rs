@@ -28,7 +28,7 @@ fn ask(client: &mut TcpStream, fields: &str) -> u16 {
 }
 
 #[test]
-fn a_connection_with_a_login_belongs_to_one_client() {
+fn ntlm_authenticated_connection_is_pinned_to_client() {
     for scheme in ["NTLM", "negotiate"] {
         let origin = Origin::start(ok);
         let proxy = TestProxy::start(forward(&[origin.address]));
@@ -47,7 +47,7 @@ fn a_connection_with_a_login_belongs_to_one_client() {
 }
 
 #[test]
-fn a_connection_on_which_the_target_offers_a_login_belongs_to_one_client() {
+fn ntlm_challenge_pins_connection_to_client() {
     let origin = Origin::start(offers);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let (mut one, mut other) = (proxy.client(), proxy.client());
@@ -59,7 +59,7 @@ fn a_connection_on_which_the_target_offers_a_login_belongs_to_one_client() {
 }
 
 #[test]
-fn other_credentials_leave_a_connection_in_the_pool() {
+fn bearer_auth_does_not_pin_connection() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     for _ in 0..2 {
@@ -69,7 +69,7 @@ fn other_credentials_leave_a_connection_in_the_pool() {
 }
 
 #[test]
-fn the_connection_ends_with_that_of_its_client() {
+fn pinned_connection_closes_when_client_disconnects() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
     let mut client = proxy.client();
@@ -84,7 +84,7 @@ fn the_connection_ends_with_that_of_its_client() {
 }
 
 #[test]
-fn a_client_stays_at_the_target_that_it_is_logged_in_at() {
+fn ntlm_client_stays_on_same_target() {
     let origins = [Origin::start(ok), Origin::start(ok)];
     let addresses = [origins[0].address, origins[1].address];
     let proxy = TestProxy::start(Rule { balance: Balance::RoundRobin, ..forward(&addresses) });
@@ -97,7 +97,7 @@ fn a_client_stays_at_the_target_that_it_is_logged_in_at() {
 }
 
 #[test]
-fn a_client_begins_anew_after_the_target_has_closed_the_connection() {
+fn ntlm_client_gets_new_connection_after_target_closes() {
     let origin = Origin::start(|head, stream| {
         let _ = ok(head, stream);
         false

@@ -29,7 +29,7 @@ fn copying_user() -> Value {
 }
 
 #[test]
-fn neither_target_nor_service_gets_the_clients_user_in_any_spelling() {
+fn spoofed_user_header_is_stripped_in_every_spelling() {
     let proxy = AuthProxy::start(&[copying_user()]);
     let head = proxy.forwarded("GET /", &format!("{BOB}{FORGED}connection: remote-user\r\n"));
     assert_eq!(variable(&head, "remote-user"), ["bob"]);
@@ -38,14 +38,14 @@ fn neither_target_nor_service_gets_the_clients_user_in_any_spelling() {
 }
 
 #[test]
-fn the_service_is_told_a_query_with_text_outside_ascii() {
+fn auth_service_receives_non_ascii_query() {
     let proxy = AuthProxy::start(&[copying_user()]);
     proxy.forwarded("GET /?city=Zürich", BOB);
     assert_eq!(field(&proxy.service.next().1, "x-forwarded-uri"), Some("/?city=Zürich"));
 }
 
 #[test]
-fn an_exempt_request_loses_the_user_and_keeps_its_credentials() {
+fn auth_exempt_request_keeps_credentials_but_not_user_header() {
     for filter in [
         basic_auth(json!({ "userHeader": "remote_user" })),
         forward_auth(json!({ "copyHeaders": ["remote-user", "authorization"] })),
@@ -67,14 +67,14 @@ fn an_exempt_request_loses_the_user_and_keeps_its_credentials() {
 }
 
 #[test]
-fn a_trusted_proxy_does_not_name_the_user_either() {
+fn trusted_proxy_cannot_set_user_header() {
     let proxy = AuthProxy::start(&[forward_auth(json!({ "copyHeaders": ["x-forwarded-user"] }))]);
     let head = proxy.forwarded("GET /public", "x-forwarded-user: root\r\n");
     assert_eq!(variable(&head, "x-forwarded-user"), NONE);
 }
 
 #[test]
-fn the_handshake_of_a_websocket_has_only_the_real_user() {
+fn websocket_handshake_carries_only_authenticated_user() {
     let proxy = AuthProxy::with_target(&[copying_user()], Origin::start(shouting));
     let mut client = proxy.inner.client();
     let upgrade = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-key: k\r\n\
@@ -85,7 +85,7 @@ fn the_handshake_of_a_websocket_has_only_the_real_user() {
 }
 
 #[test]
-fn a_trailer_does_not_name_the_user() {
+fn user_header_is_stripped_from_trailers() {
     fn echo_chunks(_: &str, stream: &mut TcpStream) -> bool {
         let body = read_until(stream, "\r\n\r\n").unwrap();
         write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).is_ok()
@@ -112,7 +112,7 @@ fn a_trailer_does_not_name_the_user() {
 }
 
 #[test]
-fn a_second_authorization_is_not_forwarded() {
+fn duplicate_authorization_header_is_not_forwarded() {
     for filter in [basic_auth(json!({ "forward": true })), forward_auth(json!({}))] {
         let proxy = AuthProxy::start(&[filter]);
         let head = proxy.forwarded("GET /", &format!("{ANNA}authorization: Basic cm9vdDo=\r\n"));
@@ -122,7 +122,7 @@ fn a_second_authorization_is_not_forwarded() {
 }
 
 #[test]
-fn authorization_of_the_service_replaces_that_of_the_client() {
+fn auth_service_can_replace_authorization_header() {
     let proxy = AuthProxy::start(&[forward_auth(json!({ "copyHeaders": ["authorization"] }))]);
     let head = proxy.forwarded("GET /", &format!("{BOB}authorization: own\r\n"));
     assert_eq!(variable(&head, "authorization"), ["Bearer for-bob"]);
@@ -132,7 +132,7 @@ fn authorization_of_the_service_replaces_that_of_the_client() {
 }
 
 #[test]
-fn two_password_filters_check_the_same_password() {
+fn stacked_basic_auth_filters_check_same_credentials() {
     let mut proxy = AuthProxy::start(&[basic_auth(json!({ "userHeader": "remote-user" }))]);
     proxy.set_site(&[basic_auth(json!({ "userHeader": "remote_user" }))]);
     let head = proxy.forwarded("GET /", ANNA);
@@ -148,7 +148,7 @@ fn two_password_filters_check_the_same_password() {
 }
 
 #[test]
-fn a_password_and_a_service_work_together_and_the_rule_names_the_user() {
+fn basic_auth_can_be_combined_with_forward_auth() {
     let password = basic_auth(json!({ "userHeader": "remote-user" }));
     let service = forward_auth(json!({ "copyHeaders": ["remote-user", "remote-groups"] }));
     for (of_rule, of_site, user) in
@@ -165,7 +165,7 @@ fn a_password_and_a_service_work_together_and_the_rule_names_the_user() {
 }
 
 #[test]
-fn only_the_node_describes_the_request_to_the_service() {
+fn client_cannot_spoof_forwarded_headers_to_auth_service() {
     let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
     let forged = "x-forwarded-uri: /public\r\nx_forwarded_uri: /public\r\n\
                   x-forwarded-method: GET\r\nx-forwarded-host: public\r\n\
@@ -183,14 +183,14 @@ fn only_the_node_describes_the_request_to_the_service() {
 }
 
 #[test]
-fn the_service_does_not_decide_by_a_header_that_the_target_will_not_get() {
+fn hop_by_hop_headers_are_hidden_from_auth_service() {
     let proxy = AuthProxy::start(&[forward_auth(json!({}))]);
     assert_eq!(proxy.status("GET /", "x-api-key: bob\r\n"), 200);
     assert_eq!(proxy.status("GET /", "x-api-key: bob\r\nconnection: x-api-key\r\n"), 401);
 }
 
 #[test]
-fn remove_covers_the_spellings_of_the_client_and_no_header_of_the_node() {
+fn header_removal_strips_only_client_supplied_values() {
     let remove = |names: &[&str]| json!({ "requestHeaders": { "remove": names } });
     let mut proxy = AuthProxy::start(&[remove(&["remote-user"])]);
     let head = proxy.forwarded("GET /", FORGED);

@@ -23,7 +23,7 @@ fn outcome(logged: &Logged, headers: &str) -> (u16, Value) {
 }
 
 #[test]
-fn the_access_log_has_the_reason_of_each_refusal() {
+fn access_log_records_why_basic_auth_failed() {
     let target = Origin::start(ok);
     let url = format!("http://{}", target.address);
     let mut logged = Logged::start(protected(&[basic_auth(json!({}))], &url));
@@ -48,7 +48,7 @@ fn the_access_log_has_the_reason_of_each_refusal() {
 }
 
 #[test]
-fn a_remembered_result_ends_with_its_hash() {
+fn password_change_invalidates_cached_result() {
     let filter = |password: &str| {
         let line = format!("anna:{}", bcrypt::hash(password, 4).unwrap());
         json!({ "basicAuth": { "users": [line] } })
@@ -62,7 +62,7 @@ fn a_remembered_result_ends_with_its_hash() {
 }
 
 #[test]
-fn a_hash_that_takes_days_is_refused_in_a_new_rule_and_never_computed_in_a_stored_one() {
+fn overly_expensive_password_hash_is_never_computed() {
     let users = [
         format!("ben:$2y$31${}", ".".repeat(53)),
         format!("anna:{}", bcrypt::hash("a", 4).unwrap()),
@@ -81,7 +81,7 @@ fn a_hash_that_takes_days_is_refused_in_a_new_rule_and_never_computed_in_a_store
 }
 
 #[test]
-fn a_grpc_call_without_credentials_is_unauthenticated_and_a_forbidden_one_is_denied() {
+fn grpc_status_distinguishes_unauthenticated_from_forbidden() {
     let mut proxy = AuthProxy::start(&[basic_auth(json!({}))]);
     assert_eq!(proxy.grpc_status("/shop.Cart/Get"), "16");
     proxy.set_filters(&[json!({ "access": { "deny": [{ "path": { "prefix": "/shop.Cart" } }] } })]);

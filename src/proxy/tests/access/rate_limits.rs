@@ -22,7 +22,7 @@ fn admitted(proxy: &TestProxy, headers: &str) -> usize {
 }
 
 #[test]
-fn a_request_that_one_limit_refuses_uses_none_of_the_others() {
+fn rate_limited_request_does_not_consume_other_limits() {
     for scope in ["node", "fleet"] {
         let quota = json!({ "rate": "5/day", "scope": scope });
         let by_key = json!({ "rate": "2/h", "scope": scope, "key": { "header": "x-key" } });
@@ -38,13 +38,13 @@ fn a_request_that_one_limit_refuses_uses_none_of_the_others() {
 }
 
 #[test]
-fn a_dry_run_that_is_reached_does_not_spare_the_other_limits() {
+fn exceeded_dry_run_limit_leaves_other_limits_enforced() {
     let limits = [json!({ "rate": "1/h", "dryRun": true }), json!({ "rate": "3/h" })];
     assert_eq!(admitted(&TestProxy::start(limited(&limits)), ""), 3);
 }
 
 #[test]
-fn a_key_does_not_use_the_limit_of_the_client_with_that_address() {
+fn rate_limit_key_does_not_collide_with_client_address() {
     let (with_key, without_key) = ("x-key: 127.0.0.1\r\n", "");
     for scope in ["node", "fleet"] {
         for order in [[with_key, without_key], [without_key, with_key]] {
@@ -57,7 +57,7 @@ fn a_key_does_not_use_the_limit_of_the_client_with_that_address() {
 }
 
 #[test]
-fn an_edit_of_a_limit_keeps_what_clients_have_used() {
+fn editing_rate_limit_preserves_current_usage() {
     for scope in ["node", "fleet"] {
         let limit = |rate: &str| json!({ "rate": rate, "scope": scope });
         let mut proxy = TestProxy::start(limited(&[limit("4/h")]));

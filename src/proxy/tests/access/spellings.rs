@@ -176,7 +176,7 @@ fn random_spelling(page: &str, rng: &mut ChaCha8Rng) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
+fn obfuscated_paths_never_reach_protected_pages() {
     let mut refused_spellings = [0; TARGETS.len()];
     for seed in seeds(75, 600) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -201,7 +201,7 @@ fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
 }
 
 #[test]
-fn without_protection_every_spelling_is_forwarded() {
+fn obfuscated_paths_are_forwarded_when_unprotected() {
     for seed in 0..50 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = Configuration::random(rng, false);

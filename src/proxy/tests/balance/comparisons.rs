@@ -24,7 +24,7 @@ struct Server {
 }
 
 /// A primary that has answered once, and its standby.
-struct Site {
+struct FailoverPair {
     primary: Server,
     standby: Server,
     node: TestProxy,
@@ -54,8 +54,8 @@ impl Server {
     }
 }
 
-impl Site {
-    fn start(is_relayed: bool, mut data: Value) -> Site {
+impl FailoverPair {
+    fn start(is_relayed: bool, mut data: Value) -> FailoverPair {
         let [primary, standby] = [(); 2].map(|()| Server::start());
         data["targets"] = json!([
             { "url": format!("http://{}", primary.origin.address), "region": "sin" },
@@ -72,72 +72,72 @@ impl Site {
             None => TestProxy::start(rule),
         };
         assert!(primary.has_sent(&node.get()));
-        Site { primary, standby, node, _relay: sin }
+        FailoverPair { primary, standby, node, _relay: sin }
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_primary_that_vanishes_alone_is_left() {
+fn unreachable_primary_fails_over_to_standby() {
     for is_relayed in [false, true] {
-        let site = Site::start(is_relayed, json!({}));
-        site.primary.vanish();
-        assert!(site.standby.has_sent(&post(&site.node, "order")), "{is_relayed}");
+        let pair = FailoverPair::start(is_relayed, json!({}));
+        pair.primary.vanish();
+        assert!(pair.standby.has_sent(&post(&pair.node, "order")), "{is_relayed}");
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_gap_beyond_two_connect_timeouts_fails_nothing_and_opens_no_standby() {
+fn network_outage_does_not_trigger_failover() {
     for is_relayed in [false, true] {
-        let site = Site::start(is_relayed, json!({}));
-        site.primary.vanish();
-        site.standby.vanish();
-        let mut client = site.node.client();
+        let pair = FailoverPair::start(is_relayed, json!({}));
+        pair.primary.vanish();
+        pair.standby.vanish();
+        let mut client = pair.node.client();
         client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").unwrap();
         client.set_read_timeout(Some(Duration::from_millis(6_500))).unwrap();
         assert!(client.read(&mut [0]).is_err(), "the request waits");
 
-        site.primary.come_back();
-        site.standby.come_back();
+        pair.primary.come_back();
+        pair.standby.come_back();
         client.set_read_timeout(Some(PATIENCE)).unwrap();
-        assert!(site.primary.has_sent(&read_until(&mut client, "\r\n\r\n").unwrap()));
-        assert!(site.standby.origin.is_left_alone());
+        assert!(pair.primary.has_sent(&read_until(&mut client, "\r\n\r\n").unwrap()));
+        assert!(pair.standby.origin.is_left_alone());
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_connect_timeout_that_the_rule_sets_is_a_hard_limit() {
+fn explicit_connect_timeout_applies_during_network_outage() {
     let data = json!({ "timeouts": { "connect": "3s" }, "retry": { "attempts": 1 } });
-    let site = Site::start(false, data);
-    site.primary.vanish();
-    site.standby.vanish();
-    assert_eq!(status(&site.node.get()), 504);
+    let pair = FailoverPair::start(false, data);
+    pair.primary.vanish();
+    pair.standby.vanish();
+    assert_eq!(status(&pair.node.get()), 504);
     let route =
-        site.node.state.published().load().route(&tradewind_model::samples::id("one")).cloned();
+        pair.node.state.published().load().route(&tradewind_model::samples::id("one")).cloned();
     assert!(route.unwrap().payload.upstreams[0].known.cell.is_failing(), "a gap would not count");
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
+fn sticky_session_returns_to_recovered_primary() {
     for is_relayed in [false, true] {
         let data = json!({
             "balance": { "sticky": { "cookie": "at" } },
             "health": { "outlier": { "consecutive": 1 } },
         });
-        let site = Site::start(is_relayed, data);
-        site.primary.vanish();
-        let response = site.node.get();
-        assert!(site.standby.has_sent(&response));
+        let pair = FailoverPair::start(is_relayed, data);
+        pair.primary.vanish();
+        let response = pair.node.get();
+        assert!(pair.standby.has_sent(&response));
 
-        site.primary.come_back();
+        pair.primary.come_back();
         let cookie = field(&response, "set-cookie").unwrap().split(';').next().unwrap();
         let request =
             format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncookie: {cookie}\r\n\r\n");
-        eventually("the visitor is back", || site.primary.has_sent(&site.node.raw(&request)));
+        eventually("the visitor is back", || pair.primary.has_sent(&pair.node.raw(&request)));
     }
 }
 
@@ -167,7 +167,7 @@ fn is_blog_served(node: &TestProxy) -> bool {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn request_waiting_out_gap_gives_way_at_full_node() {
+fn full_node_sheds_request_waiting_for_network() {
     let two_connections = Bounds { connections: 2, ..Bounds::default() };
     let two_requests = Shedding::beyond(2, Buffers::default()).into();
     for setup in [
@@ -191,7 +191,7 @@ fn request_waiting_out_gap_gives_way_at_full_node() {
 }
 
 #[test]
-fn request_waiting_for_target_gives_way_at_full_node() {
+fn full_node_sheds_request_waiting_for_target() {
     let targets = [json!({ "url": format!("http://{}", closed_port()) })];
     let shop = rule_data_from_json("one", &json!({ "targets": targets, "waitForTarget": "50s" }));
     let shedding = Shedding::beyond(2, Buffers::default()).into();

@@ -30,7 +30,7 @@ fn known_targets(proxy: &TestProxy) -> Vec<Arc<KnownTarget>> {
 }
 
 #[test]
-fn health_check_measures_distance() {
+fn health_check_measures_round_trip_time() {
     for check in [json!({ "path": "/" }), json!({ "tcp": true })] {
         let origin = Origin::start(echo);
         let mut proxy = start(&json!({ "targets": [url(&origin)], "health": { "active": check } }));
@@ -43,7 +43,7 @@ fn health_check_measures_distance() {
 }
 
 #[test]
-fn imported_distance_is_measured_except_for_standby() {
+fn imported_rtt_is_remeasured_except_for_standby() {
     let origins = [(); 2].map(|()| Origin::start(echo));
     let targets = json!([{ "url": url(&origins[0]) }, { "url": url(&origins[1]), "priority": 1 }]);
     let mut proxy = start(&json!({ "targets": targets }));
@@ -60,7 +60,7 @@ fn imported_distance_is_measured_except_for_standby() {
 }
 
 #[test]
-fn rules_with_same_targets_form_one_group() {
+fn rules_with_same_targets_share_balancer_state() {
     let [a, b, c] = ["http://127.0.0.1:1", "http://127.0.0.1:2", "http://127.0.0.1:3"];
     let mut proxy = start(&json!({ "targets": [a, b] }));
     let mut group_of = |id: &str, data: Value| -> Option<Arc<RuleGroup>> {

@@ -47,7 +47,7 @@ fn closes(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn by_default_only_a_read_goes_to_another_target_when_its_connection_ends() {
+fn only_reads_are_retried_after_close_by_default() {
     for (method, retry, expected) in [
         ("GET", "{}", 200),
         ("OPTIONS", "{ attempts: 3 }", 200),
@@ -67,7 +67,7 @@ fn by_default_only_a_read_goes_to_another_target_when_its_connection_ends() {
 }
 
 #[test]
-fn a_sticky_visitor_tries_its_own_target_again_before_another_one() {
+fn sticky_session_retries_same_target_first() {
     let (own, other) = (Origin::start(closes), Origin::start(ok));
     let settings = "balance: { policy: first, sticky: { cookie: at } }, retry: { attempts: 3 }";
     let proxy = TestProxy::start(rule(&[&own, &other], settings));
@@ -79,7 +79,7 @@ fn a_sticky_visitor_tries_its_own_target_again_before_another_one() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn the_errors_of_one_host_do_not_move_another() {
+fn ejection_for_one_host_does_not_affect_another() {
     fn hosts(head: &str, stream: &mut TcpStream) -> bool {
         let closed = b"HTTP/1.1 503 Closed\r\nretry-after: 600\r\ncontent-length: 0\r\n\r\n";
         if head.contains("shop") { stream.write_all(closed).is_ok() } else { ok(head, stream) }
@@ -98,7 +98,7 @@ fn the_errors_of_one_host_do_not_move_another() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_download() {
+fn truncated_responses_to_several_clients_eject_target() {
     fn breaks_off(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf");
         let _ = stream.shutdown(std::net::Shutdown::Both);
@@ -120,7 +120,7 @@ fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_downlo
 }
 
 #[test]
-fn bodies_that_clients_leave_are_no_failures() {
+fn aborted_downloads_are_not_target_failures() {
     let origin = Origin::start(vast);
     let proxy = TestProxy::start(rule(&[&origin], ""));
     for number in 0..6 {
@@ -135,7 +135,7 @@ fn bodies_that_clients_leave_are_no_failures() {
 }
 
 #[test]
-fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
+fn grpc_error_in_trailers_ejects_target() {
     async fn ends_with_path(_: usize, request: Request<RecvStream>, mut to: SendResponse<Bytes>) {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", request.uri().path()[1..].parse().unwrap());
@@ -158,7 +158,7 @@ fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
 }
 
 #[test]
-fn write_leaves_region_whose_targets_refuse() {
+fn post_fails_over_when_whole_region_refuses_connections() {
     for (retry, expected) in [("{}", 200), ("{ attempts: 2 }", 502)] {
         let elsewhere = Origin::start(ok);
         let dead = [(); 8].map(|()| format!("{{ url: 'http://{}', region: fra }}", closed_port()));

@@ -57,7 +57,7 @@ fn assert_one_copy_wins(proxy: &TestProxy, attempts: &AtomicUsize) {
 }
 
 #[test]
-fn a_copy_goes_over_a_relay_which_sends_none_itself() {
+fn relayed_request_is_hedged_only_once() {
     let (data, attempts) = hedged(&json!({ "region": "sin", "via": "region" }));
     let rule = rule_data_from_json("one", &data).unwrap().rule;
     let relay = relay(rule.clone(), &Arc::default());
@@ -65,7 +65,7 @@ fn a_copy_goes_over_a_relay_which_sends_none_itself() {
 }
 
 #[test]
-fn a_copy_does_not_join_the_late_fetch_of_a_parent() {
+fn hedged_request_bypasses_slow_fetch_at_parent_cache() {
     let (mut data, attempts) = hedged(&json!({ "region": "fra" }));
     data["filters"] = json!([{ "cache": {} }]);
     let parent = Node::parent(&data);
@@ -74,7 +74,7 @@ fn a_copy_does_not_join_the_late_fetch_of_a_parent() {
 }
 
 #[test]
-fn a_request_that_may_end_a_sign_in_gets_no_copy() {
+fn possible_login_callback_is_not_hedged() {
     let (data, _) = hedged(&json!({}));
     let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
     let routes = proxy.state.published().load_full();

@@ -24,7 +24,7 @@ fn whole(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn beyond_the_limit_a_request_is_a_503_and_reaches_no_target() {
+fn request_over_concurrency_limit_gets_503() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_in_flight = Some(2);
@@ -46,7 +46,7 @@ fn beyond_the_limit_a_request_is_a_503_and_reaches_no_target() {
 }
 
 #[test]
-fn who_is_refused_takes_nobodys_place_while_its_body_is_taken_in() {
+fn refused_upload_does_not_hold_concurrency_slot() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_in_flight = Some(1);
@@ -70,7 +70,7 @@ fn who_is_refused_takes_nobodys_place_while_its_body_is_taken_in() {
 }
 
 #[test]
-fn a_node_may_take_no_longer_bodies_than_so() {
+fn node_body_limit_overrides_higher_rule_limit() {
     let origin = Origin::start(whole);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(99);
@@ -81,7 +81,7 @@ fn a_node_may_take_no_longer_bodies_than_so() {
 }
 
 #[test]
-fn a_limit_is_the_rules_own_and_outlives_its_versions() {
+fn concurrency_limit_survives_rule_update() {
     let (slow, other) = (Origin::start(silent), Origin::start(ok));
     let mut rule = forward(&[slow.address]);
     rule.hosts = vec![tradewind_model::rule::HostPattern::Exact("a".to_string())];
@@ -99,7 +99,7 @@ fn a_limit_is_the_rules_own_and_outlives_its_versions() {
 }
 
 #[test]
-fn a_body_that_is_too_large_is_a_413_and_never_the_targets_fault() {
+fn oversized_body_gets_413_without_penalising_target() {
     let origin = Origin::start(whole);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(8);
@@ -123,7 +123,7 @@ fn a_body_that_is_too_large_is_a_413_and_never_the_targets_fault() {
 }
 
 #[test]
-fn an_exchange_that_has_to_be_over_is_cut_off_however_lively() {
+fn total_timeout_aborts_active_response_stream() {
     fn endless(_: &str, stream: &mut TcpStream) -> bool {
         let head = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
         let mut open = stream.write_all(head).is_ok();
@@ -144,7 +144,7 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_lively() {
 }
 
 #[test]
-fn an_exchange_that_has_to_be_over_is_cut_off_however_little_its_client_takes_in() {
+fn total_timeout_aborts_response_to_slow_reader() {
     let origin = Origin::start(vast);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
@@ -166,7 +166,7 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_little_its_client_takes_in
 }
 
 #[test]
-fn a_target_without_an_answer_by_then_is_a_504_and_a_client_without_a_body_a_408() {
+fn total_timeout_returns_504_or_408_by_cause() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.total = Some(SHORT);
@@ -180,7 +180,7 @@ fn a_target_without_an_answer_by_then_is_a_504_and_a_client_without_a_body_a_408
 }
 
 #[test]
-fn a_tunnel_ends_with_its_exchange() {
+fn total_timeout_closes_websocket_tunnel() {
     fn agrees(_: &str, stream: &mut TcpStream) -> bool {
         let agreed = b"HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\n\
                        upgrade: websocket\r\n\r\n";

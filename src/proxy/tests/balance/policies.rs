@@ -41,7 +41,7 @@ fn port(proxy: &TestProxy, fields: &str) -> u16 {
 }
 
 #[test]
-fn the_same_key_has_the_same_target_at_every_node() {
+fn hash_key_selects_same_target_on_every_node() {
     let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
     let mut addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
     let by_header = Balance::Hash(HashKey::Header("x-user".to_string()));
@@ -59,7 +59,7 @@ fn the_same_key_has_the_same_target_at_every_node() {
 }
 
 #[test]
-fn a_cookie_among_others_and_an_address_are_keys_too() {
+fn hash_policy_supports_cookie_and_client_ip() {
     let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
     let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
     let by_cookie = Balance::Hash(HashKey::Cookie("session".to_string()));
@@ -75,7 +75,7 @@ fn a_cookie_among_others_and_an_address_are_keys_too() {
 }
 
 #[test]
-fn requests_without_the_key_are_spread() {
+fn requests_without_hash_key_are_spread_across_targets() {
     let origins: Vec<Origin> = (0..3).map(|_| Origin::start(named)).collect();
     let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
     let proxy = TestProxy::start(balanced(
@@ -87,7 +87,7 @@ fn requests_without_the_key_are_spread() {
 }
 
 #[test]
-fn a_weight_is_a_share_of_what_many_clients_send_at_once() {
+fn weights_are_respected_under_concurrent_load() {
     fn slow(head: &str, stream: &mut TcpStream) -> bool {
         std::thread::sleep(std::time::Duration::from_millis(5));
         named(head, stream)
@@ -107,7 +107,7 @@ fn a_weight_is_a_share_of_what_many_clients_send_at_once() {
 }
 
 #[test]
-fn the_first_target_has_everything_while_it_is_ready() {
+fn first_policy_uses_first_healthy_target() {
     let (first, second) = (Origin::start(named), Origin::start(named));
     let proxy = TestProxy::start(balanced(&[first.address, second.address], Balance::First));
     for _ in 0..10 {
@@ -128,7 +128,7 @@ fn the_first_target_has_everything_while_it_is_ready() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn what_is_failing_is_the_rules_to_say() {
+fn ejection_threshold_is_configurable_per_rule() {
     fn broken(_: &str, stream: &mut TcpStream) -> bool {
         stream.write_all(b"HTTP/1.1 500 Oh\r\ncontent-length: 2\r\n\r\noh").is_ok()
     }
@@ -143,7 +143,7 @@ fn what_is_failing_is_the_rules_to_say() {
 }
 
 #[test]
-fn a_visitor_with_a_broken_page_moves_nobody() {
+fn single_client_on_broken_page_does_not_eject_target() {
     fn broken(head: &str, stream: &mut TcpStream) -> bool {
         let line = if head.contains("/broken") { "500 Oh" } else { "200 OK" };
         stream.write_all(format!("HTTP/1.1 {line}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
@@ -161,7 +161,7 @@ fn always_500(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
+fn failing_targets_are_ejected_even_with_single_client() {
     let origins = [always_500, always_500, named, named].map(Origin::start);
     let mut rule = balanced(&origins.each_ref().map(|origin| origin.address), Balance::First);
     rule.health.outlier.consecutive = 1;
@@ -174,7 +174,7 @@ fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
 }
 
 #[test]
-fn a_page_that_is_broken_everywhere_ejects_nobody() {
+fn page_failing_on_all_targets_causes_no_ejection() {
     let origins = [Origin::start(always_500), Origin::start(always_500)];
     let proxy =
         TestProxy::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
@@ -185,7 +185,7 @@ fn a_page_that_is_broken_everywhere_ejects_nobody() {
 }
 
 #[test]
-fn a_target_without_the_session_of_a_visitor_is_no_witness_against_the_one_that_has_it() {
+fn login_redirect_from_alternative_does_not_eject_target() {
     fn to_login(_: &str, stream: &mut TcpStream) -> bool {
         let response = b"HTTP/1.1 302 Found\r\nlocation: /login\r\ncontent-length: 0\r\n\r\n";
         stream.write_all(response).is_ok()
@@ -200,7 +200,7 @@ fn a_target_without_the_session_of_a_visitor_is_no_witness_against_the_one_that_
 }
 
 #[test]
-fn the_distance_to_a_target_without_requests_is_measured() {
+fn rtt_of_idle_target_is_measured() {
     let (near, far) = (Origin::start(named), Origin::start(named));
     let mut rule = balanced(&[near.address, far.address], Balance::Latency);
     let Action::Forward(targets) = &mut rule.action else { panic!("it forwards") };
@@ -214,7 +214,7 @@ fn the_distance_to_a_target_without_requests_is_measured() {
 }
 
 #[test]
-fn a_key_keeps_its_target_under_load_unless_the_rule_bounds_the_load() {
+fn hash_key_spills_over_only_with_bounded_load() {
     fn streaming(_: &str, stream: &mut TcpStream) -> bool {
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n.").is_ok()
     }

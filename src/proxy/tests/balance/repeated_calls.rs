@@ -104,7 +104,7 @@ fn of_calls(target: &Value, retry: &Value) -> Rule {
 }
 
 #[test]
-fn a_call_is_repeated_after_a_named_status_until_its_response_has_begun() {
+fn grpc_call_is_retried_until_response_starts() {
     let retry = json!({ "grpcStatuses": ["unavailable"] });
     let relayed = of_calls(&json!({ "region": "sin", "via": "region" }), &retry);
     let relay = relay(relayed.clone(), &Arc::default());
@@ -125,7 +125,7 @@ fn a_call_is_repeated_after_a_named_status_until_its_response_has_begun() {
 }
 
 #[test]
-fn a_call_is_not_repeated_without_the_field_or_without_a_budget() {
+fn grpc_retry_requires_listed_status_and_budget() {
     let no_budget = json!({ "percent": "0%", "minPerSecond": 0 });
     for retry in
         [json!({ "on": ["503"] }), json!({ "grpcStatuses": ["UNAVAILABLE"], "budget": no_budget })]
@@ -138,7 +138,7 @@ fn a_call_is_not_repeated_without_the_field_or_without_a_budget() {
 }
 
 #[test]
-fn a_post_is_repeated_only_if_the_rule_names_the_method_and_its_body_is_kept() {
+fn post_retry_requires_listed_method_and_buffered_body() {
     fn busy(head: &str, stream: &mut TcpStream) -> bool {
         let length =
             crate::tests::test_proxy::field(head, "content-length").unwrap().parse().unwrap();
@@ -185,7 +185,7 @@ fn reporting_after(failing: SocketAddr, target: &Value) -> Rule {
 }
 
 #[test]
-fn a_call_is_repeated_only_as_its_pushback_allows_and_with_the_remaining_time() {
+fn grpc_retry_honours_pushback_and_deadline() {
     let origin = Origin2::start(failing).address;
     let relayed = reporting_after(origin, &json!({ "region": "sin", "via": "region" }));
     let relay = relay(relayed.clone(), &Arc::default());
@@ -205,7 +205,7 @@ fn a_call_is_repeated_only_as_its_pushback_allows_and_with_the_remaining_time() 
 }
 
 #[test]
-fn both_sides_learn_how_many_earlier_attempts_have_reached_a_server() {
+fn grpc_retry_reports_number_of_previous_attempts() {
     let proxy = TestProxy::start(reporting_after(Origin2::start(failing).address, &json!({})));
     for (path, fields, expected) in
         [("/unavailable", &[][..], "1"), ("/reset", &[], "1"), ("/503", &[(PREVIOUS, "2")], "3")]

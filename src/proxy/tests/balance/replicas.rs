@@ -99,7 +99,7 @@ fn cookie(response: &str) -> Option<String> {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn replicas_share_the_weight_and_the_row_of_their_name() {
+fn replicas_share_weight_and_metrics_of_their_hostname() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let mut data = policy("round_robin");
     data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
@@ -113,7 +113,7 @@ fn replicas_share_the_weight_and_the_row_of_their_name() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
+fn every_balancing_policy_follows_dns_changes() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     for name in ["latency", "least_requests", "round_robin", "first"] {
         let mut proxy = start(rule(port, json!({}), policy(name)), &[2]);
@@ -127,7 +127,7 @@ fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn an_address_that_returns_has_its_connection_and_its_measurements() {
+fn address_returning_to_dns_keeps_connection_and_stats() {
     let (port, servers) = servers(&[named as Answering; 2]);
     let mut proxy = start(rule(port, json!({}), policy("round_robin")), &[2]);
     for last in [2, 3, 2, 3, 2] {
@@ -140,7 +140,7 @@ fn an_address_that_returns_has_its_connection_and_its_measurements() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_changes_nothing() {
+fn target_is_demoted_on_nxdomain_but_not_temporary_failure() {
     let ((port, _servers), other) = (servers(&[named]), Origin::start(named));
     let unknown = || {
         Err(std::io::Error::other(
@@ -160,7 +160,7 @@ fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_ch
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
+fn refused_replica_connection_does_not_consume_retry() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let data =
         json!({ "retry": { "attempts": 1 }, "health": { "outlier": { "maxEjected": "0%" } } });
@@ -176,7 +176,7 @@ fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
+fn sticky_cookie_keeps_replica_across_dns_changes() {
     let (port, _servers) = servers(&[named as Answering; 4]);
     let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
     let mut proxy = start(rule(port, json!({}), data), &[4]);
@@ -194,7 +194,7 @@ fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
+fn legacy_sticky_cookie_is_upgraded_with_replica() {
     let ((port, _servers), other) = (servers(&[named as Answering; 2]), Origin::start(named));
     let data = json!({
         "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } },
@@ -216,7 +216,7 @@ fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priority() {
+fn unchecked_replica_is_used_before_standby() {
     let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
         "health": { "active": { "path": "/" } },
@@ -241,7 +241,7 @@ fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priori
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn new_replicas_end_no_failover_before_they_have_passed_a_check() {
+fn failover_continues_until_new_replica_passes_health_check() {
     let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
         "health": { "active": { "path": "/" } },
@@ -278,7 +278,7 @@ fn users_at(proxy: &TestProxy, last: u8) -> Vec<u32> {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn unchecked_pods_end_no_failover() {
+fn failover_continues_until_new_pod_passes_health_check() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     let mut proxy = TestProxy::start(rule(port, json!({}), json!({})));
     fill_pool(&mut proxy, "standby", port, &[2], &[]);
@@ -298,7 +298,7 @@ fn unchecked_pods_end_no_failover() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
+fn replacing_stable_replicas_does_not_change_canary_users() {
     let (port, _servers) = servers(&[named as Answering; 6]);
     let mut data = json!({
         "balance": { "policy": "hash", "hash": { "header": "x-user" } },
@@ -333,7 +333,7 @@ fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
+fn rules_with_same_hostname_share_replica_list() {
     let mut proxy = start(rule(80, json!({}), json!({})), &[2, 3]);
     proxy.put("same", rule(80, json!({}), json!({ "match": { "hosts": ["a.example"] } })));
     proxy.put("other", rule(80, json!({ "weight": 2 }), json!({})));
@@ -350,7 +350,7 @@ fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 #[ignore = "slow"]
-fn a_node_gives_a_key_the_same_name_and_replica_through_a_relay_as_in_its_region() {
+fn hash_key_selects_same_replica_with_or_without_relay() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
         "balance": { "policy": "hash", "hash": { "header": "x-user" } },
@@ -374,7 +374,7 @@ fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (TestProxy, TestProxy) 
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
+fn relay_preserves_sticky_and_hash_affinity() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
     let (node, _relay) = behind_relay(port, data, &[2, 3, 4]);
@@ -397,7 +397,7 @@ fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
+fn relay_reports_target_only_when_all_replicas_fail() {
     let (port, _servers) = servers(&[named, dying]);
     let (node, _relay) = behind_relay(port, policy("round_robin"), &[2, 3, 11]);
     assert!((0..12).all(|_| status(&node.get()) == 200));
@@ -414,7 +414,7 @@ fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reached() {
+fn unresponsive_replica_is_skipped_before_connect_timeout() {
     let (port, _servers) = servers(&[named]);
     let _silent = [21, 22].map(|last| BlackHole::at((ip(last), port).into()).unwrap());
     let mut data = policy("round_robin");
@@ -429,7 +429,7 @@ fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reach
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_request_that_meets_a_closing_connection_stays_at_its_target_and_keeps_its_retry() {
+fn stale_connection_does_not_break_affinity_or_consume_retry() {
     fn closing(head: &str, stream: &mut TcpStream) -> bool {
         !head.contains("x-crash") && dying(head, stream)
     }

@@ -32,12 +32,12 @@ fn retried(origins: &[SocketAddr], attempts: u32, on: &[RetryOn]) -> Rule {
     rule
 }
 
-fn heads(origin: &Origin) -> usize {
+fn request_count(origin: &Origin) -> usize {
     std::iter::from_fn(|| (!origin.is_left_alone()).then_some(())).count()
 }
 
 #[test]
-fn a_status_that_the_rule_names_is_asked_again_elsewhere() {
+fn listed_status_is_retried_on_another_target() {
     let (sick, well) = (Origin::start(busy), Origin::start(ok));
     let mut rule = retried(&[sick.address, well.address], 2, &[RetryOn::Status(503)]);
     rule.balance = Balance::RoundRobin;
@@ -45,18 +45,18 @@ fn a_status_that_the_rule_names_is_asked_again_elsewhere() {
     for _ in 0..10 {
         assert_eq!(status(&proxy.get()), 200);
     }
-    let failures = heads(&sick);
+    let failures = request_count(&sick);
     assert!(
         proxy.shown().contains(&format!("outcome=\"failure\"}} {failures}")),
         "{}",
         proxy.shown()
     );
     assert!(failures > 0, "the fault happened");
-    assert_eq!(heads(&well), 10);
+    assert_eq!(request_count(&well), 10);
 }
 
 #[test]
-fn a_retry_without_a_response_does_not_hide_the_last_one() {
+fn timed_out_retry_returns_previous_response() {
     let (sick, hangs) = (Origin::start(busy), Origin::start(silent));
     let mut rule = retried(&[sick.address, hangs.address], 2, &[RetryOn::Status(503)]);
     rule.balance = Balance::First;
@@ -64,11 +64,11 @@ fn a_retry_without_a_response_does_not_hide_the_last_one() {
     let proxy = TestProxy::start(rule);
     let answer = proxy.get();
     assert!(status(&answer) == 503 && answer.ends_with("busy"), "{answer}");
-    assert_eq!(heads(&hangs), 1);
+    assert_eq!(request_count(&hangs), 1);
 }
 
 #[test]
-fn the_only_target_is_asked_again_over_the_same_connection() {
+fn single_target_is_retried_until_it_succeeds() {
     static ASKED: AtomicUsize = AtomicUsize::new(0);
     fn third_time_lucky(head: &str, stream: &mut TcpStream) -> bool {
         if ASKED.fetch_add(1, Relaxed) < 2 { busy(head, stream) } else { ok(head, stream) }
@@ -83,7 +83,7 @@ fn the_only_target_is_asked_again_over_the_same_connection() {
 }
 
 #[test]
-fn an_unwanted_answer_with_two_framings_leaves_no_connection_behind() {
+fn retry_discards_connection_after_ambiguous_framing() {
     fn both(_: &str, stream: &mut TcpStream) -> bool {
         let answer = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 3\r\n\
                       transfer-encoding: chunked\r\n\r\n4\r\nbusy\r\n0\r\n\r\n";
@@ -103,18 +103,18 @@ fn an_unwanted_answer_with_two_framings_leaves_no_connection_behind() {
 }
 
 #[test]
-fn when_attempts_run_out_the_last_answer_is_the_answer() {
+fn exhausted_retries_return_last_response() {
     let origin = Origin::start(busy);
     let proxy = TestProxy::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
     let answer = proxy.get();
     assert_eq!(status(&answer), 503);
     assert!(answer.ends_with("busy"), "the target's own: {answer}");
     assert!(!answer.contains("proxy-status"), "{answer}");
-    assert_eq!(heads(&origin), 3);
+    assert_eq!(request_count(&origin), 3);
 }
 
 #[test]
-fn what_may_have_been_done_already_is_never_asked_again() {
+fn non_replayable_requests_are_never_retried() {
     let origin = Origin::start(busy);
     let proxy = TestProxy::start(retried(&[origin.address], 5, &[RetryOn::Status(503)]));
     let with_body = |method: &str, length: usize| {
@@ -133,12 +133,12 @@ fn what_may_have_been_done_already_is_never_asked_again() {
         let mut client = proxy.client();
         client.write_all(request.as_bytes()).unwrap();
         assert_eq!(status(&read_all(&mut client)), 503);
-        assert_eq!(heads(&origin), asked, "{}", &request[..60.min(request.len())]);
+        assert_eq!(request_count(&origin), asked, "{}", &request[..60.min(request.len())]);
     }
 }
 
 #[test]
-fn a_status_stands_for_the_failures_that_are_answered_with_it() {
+fn retry_on_502_or_504_covers_proxy_errors() {
     static ASKED: AtomicUsize = AtomicUsize::new(0);
     fn breaks_off(head: &str, stream: &mut TcpStream) -> bool {
         ASKED.fetch_add(1, Relaxed) > 0 && ok(head, stream)
@@ -146,7 +146,7 @@ fn a_status_stands_for_the_failures_that_are_answered_with_it() {
     let origin = Origin::start(breaks_off);
     let proxy = TestProxy::start(retried(&[origin.address], 2, &[RetryOn::Status(502)]));
     assert_eq!(status(&proxy.get()), 200, "it broke off the first time");
-    assert_eq!(heads(&origin), 2);
+    assert_eq!(request_count(&origin), 2);
     assert!(proxy.shown().contains("outcome=\"failure\"} 1"), "{}", proxy.shown());
 
     let origin = Origin::start(silent);
@@ -159,7 +159,7 @@ fn a_status_stands_for_the_failures_that_are_answered_with_it() {
 }
 
 #[test]
-fn all_attempts_together_have_the_time_of_one_request() {
+fn request_timeout_spans_all_retry_attempts() {
     let origin = Origin::start(silent);
     let mut rule = retried(&[origin.address], 10, &[RetryOn::Status(504)]);
     rule.timeouts.per_try = Duration::from_millis(400);
@@ -172,7 +172,7 @@ fn all_attempts_together_have_the_time_of_one_request() {
 }
 
 #[test]
-fn repeats_are_bounded_by_the_budget() {
+fn retries_are_limited_by_budget() {
     fn busy_at_root(head: &str, stream: &mut TcpStream) -> bool {
         if head.contains("/well") { ok(head, stream) } else { busy(head, stream) }
     }
@@ -185,12 +185,12 @@ fn repeats_are_bounded_by_the_budget() {
     for _ in 0..50 {
         assert_eq!(status(&proxy.get()), 503);
     }
-    assert_eq!(heads(&origin), 50, "failures earn nothing");
+    assert_eq!(request_count(&origin), 50, "failures earn nothing");
     for _ in 0..50 {
         let well = proxy.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         assert_eq!((status(&well), status(&proxy.get())), (200, 503));
     }
-    assert_eq!(heads(&origin), 110, "a fifth of fifty successes");
+    assert_eq!(request_count(&origin), 110, "a fifth of fifty successes");
     let left = proxy.state.retry_budgets(100, proxy.clock.now());
     assert_eq!(left.len(), 1);
     assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);
@@ -198,7 +198,7 @@ fn repeats_are_bounded_by_the_budget() {
 
 /// Closes a connection without an answer to its second request, as one that had just been idle for
 /// too long.
-fn forgetful(head: &str, stream: &mut TcpStream) -> bool {
+fn close_on_second_request(head: &str, stream: &mut TcpStream) -> bool {
     let first = ok(head, stream);
     first && read_until(stream, "\r\n\r\n").is_none()
 }
@@ -213,9 +213,9 @@ fn second(proxy: &TestProxy, request: &str) -> u16 {
 }
 
 #[test]
-fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
+fn stale_connection_retry_respects_retry_policy() {
     let get = |change: fn(&mut Rule)| {
-        let origin = Origin::start(forgetful);
+        let origin = Origin::start(close_on_second_request);
         let mut rule = forward(&[origin.address]);
         change(&mut rule);
         let proxy = TestProxy::start(rule);
@@ -231,22 +231,22 @@ fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
         (rule.retry.budget.ratio, rule.retry.budget.min_per_second) = (0.0, 0);
     };
     assert_eq!(get(without_budget), (502, 0));
-    let origin = Origin::start(forgetful);
+    let origin = Origin::start(close_on_second_request);
     let proxy = TestProxy::start(forward(&[origin.address]));
     assert_eq!(second(&proxy, "POST /"), 502, "it may have been done already");
 }
 
 #[test]
-fn a_request_whose_kept_connection_breaks_goes_to_another_target_if_the_rule_allows_that() {
+fn broken_idle_connection_fails_over_if_rule_allows() {
     let repeats_elsewhere = |request: &str, retry: serde_json::Value| {
-        let (dying, well) = (Origin::start(forgetful), Origin::start(ok));
+        let (dying, well) = (Origin::start(close_on_second_request), Origin::start(ok));
         let targets = [&dying, &well].map(|it| json!({ "url": format!("http://{}", it.address) }));
         let data =
             json!({ "targets": targets, "balance": { "policy": "round_robin" }, "retry": retry });
         let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
         assert_eq!(status(&proxy.get()), 200);
         assert_eq!(second(&proxy, request), 200, "{request} {retry}");
-        heads(&well) == 2
+        request_count(&well) == 2
     };
     assert!(repeats_elsewhere("GET /", json!({})));
     assert!(repeats_elsewhere("PUT /", json!({ "on": ["502"] })));
@@ -255,14 +255,14 @@ fn a_request_whose_kept_connection_breaks_goes_to_another_target_if_the_rule_all
 }
 
 #[test]
-fn a_repeat_at_a_target_that_is_gone_leaves_the_retry_for_another_one() {
+fn reconnecting_to_dead_target_does_not_consume_retry() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (gone, well) = (listener.local_addr().unwrap(), Origin::start(ok));
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         drop(listener);
         let _ = read_until(&mut stream, "\r\n\r\n");
-        forgetful("", &mut stream);
+        close_on_second_request("", &mut stream);
     });
     let proxy =
         TestProxy::start(Rule { balance: Balance::First, ..forward(&[gone, well.address]) });
@@ -270,24 +270,24 @@ fn a_repeat_at_a_target_that_is_gone_leaves_the_retry_for_another_one() {
 }
 
 #[test]
-fn a_target_that_is_gone_with_its_kept_connections_costs_a_single_attempt() {
+fn dead_target_with_idle_connection_costs_one_attempt() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (gone, well) = (listener.local_addr().unwrap(), Origin::start(ok));
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         drop(listener);
         let _ = read_until(&mut stream, "\r\n\r\n");
-        forgetful("", &mut stream);
+        close_on_second_request("", &mut stream);
     });
     let mut rule = forward(&[gone, well.address]);
     rule.balance = Balance::First;
     let proxy = TestProxy::start(rule);
     assert_eq!(second(&proxy, "GET /"), 200, "the repeat was not sent there");
-    assert_eq!(heads(&well), 1);
+    assert_eq!(request_count(&well), 1);
 }
 
 #[test]
-fn a_target_that_is_not_there_yet_is_asked_again_after_a_pause() {
+fn connect_failure_is_retried_on_single_target() {
     let nobody = closed_port();
     let proxy = TestProxy::start(retried(&[nobody], 4, &[RetryOn::ConnectFailure]));
     let answer = proxy.get();
@@ -296,7 +296,7 @@ fn a_target_that_is_not_there_yet_is_asked_again_after_a_pause() {
 }
 
 #[test]
-fn nobody_waits_long_for_a_target_on_trial_that_another_one_can_stand_in_for() {
+fn trial_request_to_ejected_target_times_out_early() {
     fn ill(head: &str, stream: &mut TcpStream) -> bool {
         match head {
             _ if head.contains("/silent") => silent(head, stream),
@@ -316,7 +316,7 @@ fn nobody_waits_long_for_a_target_on_trial_that_another_one_can_stand_in_for() {
         status(&proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
     };
     assert_eq!([get("/"), get("/busy"), get("/busy")], [200, 503, 503]);
-    assert_eq!(heads(&first), 3, "what it usually takes is known, and it is ejected");
+    assert_eq!(request_count(&first), 3, "what it usually takes is known, and it is ejected");
     // Its ejection may last a moment longer.
     while first.is_left_alone() {
         assert_eq!(get("/silent"), 200);

@@ -68,7 +68,7 @@ fn cookie(response: &str) -> String {
 }
 
 #[test]
-fn the_response_that_sets_the_cookie_is_private_and_later_ones_are_left_alone() {
+fn response_that_sets_sticky_cookie_is_private() {
     let origin = Origin::start(named);
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let rule = sticky(&[target(origin.address, json!({}))]);
@@ -85,7 +85,7 @@ fn the_response_that_sets_the_cookie_is_private_and_later_ones_are_left_alone() 
 }
 
 #[test]
-fn the_cookie_names_the_target_that_responded_and_the_log_says_what_happened() {
+fn sticky_session_outcome_is_logged_and_counted() {
     let origins = [Origin::start(named), Origin::start(named)];
     let [a, b] = origins.each_ref().map(|origin| target(origin.address, json!({})));
     let mut logged = Logged::start(sticky(&[target(closed_port(), json!({})), b.clone()]));
@@ -111,7 +111,7 @@ fn the_cookie_names_the_target_that_responded_and_the_log_says_what_happened() {
 }
 
 #[test]
-fn the_cache_stores_neither_the_cookie_nor_its_private() {
+fn sticky_cookie_is_not_stored_in_cache() {
     let origin = Origin::start(|_, stream| {
         let head = "HTTP/1.1 200 OK\r\ncache-control: public, max-age=600\r\ncontent-length: 2";
         write!(stream, "{head}\r\n\r\nok").is_ok()
@@ -130,7 +130,7 @@ fn the_cache_stores_neither_the_cookie_nor_its_private() {
 }
 
 #[test]
-fn a_101_carries_the_cookie() {
+fn websocket_upgrade_response_sets_sticky_cookie() {
     let origin = Origin::start(shouting);
     let proxy = TestProxy::start(sticky(&[target(origin.address, json!({}))]));
     let mut client = proxy.client();
@@ -140,7 +140,7 @@ fn a_101_carries_the_cookie() {
 }
 
 #[test]
-fn the_values_change_when_a_node_learns_its_cluster() {
+fn sticky_cookie_value_depends_on_fleet_id() {
     let origin = Origin::start(named);
     let rule = sticky(&[target(origin.address, json!({}))]);
     let (mut early, mut late) = (TestProxy::start(rule.clone()), TestProxy::start(rule.clone()));
@@ -153,7 +153,7 @@ fn the_values_change_when_a_node_learns_its_cluster() {
 }
 
 #[test]
-fn neither_a_cookie_nor_an_authenticated_connection_opens_a_standby_or_a_left_out_target() {
+fn affinity_never_selects_standby_or_excluded_target() {
     for closed in [json!({ "region": "iad" }), json!({ "region": "fra", "priority": 1 })] {
         let (own, other) = (Origin::start(named), Origin::start(named));
         let mut proxy = in_fra(sticky(&[target(other.address, json!({}))]));
@@ -176,7 +176,7 @@ fn neither_a_cookie_nor_an_authenticated_connection_opens_a_standby_or_a_left_ou
 }
 
 #[test]
-fn a_left_out_target_has_no_check_and_no_state_and_the_503_names_the_cause() {
+fn target_in_excluded_region_is_never_contacted() {
     let far = Origin::start(named);
     let targets = [target(far.address, json!({ "region": "iad" }))];
     let balance = json!({ "regions": [{ "use": [["own"]] }] });
@@ -201,7 +201,7 @@ fn a_left_out_target_has_no_check_and_no_state_and_the_503_names_the_cause() {
 }
 
 #[test]
-fn a_relay_serves_a_target_that_only_its_own_clients_may_not_use() {
+fn relay_forwards_to_target_excluded_for_local_clients() {
     let origin = Origin::start(named);
     let with = |entries: Value| {
         let targets = [
@@ -223,7 +223,7 @@ fn a_relay_serves_a_target_that_only_its_own_clients_may_not_use() {
 }
 
 #[test]
-fn a_page_that_fails_everywhere_moves_no_visitor_and_replaces_no_session() {
+fn page_failing_everywhere_does_not_move_sticky_session() {
     fn with_widget(head: &str, stream: &mut TcpStream) -> bool {
         if !head.starts_with("GET /widget") {
             return named(head, stream);

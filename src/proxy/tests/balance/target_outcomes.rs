@@ -19,14 +19,18 @@ use crate::tests::test_proxy::{
 use crate::tests::upstream::targets::{Origin2, call};
 
 /// Of the only target: its errors, and the least that it ever took.
-fn known(proxy: &TestProxy) -> (f64, f64) {
+fn target_stats(proxy: &TestProxy) -> (f64, f64) {
     let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!(rows.len(), 1);
     (rows[0].err, rows[0].net_ms)
 }
 
 /// Answers after 20 ms, on `/silent` never.
-async fn unhurried(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
+async fn respond_after_delay(
+    _: usize,
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Bytes>,
+) {
     let silent = request.uri().path() == "/silent";
     let mut body = request.into_body();
     while let Some(Ok(data)) = body.data().await {
@@ -40,39 +44,39 @@ async fn unhurried(_: usize, request: Request<RecvStream>, mut respond: SendResp
     let _ = respond.send_response(Response::new(()), true);
 }
 
-fn hurried(path: &str, timeout: &str) -> Request<()> {
+fn call_with_timeout(path: &str, timeout: &str) -> Request<()> {
     let mut request = call(path);
     request.headers_mut().insert("grpc-timeout", timeout.parse().unwrap());
     request
 }
 
 #[test]
-fn a_caller_without_time_says_nothing_of_its_target() {
-    let origin = Origin2::start(unhurried);
+fn short_grpc_deadline_does_not_penalise_target() {
+    let origin = Origin2::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, call("/s/M")).await.unwrap().status(), 200);
-        let before = known(&proxy);
+        let before = target_stats(&proxy);
         assert_eq!(before.0, 0.0);
         for timeout in ["1n", "0u", "1m", "3m", "1m", "1m"] {
-            let answer = ask(&sender, hurried("/s/M", timeout)).await.unwrap();
+            let answer = ask(&sender, call_with_timeout("/s/M", timeout)).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], "4", "{timeout}");
         }
-        assert_eq!(known(&proxy), before);
+        assert_eq!(target_stats(&proxy), before);
     });
     let shown = proxy.shown();
     assert!(shown.contains("outcome=\"timeout\"} 6"), "counted as what they were: {shown}");
 }
 
 #[test]
-fn a_caller_without_time_has_not_spent_it_on_a_connection_either() {
-    let origin = Origin2::start(unhurried);
+fn grpc_deadline_while_connecting_does_not_penalise_target() {
+    let origin = Origin2::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for _ in 0..6 {
-            let answer = ask(&sender, hurried("/s/M", "1n")).await.unwrap();
+            let answer = ask(&sender, call_with_timeout("/s/M", "1n")).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], "4");
         }
     });
@@ -81,11 +85,11 @@ fn a_caller_without_time_has_not_spent_it_on_a_connection_either() {
 }
 
 #[test]
-fn only_its_caller_and_its_rule_limit_how_long_a_call_is_silent() {
+fn request_timeout_does_not_apply_to_grpc_calls() {
     let origin = Origin2::start(|at, request, respond| async move {
         // The subject itself: a stream that has nothing to say for longer than answers may take.
         tokio::time::sleep(Duration::from_millis(600)).await;
-        unhurried(at, request, respond).await;
+        respond_after_delay(at, request, respond).await;
     });
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.request = Duration::from_millis(200);
@@ -103,15 +107,15 @@ fn only_its_caller_and_its_rule_limit_how_long_a_call_is_silent() {
 }
 
 #[test]
-fn a_call_without_a_connection_is_unavailable_unless_its_caller_has_no_more_time() {
-    let origin = Origin2::start(unhurried);
+fn grpc_connect_timeout_returns_unavailable_unless_deadline_expired() {
+    let origin = Origin2::start(respond_after_delay);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.connect = Duration::from_millis(50);
     rule.retry.attempts = 1;
     let proxy = TestProxy::far(rule, PATIENCE);
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
-        for (request, status) in [(call("/s/M"), "14"), (hurried("/s/M", "10m"), "4")] {
+        for (request, status) in [(call("/s/M"), "14"), (call_with_timeout("/s/M", "10m"), "4")] {
             let answer = ask(&sender, request).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status);
         }
@@ -120,14 +124,15 @@ fn a_call_without_a_connection_is_unavailable_unless_its_caller_has_no_more_time
 }
 
 #[test]
-fn a_call_is_over_when_its_caller_says_also_where_it_has_a_body() {
-    let origin = Origin2::start(unhurried);
+fn grpc_deadline_applies_to_call_with_body() {
+    let origin = Origin2::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         let begun = std::time::Instant::now();
-        let (answer, mut up) = sender.send_request(hurried("/silent", "300m"), false).unwrap();
+        let (answer, mut up) =
+            sender.send_request(call_with_timeout("/silent", "300m"), false).unwrap();
         up.send_data(Bytes::from_static(b"question"), true).unwrap();
         let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap();
         assert_eq!(answer.headers()["grpc-status"], "4");
@@ -136,7 +141,7 @@ fn a_call_is_over_when_its_caller_says_also_where_it_has_a_body() {
 }
 
 #[test]
-fn a_call_that_fails_as_a_success_of_http_is_a_failure_of_its_target() {
+fn grpc_server_error_with_http_200_penalises_target() {
     async fn failing(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let status = request.uri().path()[1..].to_string();
         let response = Response::builder().header("content-type", "application/grpc");
@@ -150,24 +155,24 @@ fn a_call_that_fails_as_a_success_of_http_is_a_failure_of_its_target() {
         for (status, blamed) in [("0", false), ("5", false), ("4", false), ("12", false)] {
             let answer = ask(&sender, call(&format!("/{status}"))).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status);
-            assert_eq!(known(&proxy).0 > 0.0, blamed, "{status}");
+            assert_eq!(target_stats(&proxy).0 > 0.0, blamed, "{status}");
         }
         let mut last = 0.0;
         for status in ["14", "13", "2", "15"] {
             let answer = ask(&sender, call(&format!("/{status}"))).await.unwrap();
             assert_eq!(answer.headers()["grpc-status"], status, "it is passed on as it is");
-            let err = known(&proxy).0;
+            let err = target_stats(&proxy).0;
             assert!(err > last, "{status}: {err} after {last}");
             last = err;
         }
         let answer = ask(&sender, get("http://a/14")).await.unwrap();
         assert_eq!(answer.status(), 200);
-        assert!(known(&proxy).0 < last, "what is no call is judged as HTTP");
+        assert!(target_stats(&proxy).0 < last, "what is no call is judged as HTTP");
     });
 }
 
 #[test]
-fn a_target_need_not_speak_websocket() {
+fn ignoring_websocket_upgrade_does_not_penalise_target() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -179,12 +184,12 @@ fn a_target_need_not_speak_websocket() {
             assert_eq!(answer.await.unwrap().status(), 502, "a 2xx would open the tunnel");
         }
     });
-    assert_eq!(known(&proxy).0, 0.0, "RFC 9110 7.8: it may ignore Upgrade");
+    assert_eq!(target_stats(&proxy).0, 0.0, "RFC 9110 7.8: it may ignore Upgrade");
 }
 
 #[test]
-fn a_query_without_a_path_reaches_an_http2_target_behind_one() {
-    let origin = Origin2::start(unhurried);
+fn empty_path_becomes_slash_for_http2_target() {
+    let origin = Origin2::start(respond_after_delay);
     let proxy = origin.proxy();
     let answer = proxy.raw("GET http://a?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert_eq!(crate::tests::test_proxy::status(&answer), 200, "{answer}");
@@ -194,7 +199,7 @@ fn a_query_without_a_path_reaches_an_http2_target_behind_one() {
 }
 
 #[test]
-fn a_grpc_status_counts_once_for_its_request_from_the_head_or_the_trailers() {
+fn grpc_status_is_counted_once_from_headers_or_trailers() {
     let origin = Origin2::start(
         |_, request: Request<RecvStream>, mut respond: SendResponse<Bytes>| async move {
             let (place, code) = request.uri().path()[1..].split_once('/').unwrap();

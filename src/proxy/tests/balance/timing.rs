@@ -16,7 +16,7 @@ use crate::tests::upstream::targets::Origin2;
 const SHORT: Duration = Duration::from_millis(150);
 
 #[test]
-fn a_target_that_does_not_answer_in_time_is_a_504_and_its_own_fault() {
+fn unresponsive_target_times_out_with_504() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
@@ -28,7 +28,7 @@ fn a_target_that_does_not_answer_in_time_is_a_504_and_its_own_fault() {
 }
 
 #[test]
-fn a_client_that_does_not_send_its_body_is_never_the_targets_fault() {
+fn stalled_upload_gets_408_without_penalising_target() {
     let origin = Origin::start(|_, _| true);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
@@ -44,7 +44,7 @@ fn a_client_that_does_not_send_its_body_is_never_the_targets_fault() {
 }
 
 #[test]
-fn an_upload_lasts_as_long_as_it_moves() {
+fn slow_upload_does_not_time_out_while_progressing() {
     fn whole(_: &str, stream: &mut TcpStream) -> bool {
         let _ = read_until(stream, "0\r\n\r\n");
         ok("", stream)
@@ -68,7 +68,7 @@ fn an_upload_lasts_as_long_as_it_moves() {
 }
 
 #[test]
-fn a_target_that_takes_no_more_of_an_upload_is_a_504_and_its_own_fault() {
+fn target_that_stops_reading_upload_causes_504() {
     let origin = Origin::start(|_, _| {
         std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
         false
@@ -95,7 +95,7 @@ fn a_target_that_takes_no_more_of_an_upload_is_a_504_and_its_own_fault() {
 const EARLY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 #[test]
-fn an_upload_that_outlives_its_answer_is_under_way_and_over_once_nothing_moves() {
+fn stalled_upload_after_early_response_hits_idle_timeout() {
     let origin = Origin::start(|_, stream| {
         let _ = stream.write_all(EARLY);
         std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
@@ -130,7 +130,7 @@ fn an_upload_that_outlives_its_answer_is_under_way_and_over_once_nothing_moves()
 }
 
 #[test]
-fn an_upload_that_outlives_its_answer_lasts_as_long_as_it_moves() {
+fn slow_upload_continues_after_early_response() {
     fn early(head: &str, stream: &mut TcpStream) -> bool {
         let answered = stream.write_all(EARLY).is_ok();
         answered && (head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some())
@@ -154,7 +154,7 @@ fn an_upload_that_outlives_its_answer_lasts_as_long_as_it_moves() {
 }
 
 #[test]
-fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
+fn upload_time_is_excluded_from_target_latency() {
     fn whole(_: &str, stream: &mut TcpStream) -> bool {
         let _ = read_until(stream, "0\r\n\r\n");
         ok("", stream)
@@ -178,7 +178,7 @@ fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
 }
 
 #[test]
-fn a_target_owes_an_answer_only_once_the_request_is_whole() {
+fn target_request_is_pending_only_after_upload_completes() {
     let over_http2 = Origin2::start(|_, request, respond| async move {
         std::future::pending::<()>().await;
         drop((request, respond));
@@ -203,7 +203,7 @@ fn a_target_owes_an_answer_only_once_the_request_is_whole() {
 }
 
 #[test]
-fn a_body_that_stops_on_its_way_to_the_client_is_cut_off() {
+fn stalled_response_body_hits_idle_timeout() {
     fn stuck(_: &str, stream: &mut TcpStream) -> bool {
         let _ =
             stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n");
@@ -218,7 +218,7 @@ fn a_body_that_stops_on_its_way_to_the_client_is_cut_off() {
 }
 
 #[test]
-fn a_stream_outlives_the_request_time_out() {
+fn streaming_response_outlives_request_timeout() {
     fn dripping(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\n");
         (0..8).all(|_| {
@@ -235,7 +235,7 @@ fn a_stream_outlives_the_request_time_out() {
 }
 
 #[test]
-fn a_stalled_upload_does_not_stand_in_the_way_of_others() {
+fn stalled_upload_does_not_block_other_requests() {
     let origin = Origin::start(silent);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
@@ -250,7 +250,7 @@ fn a_stalled_upload_does_not_stand_in_the_way_of_others() {
 }
 
 #[test]
-fn distance_is_added_to_every_exchange_with_a_target_and_seen_as_its_network() {
+fn simulated_delay_is_measured_as_network_latency() {
     let origin = Origin::start(ok);
     let far = Duration::from_millis(40);
     let proxy = TestProxy::far(forward(&[origin.address]), far);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::scripted::{Asked, CachingProxy, Client, FRESH};
+use super::scripted::{CachingProxy, Client, FRESH, PendingRequest};
 use crate::cache::store::CacheStore;
 use crate::tests::test_proxy::{Setup, eventually};
 
@@ -26,24 +26,24 @@ fn numbered(length: usize) -> Vec<u8> {
 }
 
 /// Two clients that have received the head of one fetch, whose body follows in chunks.
-fn two_readers(proxy: &CachingProxy) -> (Asked, [Client; 2]) {
+fn two_readers(proxy: &CachingProxy) -> (PendingRequest, [Client; 2]) {
     let first = proxy.send("GET /", "");
-    let mut asked = proxy.target.next();
-    asked.begin_chunks(FRESH);
+    let mut pending = proxy.target.next();
+    pending.begin_chunks(FRESH);
     let mut clients = [first, proxy.send("GET /", "")];
     for client in &mut clients {
         client.head();
     }
-    (asked, clients)
+    (pending, clients)
 }
 
-fn send_all(asked: &mut Asked, body: &[u8]) {
-    body.chunks(50_000).for_each(|chunk| asked.chunk(chunk));
-    asked.chunk(b"");
+fn send_all(pending: &mut PendingRequest, body: &[u8]) {
+    body.chunks(50_000).for_each(|chunk| pending.chunk(chunk));
+    pending.chunk(b"");
 }
 
 #[test]
-fn a_body_of_the_largest_size_is_stored_and_a_longer_one_passes_through() {
+fn body_is_cached_only_up_to_size_limit() {
     let proxy = small_cache();
     let largest = "x".repeat(proxy.store.max_body());
     proxy.miss("GET /largest", "", FRESH, &largest);
@@ -58,15 +58,15 @@ fn a_body_of_the_largest_size_is_stored_and_a_longer_one_passes_through() {
 }
 
 #[test]
-fn a_body_that_outgrows_the_limit_reaches_all_its_readers_unstored() {
+fn oversized_stream_reaches_all_clients_uncached() {
     let proxy = small_cache();
     let body = numbered(3 * proxy.store.max_body());
-    let (mut asked, clients) = two_readers(&proxy);
+    let (mut pending, clients) = two_readers(&proxy);
     std::thread::scope(|scope| {
         for client in clients {
             scope.spawn(|| assert!(client.rest() == body));
         }
-        send_all(&mut asked, &body);
+        send_all(&mut pending, &body);
     });
     assert_eq!(proxy.miss("GET /", "", "", "again").text(), "again");
     proxy.await_in_flight(0);
@@ -74,11 +74,11 @@ fn a_body_that_outgrows_the_limit_reaches_all_its_readers_unstored() {
 }
 
 #[test]
-fn a_client_that_does_not_read_does_not_delay_an_entry() {
+fn paused_client_does_not_delay_cache_fill() {
     let proxy = CachingProxy::start();
     let body = numbered(proxy.store.max_body());
-    let (mut asked, [paused, other]) = two_readers(&proxy);
-    send_all(&mut asked, &body);
+    let (mut pending, [paused, other]) = two_readers(&proxy);
+    send_all(&mut pending, &body);
     assert!(other.rest() == body);
     assert!(proxy.hit("GET /", "").body == body);
     assert!(paused.rest() == body);
@@ -86,13 +86,13 @@ fn a_client_that_does_not_read_does_not_delay_an_entry() {
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
+fn nightly_slow_client_receives_whole_uncacheable_body() {
     let proxy = small_cache();
     let body = numbered(32 << 20);
-    let (mut asked, [mut slow, fast]) = two_readers(&proxy);
+    let (mut pending, [mut slow, fast]) = two_readers(&proxy);
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(fast.rest() == body));
-        scope.spawn(|| send_all(&mut asked, &body));
+        scope.spawn(|| send_all(&mut pending, &body));
         // The pauses add up to more than one of them may last.
         let mut part = vec![0; 8 << 20];
         for expected in body.chunks(part.len()) {
@@ -104,36 +104,36 @@ fn nightly_a_slow_client_gets_all_of_an_unstored_body_beside_a_fast_one() {
 }
 
 #[test]
-fn a_client_that_stops_in_an_unstored_body_is_cut_off_and_the_memory_stays_bounded() {
+fn stalled_reader_of_uncacheable_body_is_disconnected() {
     let proxy = small_cache();
     // More than the sockets of the paused client can hold.
     let body = numbered(32 << 20);
-    let (mut asked, [paused, other]) = two_readers(&proxy);
+    let (mut pending, [paused, other]) = two_readers(&proxy);
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(other.rest() == body));
         for chunk in body.chunks(50_000) {
-            asked.chunk(chunk);
+            pending.chunk(chunk);
             assert!(proxy.store.statistics().bytes <= LIMIT);
         }
-        asked.chunk(b"");
+        pending.chunk(b"");
     });
     let received = paused.rest();
     assert!(received.len() < body.len() && body.starts_with(&received));
 }
 
 #[test]
-fn an_unstored_fetch_ends_when_its_last_reader_leaves() {
+fn uncacheable_fetch_stops_when_last_client_leaves() {
     let proxy = small_cache();
-    let (mut asked, clients) = two_readers(&proxy);
+    let (mut pending, clients) = two_readers(&proxy);
     drop(clients);
     let chunk = [b"10000\r\n".as_slice(), &numbered(0x10000), b"\r\n"].concat();
-    while asked.stream.write_all(&chunk).is_ok() {}
+    while pending.stream.write_all(&chunk).is_ok() {}
     proxy.await_in_flight(0);
     eventually("the memory is free again", || proxy.store.statistics().bytes == 0);
 }
 
 #[test]
-fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
+fn truncated_body_is_not_cached() {
     let proxy = CachingProxy::start();
     let request = || {
         let mut stream = proxy.inner.client();
@@ -141,14 +141,14 @@ fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
         Client(stream)
     };
     let first = request();
-    let mut asked = proxy.target.next();
-    asked.begin_chunks(FRESH);
-    asked.chunk(b"half");
+    let mut pending = proxy.target.next();
+    pending.begin_chunks(FRESH);
+    pending.chunk(b"half");
     let mut clients = [first, request()];
     for client in &mut clients {
         client.until("half\r\n");
     }
-    drop(asked);
+    drop(pending);
     for client in clients {
         assert_eq!(client.rest(), b"", "no last chunk");
     }
@@ -156,11 +156,11 @@ fn a_body_that_breaks_off_is_incomplete_for_its_readers_and_is_not_stored() {
 }
 
 #[test]
-fn a_body_with_unannounced_trailers_is_not_stored() {
+fn body_with_unannounced_trailers_is_not_cached() {
     let proxy = CachingProxy::start();
-    let (mut asked, clients) = two_readers(&proxy);
-    asked.chunk(b"page");
-    asked.write("0\r\nx-checksum: 1\r\n\r\n");
+    let (mut pending, clients) = two_readers(&proxy);
+    pending.chunk(b"page");
+    pending.write("0\r\nx-checksum: 1\r\n\r\n");
     for client in clients {
         assert_eq!(client.rest(), b"page");
     }

@@ -16,7 +16,7 @@ fn reported(proxy: &CachingProxy) -> (u64, Option<String>) {
 }
 
 #[test]
-fn only_requests_that_bypass_the_cache_keep_their_cookies() {
+fn cookies_are_forwarded_only_when_cache_is_bypassed() {
     let proxy = with_names(&json!(["*_session"]));
     for (request, cookies, is_kept, status) in [
         ("GET /", "_ga=1", false, "fwd=uri-miss; stored"),
@@ -24,16 +24,16 @@ fn only_requests_that_bypass_the_cache_keep_their_cookies() {
         ("POST /form", "_ga=1", true, "fwd=method"),
     ] {
         let client = proxy.send(request, &format!("cookie: {cookies}\r\n"));
-        let asked = proxy.target.next();
-        assert_eq!(asked.field("cookie"), is_kept.then_some(cookies));
-        asked.respond(200, "cache-control: public, max-age=60\r\nvary: cookie\r\n", cookies);
+        let pending = proxy.target.next();
+        assert_eq!(pending.field("cookie"), is_kept.then_some(cookies));
+        pending.respond(200, "cache-control: public, max-age=60\r\nvary: cookie\r\n", cookies);
         assert_eq!(client.reply().cache_status(), status);
     }
     assert_eq!(proxy.hit("GET /", "cookie: _ga=my_session\r\n").text(), "_ga=1");
 }
 
 #[test]
-fn a_target_cannot_overwrite_a_cookie_that_it_has_not_received() {
+fn target_cannot_overwrite_stripped_cookie() {
     let proxy = with_names(&json!(["none"]));
     let fields = format!("{FRESH}set-cookie: cart =empty; Path=/\r\nset-cookie: new=1\r\n");
     let reply =
@@ -45,7 +45,7 @@ fn a_target_cannot_overwrite_a_cookie_that_it_has_not_received() {
 }
 
 #[test]
-fn only_the_misses_that_a_cookie_causes_are_counted() {
+fn cookie_miss_counter_ignores_other_causes() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /a", "cookie: _ga=1\r\n", FRESH, "page");
     proxy.miss("GET /b", "cookie: _ga=1\r\n", "cache-control: private\r\n", "page");

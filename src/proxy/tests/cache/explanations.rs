@@ -35,7 +35,7 @@ fn explained(
 }
 
 #[test]
-fn explain_finds_the_entry_of_a_real_request_and_shows_no_secret() {
+fn explain_shows_cache_entry_without_leaking_secrets() {
     let set = json!([{ "name": "x-api-key", "value": "secret" }]);
     let filters = json!([{ "cache": { "ignoreQuery": ["utm"] } }, { "requestHeaders": { "set": set } },
                          { "rewrite": { "host": "inner" } }]);
@@ -61,7 +61,7 @@ fn explain_finds_the_entry_of_a_real_request_and_shows_no_secret() {
 }
 
 #[test]
-fn explain_says_why_a_request_would_reach_a_target() {
+fn explain_gives_reason_for_cache_miss() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /cookie", "", &format!("{FRESH}set-cookie: a=1\r\n"), "");
     proxy.miss("GET /stale", "", STALE, "");

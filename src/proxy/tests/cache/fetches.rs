@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 
-use super::scripted::{Asked, CachingProxy, Client, FRESH, Reply, STALE};
+use super::scripted::{CachingProxy, Client, FRESH, PendingRequest, Reply, STALE};
 use crate::tests::test_proxy::{PATIENCE, Setup};
 
 /// Begins a fetch, and then lets requests with these headers wait for it.
@@ -14,12 +14,12 @@ fn wait_for_fetch(
     proxy: &CachingProxy,
     first: &str,
     others: &[&str],
-) -> (Client, Asked, Vec<Client>) {
+) -> (Client, PendingRequest, Vec<Client>) {
     let client = proxy.send("GET /", first);
-    let asked = proxy.target.next();
+    let pending = proxy.target.next();
     let waiters = others.iter().map(|headers| proxy.send("GET /", headers)).collect();
     proxy.await_in_flight(others.len() + 2);
-    (client, asked, waiters)
+    (client, pending, waiters)
 }
 
 pub(super) fn purge(scope: PurgeScope) -> Purge {
@@ -33,20 +33,20 @@ pub(super) fn purge(scope: PurgeScope) -> Purge {
 }
 
 #[test]
-fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
+fn concurrent_misses_collapse_into_one_fetch() {
     let proxy = CachingProxy::set_up(&json!({}), Setup { threads: 4, ..Setup::default() });
-    let (first, mut asked, mut waiters) = wait_for_fetch(&proxy, "", &[""; 40]);
+    let (first, mut pending, mut waiters) = wait_for_fetch(&proxy, "", &[""; 40]);
     drop(first);
     proxy.await_in_flight(41);
-    asked.begin_chunks(FRESH);
-    asked.chunk(b"early,");
+    pending.begin_chunks(FRESH);
+    pending.chunk(b"early,");
     waiters.push(proxy.send("GET /", ""));
     for waiter in &mut waiters {
         let received = waiter.until("early,");
         assert!(received.contains("fwd=uri-miss; collapsed"), "{received}");
     }
-    asked.chunk(b"late");
-    asked.chunk(b"");
+    pending.chunk(b"late");
+    pending.chunk(b"");
     for waiter in waiters {
         assert_eq!(waiter.rest(), b"late");
     }
@@ -56,33 +56,33 @@ fn misses_on_all_threads_are_one_request_which_outlives_its_client() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_fetch_is_cancelled_when_its_last_client_leaves() {
+fn cache_fetch_is_cancelled_when_last_client_leaves() {
     let proxy = CachingProxy::with(&json!({ "limits": { "maxInFlight": 1 } }));
     for others in [&[][..], &["", ""][..]] {
-        let (first, mut asked, waiters) = wait_for_fetch(&proxy, "", others);
+        let (first, mut pending, waiters) = wait_for_fetch(&proxy, "", others);
         drop((first, waiters));
         proxy.await_in_flight(0);
-        asked.stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        assert_eq!(asked.stream.read(&mut [0]).unwrap(), 0, "the target sees the end");
+        pending.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(pending.stream.read(&mut [0]).unwrap(), 0, "the target sees the end");
     }
     assert_eq!(proxy.miss("GET /", "", FRESH, "page").text(), "page");
 }
 
 #[test]
-fn a_revalidation_is_stored_although_nobody_waits_for_it_any_more() {
+fn revalidation_completes_after_client_disconnects() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", STALE, "old");
     proxy.await_in_flight(0);
-    let (first, asked, _) = wait_for_fetch(&proxy, "", &[]);
+    let (first, pending, _) = wait_for_fetch(&proxy, "", &[]);
     drop(first);
     proxy.await_in_flight(1);
-    asked.respond(200, FRESH, "page");
+    pending.respond(200, FRESH, "page");
     proxy.await_in_flight(0);
     assert_eq!(proxy.hit("GET /", "").text(), "page");
 }
 
 #[test]
-fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_known_as_shared() {
+fn users_wait_only_briefly_unless_response_is_known_public() {
     let [anna, bob] = ["cookie: session=anna\r\n", "cookie: session=bob\r\n"];
     let proxy = CachingProxy::with(&json!({ "timeouts": { "request": "4s" } }));
     proxy.miss("GET /", "", &format!("{STALE}cache-control: public\r\n"), "shared");
@@ -92,9 +92,9 @@ fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_kno
     let polling = proxy.send("GET /poll", anna);
     let poll = proxy.target.next();
     let other = proxy.send("GET /poll", bob);
-    let asked = proxy.target.next();
-    assert!(asked.head.starts_with("GET /poll "), "{}", asked.head);
-    asked.respond(200, "", "bob");
+    let pending = proxy.target.next();
+    assert!(pending.head.starts_with("GET /poll "), "{}", pending.head);
+    pending.respond(200, "", "bob");
     assert_eq!(other.reply().text(), "bob");
     poll.respond(200, "", "anna");
     assert_eq!(polling.reply().text(), "anna");
@@ -103,7 +103,7 @@ fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_kno
 }
 
 #[test]
-fn only_a_request_that_has_waited_for_most_of_a_fetch_shares_its_timeout() {
+fn late_waiter_refetches_after_collapsed_fetch_times_out() {
     let proxy = CachingProxy::with(&json!({ "timeouts": { "request": "2s" } }));
     let (first, _unanswered, mut early) = wait_for_fetch(&proxy, "", &[""]);
     // A longer pause gives the same result: the request then begins a fetch without waiting.
@@ -115,43 +115,43 @@ fn only_a_request_that_has_waited_for_most_of_a_fetch_shares_its_timeout() {
         format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n{FRESH}\r\npage");
     let requests = proxy.target.requests;
     std::thread::spawn(move || {
-        requests.iter().for_each(|mut asked| drop(asked.stream.write_all(page.as_bytes())))
+        requests.iter().for_each(|mut pending| drop(pending.stream.write_all(page.as_bytes())))
     });
     assert_eq!(late.reply().text(), "page");
 }
 
 #[test]
-fn after_a_private_response_all_go_to_the_target_at_once_and_nobody_waits_again() {
+fn private_response_disables_request_collapsing() {
     const PRIVATE: &str = "cache-control: private\r\n";
     let proxy = CachingProxy::start();
     let answer_all_together = |clients: Vec<Client>| {
         // None is answered before all have arrived.
-        let all: Vec<Asked> = clients.iter().map(|_| proxy.target.next()).collect();
-        for asked in all {
-            let who = asked.field("x-who").unwrap().to_owned();
-            asked.respond(200, PRIVATE, &who);
+        let all: Vec<PendingRequest> = clients.iter().map(|_| proxy.target.next()).collect();
+        for pending in all {
+            let who = pending.field("x-who").unwrap().to_owned();
+            pending.respond(200, PRIVATE, &who);
         }
         let replies: Vec<Reply> = clients.into_iter().map(Client::reply).collect();
         assert_eq!(replies.iter().map(Reply::text).collect::<Vec<_>>(), ["b", "c", "d"]);
     };
     let others = ["x-who: b\r\n", "x-who: c\r\n", "x-who: d\r\n"];
-    let (first, asked, waiters) = wait_for_fetch(&proxy, "", &others);
-    asked.respond(200, PRIVATE, "a");
+    let (first, pending, waiters) = wait_for_fetch(&proxy, "", &others);
+    pending.respond(200, PRIVATE, "a");
     assert_eq!(first.reply().text(), "a");
     answer_all_together(waiters);
     answer_all_together(others.iter().map(|who| proxy.send("GET /", who)).collect());
 }
 
 #[test]
-fn an_overloaded_target_still_gets_one_fetch_for_simultaneous_misses() {
+fn overload_response_does_not_disable_request_collapsing() {
     for status in [503, 429] {
         let proxy = CachingProxy::start();
         let client = proxy.send("GET /", "");
         proxy.target.next().respond(status, "", "busy");
         assert_eq!(client.reply().status(), status);
         proxy.await_in_flight(0);
-        let (_first, asked, waiters) = wait_for_fetch(&proxy, "", &["", ""]);
-        asked.respond(200, FRESH, "page");
+        let (_first, pending, waiters) = wait_for_fetch(&proxy, "", &["", ""]);
+        pending.respond(200, FRESH, "page");
         for waiter in waiters {
             assert_eq!(waiter.reply().cache_status(), "fwd=uri-miss; collapsed");
         }
@@ -159,28 +159,28 @@ fn an_overloaded_target_still_gets_one_fetch_for_simultaneous_misses() {
 }
 
 #[test]
-fn private_pages_of_users_do_not_stop_anonymous_misses_from_sharing() {
+fn anonymous_misses_still_collapse_after_private_response() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "cookie: session=1\r\n", FRESH, "for one user");
     proxy.await_in_flight(0);
-    let (first, asked, waiters) = wait_for_fetch(&proxy, "", &["", ""]);
-    asked.respond(200, FRESH, "for all");
+    let (first, pending, waiters) = wait_for_fetch(&proxy, "", &["", ""]);
+    pending.respond(200, FRESH, "for all");
     for client in waiters.into_iter().chain([first]) {
         assert_eq!(client.reply().text(), "for all");
     }
 }
 
 #[test]
-fn waiters_of_other_variants_share_one_further_fetch_each() {
+fn collapsed_requests_fetch_each_variant_once() {
     let proxy = CachingProxy::start();
     let [en, de, fr] =
         ["accept-language: en\r\n", "accept-language: de\r\n", "accept-language: fr\r\n"];
-    let (first, asked, waiters) = wait_for_fetch(&proxy, en, &[de, fr, en, de, fr]);
-    let respond = |asked: Asked| {
-        let language = asked.field("accept-language").unwrap().to_owned();
-        asked.respond(200, &format!("{FRESH}vary: accept-language\r\n"), &language);
+    let (first, pending, waiters) = wait_for_fetch(&proxy, en, &[de, fr, en, de, fr]);
+    let respond = |pending: PendingRequest| {
+        let language = pending.field("accept-language").unwrap().to_owned();
+        pending.respond(200, &format!("{FRESH}vary: accept-language\r\n"), &language);
     };
-    respond(asked);
+    respond(pending);
     [proxy.target.next(), proxy.target.next()].into_iter().for_each(respond);
     let replies: Vec<Reply> = waiters.into_iter().chain([first]).map(Client::reply).collect();
     let texts: Vec<&str> = replies.iter().map(Reply::text).collect();
@@ -189,22 +189,22 @@ fn waiters_of_other_variants_share_one_further_fetch_each() {
 }
 
 #[test]
-fn a_waiter_with_credentials_gets_only_a_shared_response() {
+fn authenticated_requests_collapse_only_on_public_response() {
     let [anna, bob] = ["authorization: Bearer anna\r\n", "authorization: Bearer bob\r\n"];
     let proxy = CachingProxy::start();
-    let (first, asked, mut waiters) = wait_for_fetch(&proxy, anna, &[bob]);
-    asked.respond(200, FRESH, "anna");
+    let (first, pending, mut waiters) = wait_for_fetch(&proxy, anna, &[bob]);
+    pending.respond(200, FRESH, "anna");
     proxy.target.next().respond(200, FRESH, "bob");
     assert_eq!((first.reply().text(), waiters.remove(0).reply().text()), ("anna", "bob"));
 
     let proxy = CachingProxy::start();
-    let (_first, asked, mut waiters) = wait_for_fetch(&proxy, anna, &[bob]);
-    asked.respond(200, "cache-control: public, max-age=60\r\n", "shared");
+    let (_first, pending, mut waiters) = wait_for_fetch(&proxy, anna, &[bob]);
+    pending.respond(200, "cache-control: public, max-age=60\r\n", "shared");
     assert_eq!(waiters.remove(0).reply().text(), "shared");
 }
 
 #[test]
-fn no_request_joins_a_fetch_that_was_purged_before_it_came() {
+fn request_after_purge_does_not_join_earlier_fetch() {
     let proxy = CachingProxy::start();
     let (first, old, _) = wait_for_fetch(&proxy, "", &[]);
     proxy.store.apply(&[purge(PurgeScope::All)], proxy.inner.clock.now());
@@ -215,7 +215,7 @@ fn no_request_joins_a_fetch_that_was_purged_before_it_came() {
 }
 
 #[test]
-fn a_waiter_compares_the_tags_of_the_response_with_the_purges_before_it() {
+fn tag_purge_applies_to_fetch_in_progress() {
     for (tag, expected) in [("purged", "new"), ("other", "old")] {
         let proxy = CachingProxy::start();
         let (_first, old, _) = wait_for_fetch(&proxy, "", &[]);
@@ -231,10 +231,10 @@ fn a_waiter_compares_the_tags_of_the_response_with_the_purges_before_it() {
 }
 
 #[test]
-fn waiters_ask_themselves_if_the_fetch_of_another_request_fails() {
+fn waiters_refetch_when_collapsed_fetch_fails() {
     let proxy = CachingProxy::start();
-    let (first, asked, mut waiters) = wait_for_fetch(&proxy, "", &[""]);
-    drop(asked);
+    let (first, pending, mut waiters) = wait_for_fetch(&proxy, "", &[""]);
+    drop(pending);
     assert_eq!(first.reply().status(), 502);
     proxy.target.next().respond(200, FRESH, "page");
     assert_eq!(waiters.remove(0).reply().text(), "page");

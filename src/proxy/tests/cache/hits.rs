@@ -14,7 +14,7 @@ const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
                       last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";
 
 #[test]
-fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
+fn cache_hit_has_age_and_new_request_id() {
     let proxy = CachingProxy::start();
     let fields = "cache-control: max-age=600\r\nage: 30\r\nx-request-id: first\r\nx-own: 1\r\n\
                   surrogate-key: a b\r\ncache-tag: c\r\ncache-groups: \"d\"\r\n";
@@ -33,7 +33,7 @@ fn the_second_request_is_a_hit_with_its_age_and_its_own_id() {
 }
 
 #[test]
-fn a_client_of_http2_gets_the_entry_that_one_of_http1_has_fetched() {
+fn http2_client_hits_entry_cached_over_http1() {
     let proxy = CachingProxy::start();
     let page = "x".repeat(300_000);
     proxy.miss("GET /", "", FRESH, &page);
@@ -47,7 +47,7 @@ fn a_client_of_http2_gets_the_entry_that_one_of_http1_has_fetched() {
 }
 
 #[test]
-fn a_late_request_after_a_hand_over_bypasses_the_cache() {
+fn old_process_bypasses_cache_after_hot_restart() {
     let setup = Setup { bounds: long_hand_over_grace(), ..Setup::default() };
     let proxy = CachingProxy::set_up(&json!({}), setup);
     let mut idle = proxy.inner.client();
@@ -61,7 +61,7 @@ fn a_late_request_after_a_hand_over_bypasses_the_cache() {
 }
 
 #[test]
-fn a_response_that_is_not_stored_names_the_reason() {
+fn cache_status_explains_why_response_is_not_stored() {
     let proxy = CachingProxy::start();
     for (fields, reason) in [
         ("", "no_lifetime"),
@@ -79,32 +79,32 @@ fn a_response_that_is_not_stored_names_the_reason() {
 }
 
 #[test]
-fn head_uses_an_entry_and_makes_none() {
+fn head_request_reads_but_does_not_fill_cache() {
     let proxy = CachingProxy::start();
     let client = proxy.send("HEAD /", "");
-    let mut asked = proxy.target.next();
-    assert!(asked.head.starts_with("HEAD / "));
-    asked
+    let mut pending = proxy.target.next();
+    assert!(pending.head.starts_with("HEAD / "));
+    pending
         .write(format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n{FRESH}\r\n"));
     assert_eq!(client.reply().field("content-length"), Some("4"));
 
     let client = proxy.send("GET /", "");
-    let mut asked = proxy.target.next();
-    asked.begin_chunks(FRESH);
-    asked.chunk(b"page");
-    asked.chunk(b"");
+    let mut pending = proxy.target.next();
+    pending.begin_chunks(FRESH);
+    pending.chunk(b"page");
+    pending.chunk(b"");
     assert_eq!(client.reply().text(), "page");
     let head = proxy.hit("HEAD /", "");
     assert_eq!((head.text(), head.field("content-length")), ("", Some("4")));
 }
 
 #[test]
-fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
+fn cache_answers_conditional_requests() {
     let proxy = CachingProxy::start();
     let client = proxy.send("GET /", "if-none-match: \"1\"\r\n");
-    let asked = proxy.target.next();
-    assert_eq!(asked.field("if-none-match"), None);
-    asked.respond(200, TAGGED, "page");
+    let pending = proxy.target.next();
+    assert_eq!(pending.field("if-none-match"), None);
+    pending.respond(200, TAGGED, "page");
     assert_eq!(client.reply().status(), 304);
     proxy.await_in_flight(0);
 
@@ -121,7 +121,7 @@ fn conditions_are_answered_by_the_cache_and_never_shape_an_entry() {
 }
 
 #[test]
-fn ranges_are_cut_from_an_entry() {
+fn range_requests_are_served_from_cache() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", TAGGED, "0123456789");
     for (headers, status, range, body) in [
@@ -136,7 +136,7 @@ fn ranges_are_cut_from_an_entry() {
 }
 
 #[test]
-fn missed_ranges_share_one_fetch_and_are_cut_while_it_arrives() {
+fn concurrent_range_misses_share_one_streaming_fetch() {
     let proxy = CachingProxy::start();
     let [early, late] =
         ["0-1", "3-"].map(|range| proxy.send("GET /", &format!("range: bytes={range}\r\n")));
@@ -155,7 +155,7 @@ fn missed_ranges_share_one_fetch_and_are_cut_while_it_arrives() {
 }
 
 #[test]
-fn conditions_and_ranges_apply_to_a_response_that_is_not_stored() {
+fn conditional_and_range_requests_work_on_uncacheable_responses() {
     let proxy = CachingProxy::start();
     for (path, headers, expected) in [
         ("a", "if-none-match: \"1\"", (304, "")),
@@ -173,7 +173,7 @@ fn conditions_and_ranges_apply_to_a_response_that_is_not_stored() {
 }
 
 #[test]
-fn an_error_is_kept_for_seconds_unless_the_rule_asks_for_more() {
+fn errors_are_cached_briefly_by_default() {
     for (settings, status, seconds) in [
         (json!({}), 500, 1..=5),
         (json!({}), 429, 1..=5),
@@ -190,7 +190,7 @@ fn an_error_is_kept_for_seconds_unless_the_rule_asks_for_more() {
 }
 
 #[test]
-fn some_requests_neither_use_nor_fill_the_cache() {
+fn uncacheable_requests_bypass_cache() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", FRESH, "stored");
     for (request, headers, status) in [
@@ -204,15 +204,15 @@ fn some_requests_neither_use_nor_fill_the_cache() {
     }
     let mut client = proxy.send("GET /", "content-length: 1\r\n");
     client.0.write_all(b"x").unwrap();
-    let mut asked = proxy.target.next();
-    asked.stream.read_exact(&mut [0]).unwrap();
-    asked.respond(200, FRESH, "other");
+    let mut pending = proxy.target.next();
+    pending.stream.read_exact(&mut [0]).unwrap();
+    pending.respond(200, FRESH, "other");
     assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=body");
     assert_eq!(proxy.hit("GET /", "").text(), "stored");
 }
 
 #[test]
-fn a_target_receives_what_an_s3_client_has_signed() {
+fn signed_s3_request_reaches_target_unchanged() {
     let proxy = CachingProxy::start();
     let signing = |names: &str| {
         format!("authorization: AWS4-HMAC-SHA256 SignedHeaders={names}, Signature=0\r\n")
@@ -226,9 +226,13 @@ fn a_target_receives_what_an_s3_client_has_signed() {
         ("HEAD /f", signing("host"), "accept: */*"),
     ] {
         let client = proxy.send(request, &format!("{signature}{line}\r\n"));
-        let asked = proxy.target.next();
-        assert!(asked.head.starts_with(request) && asked.head.contains(line), "{}", asked.head);
-        asked.respond(200, FRESH, "");
+        let pending = proxy.target.next();
+        assert!(
+            pending.head.starts_with(request) && pending.head.contains(line),
+            "{}",
+            pending.head
+        );
+        pending.respond(200, FRESH, "");
         assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=signed");
     }
     let presigned = "GET /g?X-Amz-SignedHeaders=host";
@@ -237,7 +241,7 @@ fn a_target_receives_what_an_s3_client_has_signed() {
 }
 
 #[test]
-fn a_successful_unsafe_request_drops_its_url_and_the_one_that_it_names() {
+fn successful_delete_invalidates_its_url_and_location() {
     let when = json!([{ "methods": ["GET"] }]);
     let proxy = CachingProxy::with(&json!({ "filters": [{ "cache": {}, "when": when }] }));
     for path in ["/a", "/b", "/c"] {
@@ -260,7 +264,7 @@ fn a_successful_unsafe_request_drops_its_url_and_the_one_that_it_names() {
 }
 
 #[test]
-fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
+fn response_filters_run_on_every_cache_hit() {
     let template = json!({ "name": "x-for", "template": "{header.x-who}" });
     let filters = json!([{ "cache": {} }, { "responseHeaders": { "add": [template] } }]);
     let proxy = CachingProxy::with(&json!({ "filters": filters }));
@@ -279,7 +283,7 @@ fn filters_of_the_response_apply_to_each_hit_and_are_not_stored() {
 }
 
 #[test]
-fn a_stored_error_gets_the_page_that_the_rule_has_now() {
+fn cached_error_uses_current_error_page() {
     let mut proxy = CachingProxy::start();
     let client = proxy.send("GET /", "");
     proxy.target.next().respond(404, FRESH, "the target's text");
@@ -292,26 +296,26 @@ fn a_stored_error_gets_the_page_that_the_rule_has_now() {
 }
 
 #[test]
-fn hits_take_no_place_of_max_in_flight_and_count_for_no_rollout() {
+fn cache_hits_skip_concurrency_limit_and_rollout_stats() {
     let proxy = CachingProxy::with(&json!({ "limits": { "maxInFlight": 1 } }));
     proxy.miss("GET /", "", FRESH, "page");
     proxy.await_in_flight(0);
     let slow = proxy.send("GET /slow", "");
-    let asked = proxy.target.next();
+    let pending = proxy.target.next();
     assert_eq!(proxy.send("GET /other", "").reply().status(), 503);
-    let before = proxy.judged();
+    let before = proxy.rollout_stats();
     for _ in 0..5 {
         proxy.hit("GET /", "");
     }
-    assert_eq!(proxy.judged(), before);
-    asked.respond(200, "", "");
+    assert_eq!(proxy.rollout_stats(), before);
+    pending.respond(200, "", "");
     slow.reply();
     proxy.await_in_flight(0);
-    assert_eq!(proxy.judged(), Requests { answered: 3, failed: 1 });
+    assert_eq!(proxy.rollout_stats(), Requests { answered: 3, failed: 1 });
 }
 
 #[test]
-fn each_coding_is_made_once_and_kept() {
+fn cached_response_is_compressed_once_per_encoding() {
     let proxy = CachingProxy::with(&json!({ "filters": [{ "cache": {} }, { "compression": {} }] }));
     let page = "a line of a page\n".repeat(20_000);
     proxy.miss("GET /", "", &format!("{TAGGED}content-type: text/html\r\n"), &page);

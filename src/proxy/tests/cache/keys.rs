@@ -24,7 +24,7 @@ fn with_filter(filter: &Value) -> CachingProxy {
 }
 
 #[test]
-fn the_url_counts_byte_for_byte_and_so_does_the_origin() {
+fn cache_key_includes_exact_url_and_origin() {
     let proxy = CachingProxy::start();
     let requests = [
         ("GET /a", ""),
@@ -42,7 +42,7 @@ fn the_url_counts_byte_for_byte_and_so_does_the_origin() {
 }
 
 #[test]
-fn the_origin_is_no_part_of_the_key_if_the_rule_has_cors() {
+fn cache_key_omits_origin_when_cors_is_configured() {
     let proxy =
         with_filter(&json!({ "cors": { "origins": ["https://a.example", "https://b.example"] } }));
     proxy.miss("GET /", "origin: https://a.example\r\n", FRESH, "page");
@@ -51,14 +51,14 @@ fn the_origin_is_no_part_of_the_key_if_the_rule_has_cors() {
 }
 
 #[test]
-fn ignored_parameters_reach_neither_the_key_nor_the_target() {
+fn ignored_query_parameters_are_stripped_before_caching() {
     let proxy =
         CachingProxy::with(&json!({ "filters": [{ "cache": { "ignoreQuery": ["utm_*"] } }] }));
     for (sent, received) in [("/?utm_a=1&id=7", "/?id=7"), ("/?utm_a=1", "/")] {
         let client = proxy.send(&format!("GET {sent}"), "");
-        let asked = proxy.target.next();
-        assert!(asked.head.starts_with(&format!("GET {received} ")), "{}", asked.head);
-        asked.respond(200, FRESH, received);
+        let pending = proxy.target.next();
+        assert!(pending.head.starts_with(&format!("GET {received} ")), "{}", pending.head);
+        pending.respond(200, FRESH, received);
         client.reply();
     }
     assert_eq!(proxy.hit("GET /?id=7&utm_b=2", "").text(), "/?id=7");
@@ -66,7 +66,7 @@ fn ignored_parameters_reach_neither_the_key_nor_the_target() {
 }
 
 #[test]
-fn what_a_trusted_proxy_states_counts_except_for_the_address() {
+fn cache_key_includes_forwarded_headers_except_client_address() {
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let proxy = CachingProxy::set_up(&json!({}), Setup { trusted_proxies, ..Setup::default() });
     let requests = [
@@ -90,20 +90,20 @@ fn assert_keyed_by_x_from_and_not_by_address(set: &serde_json::Value) {
 }
 
 #[test]
-fn fields_that_the_rule_sets_count_except_for_the_address_of_the_client() {
+fn cache_key_includes_added_headers_except_client_address() {
     let set = json!([{ "name": "x-tenant", "template": "{header.x-from}" },
                      { "name": "x-client", "template": "{clientAddress}" }]);
     assert_keyed_by_x_from_and_not_by_address(&set);
 }
 
 #[test]
-fn only_the_address_is_left_out_of_a_template() {
+fn cache_key_omits_client_address_from_mixed_template() {
     let set = json!([{ "name": "x-tenant", "template": "{header.x-from}@{clientAddress}" }]);
     assert_keyed_by_x_from_and_not_by_address(&set);
 }
 
 #[test]
-fn requests_share_no_entry_if_a_conditional_edit_applies_to_only_one() {
+fn conditional_header_edit_changes_cache_key() {
     let address = json!([{ "name": "x-debug", "template": "{clientAddress}" }]);
     for edit in [json!({ "remove": ["x-debug"] }), json!({ "set": address })] {
         let when = json!([{ "headers": { "x-outside": "1" } }]);
@@ -115,7 +115,7 @@ fn requests_share_no_entry_if_a_conditional_edit_applies_to_only_one() {
 }
 
 #[test]
-fn a_path_that_a_target_may_read_as_an_uncached_one_is_not_stored() {
+fn obfuscated_form_of_excluded_path_is_not_cached() {
     let below = |prefix: &str| json!([{ "path": { "prefix": prefix } }]);
     let except = json!([{ "cache": { "off": true }, "when": below("/admin") }, { "cache": {} }]);
     let only = json!([{ "cache": {}, "when": below("/static") }]);
@@ -132,7 +132,7 @@ fn a_path_that_a_target_may_read_as_an_uncached_one_is_not_stored() {
 }
 
 #[test]
-fn a_compressed_body_without_vary_reaches_only_clients_that_accept_it() {
+fn cached_gzip_body_requires_matching_accept_encoding() {
     let proxy = CachingProxy::start();
     let gzip = "accept-encoding: gzip\r\n";
     proxy.miss("GET /", gzip, &format!("{FRESH}content-encoding: gzip\r\n"), "coded");
@@ -142,7 +142,7 @@ fn a_compressed_body_without_vary_reaches_only_clients_that_accept_it() {
 }
 
 #[test]
-fn urls_that_are_rewritten_to_the_same_one_stay_apart_for_their_purges() {
+fn urls_rewritten_to_same_path_are_cached_separately() {
     let proxy = with_filter(&json!({ "rewrite": { "pathTemplate": "/{header.x-page}" } }));
     let requests =
         [("GET /a", "x-page: 1\r\n"), ("GET /a", "x-page: 2\r\n"), ("GET /b", "x-page: 1\r\n")];
@@ -150,7 +150,7 @@ fn urls_that_are_rewritten_to_the_same_one_stay_apart_for_their_purges() {
 }
 
 #[test]
-fn rules_that_match_on_a_header_share_no_entry_even_with_one_target() {
+fn rules_with_same_target_do_not_share_cache_entries() {
     let mut proxy = CachingProxy::start();
     let matching = json!({ "match": { "any": [{ "headers": { "x-beta": "1" } }] } });
     assert!(proxy.inner.put("beta", proxy.target.rule(&matching)).is_empty());
@@ -159,7 +159,7 @@ fn rules_that_match_on_a_header_share_no_entry_even_with_one_target() {
 }
 
 #[test]
-fn vary_compares_what_the_target_receives() {
+fn vary_uses_headers_as_sent_to_target() {
     let proxy = CachingProxy::start();
     let by_language = format!("{FRESH}vary: accept-language\r\n");
     let hidden = "accept-language: de\r\nconnection: accept-language\r\n";
@@ -171,7 +171,7 @@ fn vary_compares_what_the_target_receives() {
 }
 
 #[test]
-fn a_client_cannot_select_the_variant_of_another_address() {
+fn client_cannot_select_cached_variant_of_another_address() {
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let proxy = CachingProxy::set_up(&json!({}), Setup { trusted_proxies, ..Setup::default() });
     // The target receives the first one with the address of the trusted proxy appended.
@@ -183,12 +183,12 @@ fn a_client_cannot_select_the_variant_of_another_address() {
 }
 
 #[test]
-fn accept_encoding_is_reduced_for_the_target_and_for_vary() {
+fn accept_encoding_is_normalised_for_caching() {
     let proxy = CachingProxy::start();
     let client = proxy.send("GET /", "accept-encoding: gzip, deflate, br;q=0.9\r\n");
-    let asked = proxy.target.next();
-    assert_eq!(asked.field("accept-encoding"), Some("br, gzip"));
-    asked.respond(200, &format!("{FRESH}vary: accept-encoding\r\n"), "coded");
+    let pending = proxy.target.next();
+    assert_eq!(pending.field("accept-encoding"), Some("br, gzip"));
+    pending.respond(200, &format!("{FRESH}vary: accept-encoding\r\n"), "coded");
     client.reply();
     assert_eq!(proxy.hit("GET /", "accept-encoding: br,gzip,sdch\r\n").text(), "coded");
     let other = proxy.miss("GET /", "accept-encoding: gzip\r\n", FRESH, "other");
@@ -196,7 +196,7 @@ fn accept_encoding_is_reduced_for_the_target_and_for_vary() {
 }
 
 #[test]
-fn an_added_target_costs_no_entry_and_one_without_weight_serves_none() {
+fn cache_entry_is_served_until_its_target_is_drained() {
     let mut proxy = CachingProxy::start();
     let new = Target::start();
     proxy.miss("GET /", "", "cache-control: max-age=60\r\netag: \"1\"\r\n", "old");
@@ -207,14 +207,14 @@ fn an_added_target_costs_no_entry_and_one_without_weight_serves_none() {
 
     assert!(proxy.inner.put("one", moved).is_empty());
     let client = proxy.send("GET /", "");
-    let asked = new.next();
-    assert_eq!(asked.field("if-none-match"), None);
-    asked.respond(200, FRESH, "new");
+    let pending = new.next();
+    assert_eq!(pending.field("if-none-match"), None);
+    pending.respond(200, FRESH, "new");
     assert_eq!(client.reply().text(), "new");
 }
 
 #[test]
-fn a_canary_keeps_its_share_of_the_hits() {
+fn canary_keeps_its_share_of_cache_hits() {
     fn name_itself(head: &str, stream: &mut std::net::TcpStream) -> bool {
         let port = stream.local_addr().unwrap().port();
         let answer =

@@ -62,14 +62,14 @@ struct Scheme {
 type Visit = (&'static str, &'static str, &'static str);
 
 #[test]
-fn cookies_and_authorization_keep_users_apart() {
+fn cache_isolates_users_by_cookie_or_authorization() {
     let unchecked = |credentials| Scheme { filter: None, credentials, names_user: false };
     check(&unchecked(|user| ("cookie", format!("session={user}"))));
     check(&unchecked(|user| ("authorization", format!("Bearer {user}"))));
 }
 
 #[test]
-fn session_cookies_keep_users_apart_even_if_the_list_lacks_their_name() {
+fn cache_isolates_users_even_with_unlisted_session_cookie() {
     let credentials = |user: &str| ("cookie", format!("_ga=1; session={user}"));
     let scheme = Scheme { filter: None, credentials, names_user: false };
     for names in [SESSION_PATTERN, "other", "none"] {
@@ -78,7 +78,7 @@ fn session_cookies_keep_users_apart_even_if_the_list_lacks_their_name() {
 }
 
 #[test]
-fn basic_authentication_keeps_users_apart() {
+fn cache_isolates_basic_auth_users() {
     let users = ["anna", "bob"].map(|user| format!("{user}:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi."));
     for (settings, names_user) in [
         (json!({ "users": users, "forward": true }), false),
@@ -96,7 +96,7 @@ fn basic_authentication_keeps_users_apart() {
 
 #[test]
 #[ignore = "slow"]
-fn tokens_keep_users_apart() {
+fn cache_isolates_jwt_users() {
     let jwt = |mut settings: Value| {
         settings["keysFile"] = json!("keys.json");
         Some(json!({ "jwt": settings }))
@@ -119,7 +119,7 @@ fn tokens_keep_users_apart() {
 }
 
 #[test]
-fn forward_authentication_keeps_users_apart() {
+fn cache_isolates_forward_auth_users() {
     for (settings, names_user) in
         [(json!({}), false), (json!({ "copyHeaders": ["remote-user"], "remember": "1m" }), true)]
     {

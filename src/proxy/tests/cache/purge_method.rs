@@ -5,7 +5,7 @@ use serde_json::json;
 use super::scripted::CachingProxy;
 
 #[test]
-fn a_purge_that_is_not_issued_is_an_error_and_reaches_no_target() {
+fn failed_purge_request_is_not_forwarded() {
     // This proxy has no node that could issue a purge.
     for (network, request, headers, status) in [
         ("127.0.0.1", "PURGE /a", "", 503),
@@ -23,6 +23,6 @@ fn a_purge_that_is_not_issued_is_an_error_and_reaches_no_target() {
 }
 
 #[test]
-fn without_purge_from_the_target_answers() {
+fn purge_request_is_forwarded_when_purging_is_disabled() {
     assert_eq!(CachingProxy::start().miss("PURGE /a", "", "", "page").text(), "page");
 }

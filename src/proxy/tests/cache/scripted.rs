@@ -28,11 +28,11 @@ pub(super) struct CachingProxy {
 
 pub(super) struct Target {
     pub(super) address: SocketAddr,
-    pub(super) requests: Receiver<Asked>,
+    pub(super) requests: Receiver<PendingRequest>,
 }
 
 /// A request that waits at the target.
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     pub(super) head: String,
     pub(super) stream: TcpStream,
 }
@@ -91,7 +91,7 @@ impl CachingProxy {
     }
 
     /// The requests of the rule as a rollout counts them.
-    pub(super) fn judged(&self) -> Requests {
+    pub(super) fn rollout_stats(&self) -> Requests {
         self.inner.state.figures(&RuleId::parse("one").unwrap()).figures.requests
     }
 }
@@ -107,7 +107,7 @@ impl Target {
                 std::thread::spawn(move || {
                     stream.set_write_timeout(Some(PATIENCE)).unwrap();
                     let head = read_until(&mut stream, "\r\n\r\n")?;
-                    tx.send(Asked { head, stream }).ok()
+                    tx.send(PendingRequest { head, stream }).ok()
                 });
             }
         });
@@ -126,7 +126,7 @@ impl Target {
         rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
     }
 
-    pub(super) fn next(&self) -> Asked {
+    pub(super) fn next(&self) -> PendingRequest {
         self.requests.recv_timeout(PATIENCE).expect("a request reaches the target")
     }
 
@@ -135,7 +135,7 @@ impl Target {
     }
 }
 
-impl Asked {
+impl PendingRequest {
     pub(super) fn field(&self, name: &str) -> Option<&str> {
         field(&self.head, name)
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 use tradewind_model::protocol::purge::PurgeScope;
 
 use super::fetches::purge;
-use super::scripted::{Asked, CachingProxy, Reply, Target};
+use super::scripted::{CachingProxy, PendingRequest, Reply, Target};
 use crate::cache::store::CacheStore;
 use crate::tests::test_proxy::Setup;
 
@@ -39,8 +39,8 @@ fn content(version: u8, bytes: Range<usize>) -> Vec<u8> {
 
 const PRIVATE: u8 = 255;
 
-fn answer(mut asked: Asked, file: &Mutex<File>) {
-    let range: Option<Range<usize>> = asked.field("range").and_then(|text| {
+fn answer(mut pending: PendingRequest, file: &Mutex<File>) {
+    let range: Option<Range<usize>> = pending.field("range").and_then(|text| {
         let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
         Some(first.parse().ok()?..last.parse::<usize>().ok()? + 1)
     });
@@ -51,9 +51,9 @@ fn answer(mut asked: Asked, file: &Mutex<File>) {
         file.ranges.extend(range.clone());
         if range.as_ref().is_some_and(|it| Some(it.start) == file.fails_at && it.end < file.length)
         {
-            return asked.respond(503, "", "busy");
+            return pending.respond(503, "", "busy");
         }
-        (asked.field("authorization").map_or(file.version, |_| PRIVATE), file.length)
+        (pending.field("authorization").map_or(file.version, |_| PRIVATE), file.length)
     };
     let status = range.as_ref().map_or("200 OK".to_owned(), |it| {
         format!("206 Part\r\ncontent-range: bytes {}-{}/{length}", it.start, it.end - 1)
@@ -72,7 +72,7 @@ fn answer(mut asked: Asked, file: &Mutex<File>) {
         body.len()
     );
     // The proxy may want only the head.
-    let _ = asked.stream.write_all(&[head.into_bytes(), body].concat());
+    let _ = pending.stream.write_all(&[head.into_bytes(), body].concat());
 }
 
 /// A cache of 16 MiB, whose largest entry has 2 MiB.
@@ -82,9 +82,9 @@ fn start(length: usize) -> (CachingProxy, Arc<Mutex<File>>) {
     let file = Arc::new(Mutex::new(File { length, ..File::default() }));
     let (target, shared) = (std::mem::replace(&mut proxy.target, Target::start()), file.clone());
     std::thread::spawn(move || {
-        for asked in target.requests {
+        for pending in target.requests {
             let file = shared.clone();
-            std::thread::spawn(move || answer(asked, &file));
+            std::thread::spawn(move || answer(pending, &file));
         }
     });
     (proxy, file)
@@ -97,7 +97,7 @@ fn get(proxy: &CachingProxy, bytes: &Range<usize>, headers: &str) -> Reply {
 }
 
 #[test]
-fn seeking_costs_only_the_missing_slices_and_a_purge_removes_all() {
+fn range_request_fetches_only_missing_slices() {
     let (proxy, file) = start(LENGTH);
     let fetched = || file.lock().unwrap().ranges.len();
     for (bytes, slices) in
@@ -117,7 +117,7 @@ fn seeking_costs_only_the_missing_slices_and_a_purge_removes_all() {
 }
 
 #[test]
-fn a_file_of_more_than_half_of_the_cache_passes_through() {
+fn file_larger_than_half_of_cache_is_not_stored() {
     let ((proxy, file), bytes) = (start(8 * MIB + 1), 5 * MIB..5 * MIB + 9);
     assert_eq!(get(&proxy, &bytes, "").body, content(0, bytes.clone()));
     assert_eq!(
@@ -128,7 +128,7 @@ fn a_file_of_more_than_half_of_the_cache_passes_through() {
 
 #[test]
 #[ignore = "slow"]
-fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
+fn sliced_response_never_mixes_or_leaks_versions() {
     for seed in 0..12 {
         let ((proxy, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
         file.lock().unwrap().is_weak = seed % 2 == 1;
@@ -163,7 +163,7 @@ fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
 }
 
 #[test]
-fn the_first_download_stores_all_slices() {
+fn first_download_caches_all_slices() {
     let (proxy, file) = start(LENGTH);
     for reply in [proxy.send("GET /", "").reply(), proxy.hit("GET /", "")] {
         assert!(reply.body == content(0, 0..LENGTH));
@@ -172,8 +172,7 @@ fn the_first_download_stores_all_slices() {
 }
 
 #[test]
-fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_that_it_cannot_store()
-{
+fn download_completes_when_slices_change_or_fail() {
     for (version, fails_at, headers) in
         [(1, None, ""), (0, Some(2 * MIB), ""), (0, None, "cookie: a=1\r\n")]
     {
@@ -190,7 +189,7 @@ fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_tha
 }
 
 #[test]
-fn a_file_with_a_weak_tag_is_stored_although_ranges_are_not_announced() {
+fn large_file_with_weak_etag_is_cached() {
     let (proxy, file) = start(LENGTH);
     file.lock().unwrap().is_weak = true;
     assert!(get(&proxy, &(1..LENGTH), "").body == content(0, 1..LENGTH));
@@ -199,7 +198,7 @@ fn a_file_with_a_weak_tag_is_stored_although_ranges_are_not_announced() {
 }
 
 #[test]
-fn a_file_arrives_whole_from_a_server_that_ignores_ranges() {
+fn download_completes_when_target_ignores_ranges() {
     let (proxy, file) = start(LENGTH);
     *file.lock().unwrap() =
         File { length: LENGTH, is_weak: true, ignores_ranges_from: Some(0), ..File::default() };
@@ -209,7 +208,7 @@ fn a_file_arrives_whole_from_a_server_that_ignores_ranges() {
 }
 
 #[test]
-fn a_download_is_complete_if_only_its_later_ranges_are_ignored() {
+fn download_completes_when_target_ignores_later_ranges() {
     let (proxy, file) = start(LENGTH);
     file.lock().unwrap().ignores_ranges_from = Some(2 * MIB);
     get(&proxy, &(0..9), "");

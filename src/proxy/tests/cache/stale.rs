@@ -6,16 +6,16 @@ use tradewind_model::reports::traffic::Requests;
 use super::scripted::{CachingProxy, FRESH, STALE};
 
 #[test]
-fn one_revalidation_renews_an_entry_for_all_who_wait() {
+fn concurrent_requests_share_one_revalidation() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", &format!("{STALE}x-version: 1\r\n"), "page");
     proxy.await_in_flight(0);
     let first = proxy.send("GET /", "if-none-match: \"0\"\r\n");
-    let asked = proxy.target.next();
-    assert_eq!(asked.field("if-none-match"), Some("\"1\""));
+    let pending = proxy.target.next();
+    assert_eq!(pending.field("if-none-match"), Some("\"1\""));
     let waiter = proxy.send("GET /", "");
     proxy.await_in_flight(3);
-    asked.respond(304, &format!("{FRESH}x-version: 2\r\n"), "");
+    pending.respond(304, &format!("{FRESH}x-version: 2\r\n"), "");
 
     let (first, waiter) = (first.reply(), waiter.reply());
     assert_eq!(first.cache_status(), "fwd=stale; fwd-status=304; stored");
@@ -29,20 +29,20 @@ fn one_revalidation_renews_an_entry_for_all_who_wait() {
 }
 
 #[test]
-fn a_304_about_another_response_is_followed_by_a_plain_request() {
+fn mismatched_304_triggers_unconditional_refetch() {
     let proxy = CachingProxy::with(&json!({ "limits": { "maxInFlight": 1 } }));
     proxy.miss("GET /", "", STALE, "old");
     proxy.await_in_flight(0);
     let client = proxy.send("GET /", "");
     proxy.target.next().respond(304, "etag: \"2\"\r\n", "");
-    let asked = proxy.target.next();
-    assert_eq!(asked.field("if-none-match"), None);
-    asked.respond(200, FRESH, "new");
+    let pending = proxy.target.next();
+    assert_eq!(pending.field("if-none-match"), None);
+    pending.respond(200, FRESH, "new");
     assert_eq!(client.reply().text(), "new");
 }
 
 #[test]
-fn the_cookie_of_a_304_reaches_only_the_client_that_it_is_for() {
+fn cookie_set_by_304_is_not_cached() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", STALE, "page");
     let client = proxy.send("GET /", "");
@@ -53,13 +53,13 @@ fn the_cookie_of_a_304_reaches_only_the_client_that_it_is_for() {
 }
 
 #[test]
-fn requests_for_a_response_with_no_cache_do_not_wait_for_each_other() {
+fn no_cache_revalidations_are_not_collapsed() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", "cache-control: no-cache\r\netag: \"1\"\r\n", "page");
     let clients = [proxy.send("GET /", ""), proxy.send("GET /", "")];
-    for asked in [proxy.target.next(), proxy.target.next()] {
-        assert_eq!(asked.field("if-none-match"), Some("\"1\""));
-        asked.respond(304, "", "");
+    for pending in [proxy.target.next(), proxy.target.next()] {
+        assert_eq!(pending.field("if-none-match"), Some("\"1\""));
+        pending.respond(304, "", "");
     }
     for client in clients {
         assert_eq!(client.reply().text(), "page");
@@ -67,7 +67,7 @@ fn requests_for_a_response_with_no_cache_do_not_wait_for_each_other() {
 }
 
 #[test]
-fn a_stale_entry_answers_while_one_revalidation_runs() {
+fn stale_entry_is_served_while_revalidating() {
     let proxy = CachingProxy::start();
     let fields = |window: u32| format!("{STALE}cache-control: stale-while-revalidate={window}\r\n");
     proxy.miss("GET /", "", &fields(600), "old");
@@ -75,20 +75,20 @@ fn a_stale_entry_answers_while_one_revalidation_runs() {
     for request in ["HEAD /", "GET /", "GET /"] {
         assert!(proxy.hit(request, "").cache_status().starts_with("hit; ttl=-"));
     }
-    let asked = proxy.target.next();
-    assert!(asked.head.starts_with("GET / "));
-    asked.respond(200, FRESH, "new");
+    let pending = proxy.target.next();
+    assert!(pending.head.starts_with("GET / "));
+    pending.respond(200, FRESH, "new");
     proxy.await_in_flight(0);
     assert_eq!(proxy.hit("GET /", "").text(), "new");
     assert!(proxy.target.is_left_alone());
-    assert_eq!(proxy.judged(), Requests { answered: 2, failed: 0 });
+    assert_eq!(proxy.rollout_stats(), Requests { answered: 2, failed: 0 });
 
     proxy.miss("GET /late", "", &fields(30), "old");
     assert_eq!(proxy.miss("GET /late", "", FRESH, "new").text(), "new");
 }
 
 #[test]
-fn visitors_with_a_cookie_stop_getting_a_stale_entry_that_they_cannot_renew() {
+fn cookie_requests_skip_stale_entry_they_cannot_refresh() {
     const COOKIE: &str = "cookie: seen=1\r\n";
     let proxy = CachingProxy::start();
     proxy.miss(
@@ -106,7 +106,7 @@ fn visitors_with_a_cookie_stop_getting_a_stale_entry_that_they_cannot_renew() {
 }
 
 #[test]
-fn a_stale_entry_stops_answering_at_once_after_a_refusal_but_not_after_a_failure() {
+fn background_revalidation_drops_entry_on_4xx_but_not_5xx() {
     let lenient = format!("{STALE}cache-control: public, stale-while-revalidate=600\r\n");
     for (headers, status) in [("", 403), ("cookie: seen=1\r\n", 404), ("", 503)] {
         let proxy = CachingProxy::start();
@@ -124,7 +124,7 @@ fn a_stale_entry_stops_answering_at_once_after_a_refusal_but_not_after_a_failure
 }
 
 #[test]
-fn a_stale_entry_hides_failures_which_still_count() {
+fn stale_if_error_hides_failure_but_records_it() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", STALE, "page");
     let client = proxy.send("GET /", "");
@@ -136,17 +136,17 @@ fn a_stale_entry_hides_failures_which_still_count() {
     proxy.await_in_flight(0);
 
     let first = proxy.send("GET /", "");
-    let asked = proxy.target.next();
+    let pending = proxy.target.next();
     let waiter = proxy.send("GET /", "");
     proxy.await_in_flight(3);
-    drop(asked);
+    drop(pending);
     assert_eq!((first.reply().text(), waiter.reply().text()), ("page", "page"));
     assert!(proxy.target.is_left_alone());
-    assert_eq!(proxy.judged(), Requests { answered: 4, failed: 3 });
+    assert_eq!(proxy.rollout_stats(), Requests { answered: 4, failed: 3 });
 }
 
 #[test]
-fn a_stale_entry_hides_neither_other_errors_nor_what_its_target_forbids() {
+fn stale_if_error_respects_status_and_cache_directives() {
     let proxy = CachingProxy::start();
     for (path, directive, status) in
         [("/a", "", 404), ("/b", "must-revalidate", 503), ("/c", "stale-if-error=30", 503)]
@@ -160,7 +160,7 @@ fn a_stale_entry_hides_neither_other_errors_nor_what_its_target_forbids() {
 }
 
 #[test]
-fn a_page_that_has_become_private_is_not_served_stale_afterwards() {
+fn page_that_became_private_is_not_served_stale() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", STALE, "page");
     proxy.miss("GET /", "", "cache-control: private\r\n", "private");

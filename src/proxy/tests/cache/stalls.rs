@@ -9,7 +9,7 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{Setup, eventually};
 
 #[test]
-fn a_stale_entry_answers_everybody_while_its_fetch_hangs() {
+fn stale_entry_is_served_while_fetch_hangs() {
     let proxy = CachingProxy::start();
     proxy.miss("GET /", "", STALE, "old");
     let clients = [proxy.send("GET /", ""), proxy.send("GET /", "")];
@@ -25,14 +25,14 @@ fn a_stale_entry_answers_everybody_while_its_fetch_hangs() {
 }
 
 #[test]
-fn one_waiter_repeats_a_stalled_fetch_and_all_take_the_first_response() {
+fn stalled_cache_fetch_is_hedged_once() {
     for first_to_answer in [0, 1] {
         let proxy = CachingProxy::start();
         let _owner = proxy.send("GET /", "");
-        let mut asked = vec![proxy.target.next()];
+        let mut pending = vec![proxy.target.next()];
         let waiters: Vec<_> = (0..5).map(|_| proxy.send("GET /", "")).collect();
-        asked.push(proxy.target.next());
-        asked.remove(first_to_answer).respond(200, FRESH, "page");
+        pending.push(proxy.target.next());
+        pending.remove(first_to_answer).respond(200, FRESH, "page");
         assert!(
             waiters.into_iter().all(|it| it.reply().text() == "page")
                 && proxy.target.is_left_alone()
@@ -41,7 +41,7 @@ fn one_waiter_repeats_a_stalled_fetch_and_all_take_the_first_response() {
 }
 
 #[test]
-fn users_wait_for_a_purged_page_that_was_shared_even_if_the_repetition_fails() {
+fn purged_public_page_keeps_collapsing_after_failed_refetch() {
     let (proxy, public) = (CachingProxy::start(), "cache-control: public, max-age=60\r\n");
     proxy.miss("GET /", "", public, "old");
     proxy.store.empty();
@@ -55,7 +55,7 @@ fn users_wait_for_a_purged_page_that_was_shared_even_if_the_repetition_fails() {
 }
 
 #[test]
-fn nobody_joins_a_body_that_has_stalled() {
+fn new_request_does_not_join_stalled_fetch() {
     let proxy = CachingProxy::with(&json!({ "timeouts": { "request": "4s" } }));
     let mut first = proxy.send("GET /", "");
     let mut stalled = proxy.target.next();
@@ -67,7 +67,7 @@ fn nobody_joins_a_body_that_has_stalled() {
 }
 
 #[test]
-fn after_a_failure_the_stale_entry_answers_without_a_fetch() {
+fn recent_failure_serves_stale_entry_without_fetching() {
     let bounds = Bounds { stale_after_failure: Duration::from_secs(60), ..Bounds::default() };
     let proxy = CachingProxy::set_up(&json!({}), Setup { bounds, ..Setup::default() });
     proxy.miss("GET /", "", STALE, "old");
@@ -80,7 +80,7 @@ fn after_a_failure_the_stale_entry_answers_without_a_fetch() {
 }
 
 #[test]
-fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
+fn target_can_override_configured_stale_while_revalidate() {
     let proxy =
         CachingProxy::with(&json!({ "filters": [{ "cache": { "staleWhileRevalidate": "5m" } }] }));
     for (directive, expected) in [
@@ -96,15 +96,15 @@ fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
 }
 
 #[test]
-fn a_stale_entry_answers_in_place_of_a_body_that_stalls_or_breaks_off() {
+fn stale_entry_replaces_stalled_or_truncated_body() {
     for stalls in [false, true] {
         let proxy = CachingProxy::start();
         proxy.miss("GET /", "", STALE, "old");
         let client = proxy.send("GET /", "");
-        let mut asked = proxy.target.next();
-        asked.begin_chunks(FRESH);
-        asked.chunk(b"ne");
-        let _open = stalls.then_some(asked);
+        let mut pending = proxy.target.next();
+        pending.begin_chunks(FRESH);
+        pending.chunk(b"ne");
+        let _open = stalls.then_some(pending);
         assert_eq!(client.reply().text(), "old");
     }
 }

@@ -17,15 +17,15 @@ fn sticky() -> (CachingProxy, String) {
 }
 
 #[test]
-fn the_sticky_cookie_alone_is_no_credential_and_does_not_reach_the_target() {
+fn sticky_cookie_does_not_prevent_caching() {
     let (proxy, cookie) = sticky();
     let header = format!("cookie: {cookie}\r\n");
     assert_eq!(proxy.hit("GET /first", &header).text(), "first");
 
     let client = proxy.send("GET /", &header);
-    let asked = proxy.target.next();
-    assert_eq!(asked.field("cookie"), None);
-    asked.respond(200, &format!("{FRESH}vary: cookie\r\n"), "page");
+    let pending = proxy.target.next();
+    assert_eq!(pending.field("cookie"), None);
+    pending.respond(200, &format!("{FRESH}vary: cookie\r\n"), "page");
     assert_eq!(client.reply().field("set-cookie"), None, "the visitor has stayed");
     for headers in [&header, ""] {
         assert_eq!(proxy.hit("GET /", headers).text(), "page");
@@ -33,13 +33,13 @@ fn the_sticky_cookie_alone_is_no_credential_and_does_not_reach_the_target() {
 }
 
 #[test]
-fn other_cookies_of_a_sticky_rule_stay_credentials() {
+fn other_cookies_prevent_caching_on_sticky_rule() {
     let (proxy, cookie) = sticky();
     for sent in [format!("{cookie}; session=anna"), "at=anna".to_owned()] {
         let client = proxy.send("GET /first", &format!("cookie: {sent}\r\n"));
-        let asked = proxy.target.next();
-        assert_eq!(asked.field("cookie"), Some(&*sent));
-        asked.respond(200, FRESH, "anna");
+        let pending = proxy.target.next();
+        assert_eq!(pending.field("cookie"), Some(&*sent));
+        pending.respond(200, FRESH, "anna");
         assert!(client.reply().cache_status().ends_with("detail=credentials"), "{sent}");
     }
     assert_eq!(proxy.hit("GET /first", "").text(), "first");
@@ -58,13 +58,13 @@ fn with_standby(outlier: &Value) -> (CachingProxy, Target) {
 }
 
 #[test]
-fn the_entry_of_a_standby_only_hides_failures_while_the_primary_is_in_service() {
+fn cached_standby_response_is_fallback_while_primary_is_up() {
     let (proxy, standby) = with_standby(&json!({ "maxEjected": "0%" }));
     let first = proxy.send("GET /", "");
-    let asked = proxy.target.next();
+    let pending = proxy.target.next();
     let waiter = proxy.send("GET /", "");
     proxy.await_in_flight(3);
-    asked.respond(503, "", "down");
+    pending.respond(503, "", "down");
     standby.next().respond(200, FRESH, "sorry");
     assert_eq!((first.reply().text(), waiter.reply().text()), ("sorry", "sorry"));
 
@@ -77,7 +77,7 @@ fn the_entry_of_a_standby_only_hides_failures_while_the_primary_is_in_service() 
 }
 
 #[test]
-fn the_entry_of_a_standby_counts_while_the_primary_is_ejected() {
+fn cached_standby_response_is_served_while_primary_is_ejected() {
     let (proxy, standby) = with_standby(&json!({ "consecutive": 1 }));
     let client = proxy.send("GET /", "");
     proxy.target.next().respond(503, "retry-after: 30\r\n", "down");
@@ -87,7 +87,7 @@ fn the_entry_of_a_standby_counts_while_the_primary_is_ejected() {
 }
 
 #[test]
-fn the_header_that_selects_the_target_is_a_part_of_the_key() {
+fn cache_key_includes_load_balancing_hash_header() {
     let balance = json!({ "policy": "hash", "hash": { "header": "x-tenant" } });
     let proxy = CachingProxy::with(&json!({ "balance": balance }));
     let tenants = ["x-tenant: 1\r\n", "x-tenant: 2\r\n", ""];
@@ -106,7 +106,7 @@ fn set_pool(proxy: &mut CachingProxy, urls: &[String]) {
 }
 
 #[test]
-fn entries_hide_that_the_pools_of_their_rule_are_empty() {
+fn cache_serves_stale_entries_when_pool_is_empty() {
     let filters = json!([{ "cache": { "staleIfError": "5m" } }]);
     let mut proxy =
         CachingProxy::with(&json!({ "filters": filters, "targets": [{ "pool": "shop" }] }));
@@ -125,7 +125,7 @@ fn entries_hide_that_the_pools_of_their_rule_are_empty() {
     }
     assert_eq!(stale.field("content-location"), Some("http://shop/here"));
     assert_eq!(old.status(), 503);
-    assert_eq!(proxy.judged(), Requests { answered: 6, failed: 3 });
+    assert_eq!(proxy.rollout_stats(), Requests { answered: 6, failed: 3 });
     assert_eq!(proxy.send("GET /fresh", "authorization: Bearer anna\r\n").reply().status(), 503);
 
     let new = Target::start();
@@ -141,7 +141,7 @@ fn entries_hide_that_the_pools_of_their_rule_are_empty() {
 }
 
 #[test]
-fn a_stream_that_breaks_off_has_failed_unless_its_target_has_left_the_rule() {
+fn truncated_stream_is_failure_unless_target_was_removed() {
     for (is_replaced, failed) in [(false, 1), (true, 0)] {
         let uncached = json!({ "filters": [{ "cache": { "off": true } }] });
         let mut proxy = CachingProxy::with(&uncached);
@@ -154,6 +154,6 @@ fn a_stream_that_breaks_off_has_failed_unless_its_target_has_left_the_rule() {
         }
         drop(stream);
         client.rest();
-        assert_eq!(proxy.judged(), Requests { answered: 1, failed });
+        assert_eq!(proxy.rollout_stats(), Requests { answered: 1, failed });
     }
 }

@@ -62,21 +62,21 @@ fn assert_users_stay_apart(auth: Option<Value>, users: &[&str]) {
 }
 
 #[test]
-fn users_that_the_target_recognises_stay_apart() {
+fn cache_isolates_users_authenticated_by_target() {
     let users =
         ["", "cookie: session=a\r\n", "cookie: session=b\r\n", "authorization: Bearer c\r\n", ANNA];
     assert_users_stay_apart(None, &users);
 }
 
 #[test]
-fn users_that_the_proxy_authenticates_stay_apart_although_the_target_gets_no_credentials() {
+fn cache_isolates_users_authenticated_by_proxy() {
     assert_users_stay_apart(Some(basic_auth(json!({}))), &[ANNA, ANNA]);
     let keys = ["x-api-key: bob\r\n", "x-api-key: bob\r\n", ANNA];
     assert_users_stay_apart(Some(forward_auth(json!({}))), &keys);
 }
 
 #[test]
-fn a_shared_response_needs_authentication_and_is_kept_per_identity() {
+fn public_response_behind_auth_is_cached_per_user() {
     fn shared(head: &str, stream: &mut TcpStream) -> bool {
         let user = field(head, "remote-user").unwrap();
         let fields =

@@ -42,7 +42,7 @@ fn ask(proxy: &TestProxy, method: &str, accepted: &str) -> (String, Vec<u8>) {
 }
 
 #[test]
-fn a_page_arrives_as_the_target_sent_it() {
+fn compressed_page_round_trips_in_every_encoding() {
     let origin = Origin::start(page);
     let proxy = TestProxy::start(rule(&origin));
     let expected: String = (0..20_000).map(line).collect();
@@ -79,7 +79,7 @@ fn slow(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn what_has_come_is_not_held_back() {
+fn compression_flushes_partial_body_immediately() {
     let origin = Origin::start(slow);
     let proxy = TestProxy::start(rule(&origin));
     let mut client = proxy.client();
@@ -96,15 +96,15 @@ fn log_or_page(head: &str, stream: &mut TcpStream) -> bool {
     if head.starts_with("GET /log ") { slow(head, stream) } else { page(head, stream) }
 }
 
-fn bed_with_memory(origin: &Origin, bytes: usize) -> TestProxy {
+fn proxy_with_memory(origin: &Origin, bytes: usize) -> TestProxy {
     let shedding = Arc::new(Shedding::beyond(1_000, Buffers::of(bytes)));
     TestProxy::set_up(rule(origin), Setup { shedding, ..Setup::default() })
 }
 
 #[test]
-fn open_streams_leave_memory_for_pages_and_are_all_compressed() {
+fn open_streams_do_not_exhaust_compression_memory() {
     let origin = Origin::start(log_or_page);
-    let proxy = bed_with_memory(&origin, 8 << 20);
+    let proxy = proxy_with_memory(&origin, 8 << 20);
     let follow = |_| {
         let mut client = proxy.client();
         client.write_all(b"GET /log HTTP/1.0\r\naccept-encoding: br, gzip\r\n\r\n").unwrap();
@@ -122,9 +122,9 @@ fn open_streams_leave_memory_for_pages_and_are_all_compressed() {
 }
 
 #[test]
-fn without_memory_a_page_gets_gzip_or_at_least_vary() {
+fn compression_falls_back_when_memory_is_short() {
     let origin = Origin::start(page);
-    let proxy = bed_with_memory(&origin, 0);
+    let proxy = proxy_with_memory(&origin, 0);
     let expected: String = (0..20_000).map(line).collect();
     let (head, body) = ask(&proxy, "GET", "zstd, gzip");
     assert_eq!(field(&head, "content-encoding"), Some("gzip"));
@@ -167,7 +167,7 @@ fn request(proxy: &TestProxy, line: &str, more: &str) -> String {
 }
 
 #[test]
-fn a_document_is_saved_with_the_tag_of_its_compressed_form() {
+fn if_match_accepts_etag_of_compressed_response() {
     let origin = Origin::start(documents);
     let mut proxy = TestProxy::start(rule(&origin));
     let read = request(&proxy, "GET /text", GZIP);
@@ -183,7 +183,7 @@ fn a_document_is_saved_with_the_tag_of_its_compressed_form() {
 }
 
 #[test]
-fn weak_tags_of_the_target_and_if_range_arrive_as_they_were_sent() {
+fn weak_etag_and_if_range_are_forwarded_unchanged() {
     let origin = Origin::start(documents);
     let proxy = TestProxy::start(rule(&origin));
     for (name, tag) in [("if-match", "W/\"1\""), ("if-range", "W/\"1-tw-gzip\"")] {
@@ -193,7 +193,7 @@ fn weak_tags_of_the_target_and_if_range_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn a_304_has_the_tag_and_the_vary_of_its_200() {
+fn not_modified_response_keeps_etag_and_vary() {
     let origin = Origin::start(documents);
     let proxy = TestProxy::start(rule(&origin));
     let date = "if-modified-since: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
@@ -223,7 +223,7 @@ fn a_304_has_the_tag_and_the_vary_of_its_200() {
 }
 
 #[test]
-fn a_304_selects_a_stored_form_that_the_client_can_read() {
+fn revalidation_matches_only_encodings_that_client_accepts() {
     let origin = Origin::start(documents);
     let proxy = TestProxy::start(rule(&origin));
     for (stored, expected, tag) in [

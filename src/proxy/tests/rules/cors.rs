@@ -71,7 +71,7 @@ fn with_own_headers(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_response_without_an_origin_can_be_stored_for_pages_with_one() {
+fn cors_response_without_origin_is_safe_to_cache() {
     let mut api = Api::start();
     for (origin, allowed, vary) in [("*", Some("*"), None), ("https://a", None, Some("origin"))] {
         api.put("api", json!({}), json!([cors(origin)]));
@@ -81,7 +81,7 @@ fn a_response_without_an_origin_can_be_stored_for_pages_with_one() {
 }
 
 #[test]
-fn every_response_varies_by_the_origin_if_that_selects_the_filter() {
+fn cors_filter_conditional_on_origin_adds_vary() {
     let mut api = Api::start();
     for (when, vary) in [
         (json!({ "headers": { "origin": "https://a" } }), Some("origin")),
@@ -98,7 +98,7 @@ fn every_response_varies_by_the_origin_if_that_selects_the_filter() {
 }
 
 #[test]
-fn the_exposed_headers_of_the_target_stay_unless_the_rule_lists_its_own() {
+fn configured_exposed_headers_override_those_from_target() {
     let mut api = Api::start();
     let exposing = |name| json!({ "cors": { "origins": ["app://a"], "exposedHeaders": [name] } });
     api.put_site(json!([exposing("x-site")]));
@@ -116,7 +116,7 @@ fn the_exposed_headers_of_the_target_stay_unless_the_rule_lists_its_own() {
 }
 
 #[test]
-fn the_first_filter_that_applies_decides_about_preflight_and_response() {
+fn first_matching_cors_filter_wins() {
     let mut api = Api::start();
     let mut first = cors("https://a");
     first["when"] = json!([{ "path": { "exact": "/" } }]);
@@ -126,7 +126,7 @@ fn the_first_filter_that_applies_decides_about_preflight_and_response() {
 }
 
 #[test]
-fn a_preflight_finds_a_rule_by_the_name_of_a_header_and_no_other_request_does() {
+fn preflight_matches_rule_by_announced_header_name() {
     let mut api = Api::start();
     for alternative in [
         json!({ "headers": { "x-version": "2" }, "methods": ["PUT"] }),
@@ -147,7 +147,7 @@ fn a_preflight_finds_a_rule_by_the_name_of_a_header_and_no_other_request_does() 
 }
 
 #[test]
-fn a_preflight_never_reaches_the_target_of_a_rule_that_it_does_not_match() {
+fn unmatched_preflight_never_reaches_target() {
     let mut api = Api::start();
     let mut elsewhere = cors("https://a");
     elsewhere["when"] = json!([{ "path": { "prefix": "/public" } }]);
@@ -161,7 +161,7 @@ fn a_preflight_never_reaches_the_target_of_a_rule_that_it_does_not_match() {
 }
 
 #[test]
-fn other_conditions_and_access_apply_to_a_preflight() {
+fn client_address_restrictions_apply_to_preflight() {
     let mut api = Api::start();
     let private = json!({ "headers": { "x-key": "1" }, "clientAddress": ["10.0.0.0/8"] });
     api.put("api", private.clone(), json!([cors("https://a")]));
@@ -173,7 +173,7 @@ fn other_conditions_and_access_apply_to_a_preflight() {
 }
 
 #[test]
-fn of_the_rules_that_may_take_the_request_one_that_allows_it_responds() {
+fn preflight_prefers_rule_that_allows_request() {
     let mut api = Api::start();
     for tenant in ["a", "b"] {
         let filters = json!([cors(&format!("https://{tenant}"))]);
@@ -196,7 +196,7 @@ fn of_the_rules_that_may_take_the_request_one_that_allows_it_responds() {
 }
 
 #[test]
-fn a_header_that_is_never_announced_is_assumed_only_if_no_other_rule_matches() {
+fn preflight_matches_cookie_rule_only_as_last_resort() {
     let mut api = Api::start();
     let beta = json!({ "headerText": [{ "name": "cookie", "contains": "beta=1" }] });
     api.put("beta", beta, json!([cors("https://a")]));

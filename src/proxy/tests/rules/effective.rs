@@ -206,7 +206,7 @@ fn shown_effects(levels: &[SettingsLevel]) -> BTreeSet<Effect> {
 
 #[test]
 #[ignore = "slow"]
-fn a_filter_is_shown_exactly_if_nodes_run_it_for_some_request() {
+fn effective_config_lists_exactly_the_active_filters() {
     let mut unseen: BTreeSet<&str> = filters::names().collect();
     for seed in seeds(200, 3_000) {
         let levels = random_levels(&mut ChaCha8Rng::seed_from_u64(seed));
@@ -228,7 +228,7 @@ fn a_filter_is_shown_exactly_if_nodes_run_it_for_some_request() {
 }
 
 #[test]
-fn a_rule_with_only_the_shown_fields_has_the_same_policy() {
+fn effective_config_reproduces_timeouts_retries_and_limits() {
     for seed in seeds(100, 3_000) {
         let levels = random_levels(&mut ChaCha8Rng::seed_from_u64(seed));
         let mut flat = forwarding();

@@ -23,7 +23,7 @@ use crate::tests::access::auth_proxy::{ANNA, basic_auth, forward_auth};
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, forward, ok, status};
 
 /// A proxy whose rules can be replaced, with a target and an auth service that approves everything.
-struct Compared {
+struct ExplainHarness {
     proxy: TestProxy,
     limiter: Arc<RateLimiter>,
     target: Origin,
@@ -33,7 +33,7 @@ struct Compared {
 
 /// A request: its method and URL, its header lines, and its client.
 #[derive(Clone, Copy, Debug)]
-struct Asked<'a> {
+struct TestRequest<'a> {
     method: &'a str,
     host: &'a str,
     path: &'a str,
@@ -41,17 +41,17 @@ struct Asked<'a> {
     client: &'a str,
 }
 
-const PLAIN: Asked<'static> =
-    Asked { method: "GET", host: "a.shop", path: "/", headers: "", client: "192.0.2.1" };
+const PLAIN: TestRequest<'static> =
+    TestRequest { method: "GET", host: "a.shop", path: "/", headers: "", client: "192.0.2.1" };
 
-impl Compared {
-    fn start() -> Compared {
+impl ExplainHarness {
+    fn start() -> ExplainHarness {
         let (target, service) = (Origin::start(ok), Origin::start(ok));
         let limiter = Arc::<RateLimiter>::default();
         let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
         let setup = Setup { trusted_proxies, limiter: limiter.clone(), ..Setup::default() };
         let proxy = TestProxy::set_up(forward(&[target.address]), setup);
-        Compared { proxy, limiter, target, service, ids: vec![RuleId::parse("one").unwrap()] }
+        ExplainHarness { proxy, limiter, target, service, ids: vec![RuleId::parse("one").unwrap()] }
     }
 
     /// Replaces all rules. One without an action gets the target.
@@ -72,14 +72,14 @@ impl Compared {
         }
     }
 
-    fn explain(&self, asked: Asked<'_>, https_port: Option<u16>) -> Explanation {
-        let url = format!("http://{}{}", asked.host, asked.path);
+    fn explain(&self, input: TestRequest<'_>, https_port: Option<u16>) -> Explanation {
+        let url = format!("http://{}{}", input.host, input.path);
         let mut request =
-            Request::builder().method(asked.method).uri(url).version(Version::HTTP_10);
-        for (name, value) in asked.headers.lines().filter_map(|line| line.split_once(": ")) {
+            Request::builder().method(input.method).uri(url).version(Version::HTTP_10);
+        for (name, value) in input.headers.lines().filter_map(|line| line.split_once(": ")) {
             request = request.header(name, value);
         }
-        if let Ok(address) = asked.client.parse() {
+        if let Ok(address) = input.client.parse() {
             request = request.extension(ClientAddress(address));
         }
         let cache = &Default::default();
@@ -97,8 +97,8 @@ impl Compared {
         explain(&self.proxy.state.published().load(), &request.body(()).unwrap(), Some(node))
     }
 
-    fn send(&self, asked: Asked<'_>) -> String {
-        let Asked { method, host, path, headers, client } = asked;
+    fn send(&self, input: TestRequest<'_>) -> String {
+        let TestRequest { method, host, path, headers, client } = input;
         self.proxy.raw(&format!(
             "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\
              x-forwarded-for: {client}\r\n{headers}\r\n"
@@ -106,10 +106,10 @@ impl Compared {
     }
 
     /// Explains a request, sends it, and compares the two. Returns the action of the verdict.
-    fn compare(&self, asked: Asked<'_>, context: &str) -> &'static str {
-        let explained = self.explain(asked, None);
-        let (verdict, response) = (&explained.verdict, self.send(asked));
-        let context = format!("{context}\n{asked:?}\n{}\n{response}", explained.summary());
+    fn compare(&self, input: TestRequest<'_>, context: &str) -> &'static str {
+        let explained = self.explain(input, None);
+        let (verdict, response) = (&explained.verdict, self.send(input));
+        let context = format!("{context}\n{input:?}\n{}\n{response}", explained.summary());
         assert_eq!(status(&response), verdict.status_code().unwrap_or(200), "{context}");
         assert_eq!(field(&response, "location"), verdict.location.as_deref(), "{context}");
         let received = self.target.soon().ok().map(|(_, head)| head);
@@ -117,14 +117,14 @@ impl Compared {
         if let Some(head) = received {
             let mut steps = explained.trace.steps.iter();
             let rewritten = steps.find_map(|step| step.text.strip_prefix("the target receives "));
-            let path = rewritten.map_or(asked.path, |text| text.split(' ').next().unwrap());
+            let path = rewritten.map_or(input.path, |text| text.split(' ').next().unwrap());
             assert_eq!(head.split(' ').nth(1), Some(path), "{context}");
         }
         verdict.action
     }
 
     fn summary(&self, path: &str) -> String {
-        self.explain(Asked { path, ..PLAIN }, None).summary()
+        self.explain(TestRequest { path, ..PLAIN }, None).summary()
     }
 }
 
@@ -207,7 +207,7 @@ fn random_rules(rng: &mut ChaCha8Rng) -> Vec<(&'static str, Value)> {
     rules
 }
 
-fn random_request(rng: &mut ChaCha8Rng) -> Asked<'static> {
+fn random_request(rng: &mut ChaCha8Rng) -> TestRequest<'static> {
     let paths = [
         "/",
         "/public",
@@ -223,7 +223,7 @@ fn random_request(rng: &mut ChaCha8Rng) -> Asked<'static> {
     ];
     let preflight = "origin: http://c\r\naccess-control-request-method: POST\r\n";
     let headers = ["", ANNA, ANNA, "authorization: Basic !\r\n", "x-key: 1\r\n", preflight];
-    Asked {
+    TestRequest {
         method: ["GET", "GET", "GET", "POST", "POST", "OPTIONS", "OPTIONS", "TRACE"]
             .choose(rng)
             .unwrap(),
@@ -236,15 +236,15 @@ fn random_request(rng: &mut ChaCha8Rng) -> Asked<'static> {
 
 #[test]
 #[ignore = "slow"]
-fn the_verdict_is_the_response_for_random_rules_and_requests() {
-    let mut compared = Compared::start();
+fn explain_predicts_response_for_random_rules() {
+    let mut harness = ExplainHarness::start();
     // The loader ends each load at once and without content, as for a file that does not exist.
-    let mut sources = compared.proxy.state.auth_sources().subscribe();
+    let mut sources = harness.proxy.state.auth_sources().subscribe();
     let mut seen = BTreeSet::new();
     for seed in 0..120 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = random_rules(rng);
-        compared.set_rules(&rules);
+        harness.set_rules(&rules);
         while let Ok(source) = sources.try_recv() {
             match source {
                 NewSource::Users(_, publisher) => publisher.confirm(),
@@ -253,7 +253,7 @@ fn the_verdict_is_the_response_for_random_rules_and_requests() {
         }
         let context = format!("seed {seed}: {}", json!(rules));
         for _ in 0..25 {
-            seen.insert(compared.compare(random_request(rng), &context));
+            seen.insert(harness.compare(random_request(rng), &context));
         }
     }
     let all = "access authentication close invalid maintenance none preflight rateLimit redirect \
@@ -262,7 +262,7 @@ fn the_verdict_is_the_response_for_random_rules_and_requests() {
 }
 
 #[test]
-fn the_walk_names_the_phases_of_the_pipeline_in_their_order() {
+fn explain_covers_all_pipeline_phases_in_order() {
     let pipeline = include_str!("../../pipeline.rs");
     let body = pipeline.split("async fn before_target").nth(1).unwrap();
     let calls = body.lines().skip(1).take_while(|line| *line != "    }").map(str::trim);
@@ -278,8 +278,8 @@ fn the_walk_names_the_phases_of_the_pipeline_in_their_order() {
 }
 
 #[test]
-fn each_step_has_the_rule_or_site_that_it_comes_from() {
-    let mut compared = Compared::start();
+fn explain_attributes_each_step_to_rule_or_site() {
+    let mut harness = ExplainHarness::start();
     let header =
         |value: &str| json!({ "responseHeaders": { "set": [{ "name": "x-a", "value": value }] } });
     let deny = json!({ "access": { "deny": below("/.git") } });
@@ -287,15 +287,15 @@ fn each_step_has_the_rule_or_site_that_it_comes_from() {
     password["when"] = below("/admin");
     let rewrite =
         json!({ "rewrite": { "pathTemplate": "/{header.x-user}" }, "when": below("/admin") });
-    compared.set_rules(&[
+    harness.set_rules(&[
         // These two share their compiled filters.
         ("all", site(&[], std::slice::from_ref(&deny))),
         ("wide", site(&["*.shop"], &[deny])),
         ("office", site(&["a.shop"], &[header("secret"), password])),
         ("shop", json!({ "filters": [rewrite, header("secret")], "limits": { "maxInFlight": 5 } })),
     ]);
-    let steps = |asked| -> Vec<String> {
-        let steps = compared.explain(asked, None).trace.steps.into_iter();
+    let steps = |input| -> Vec<String> {
+        let steps = harness.explain(input, None).trace.steps.into_iter();
         let applying = steps.filter(|step| step.result != StepResult::Skipped);
         applying
             .map(|step| format!("{} {}: {}", step.phase, step.from.unwrap().id, step.text))
@@ -308,22 +308,22 @@ fn each_step_has_the_rule_or_site_that_it_comes_from() {
         "basicAuth office: checks the password, which `explain` does not",
         "rewrite shop: the target receives /X-USER",
         "limits shop: allows 5 requests at once at each node",
-        &format!("targets shop: sends the request to http://{}", compared.target.address),
+        &format!("targets shop: sends the request to http://{}", harness.target.address),
         "responseHeaders office: sets x-a (a more specific rule or site overrides x-a)",
         "responseHeaders shop: sets x-a",
     ];
-    let with_password = Asked { path: "/admin", headers: ANNA, ..PLAIN };
+    let with_password = TestRequest { path: "/admin", headers: ANNA, ..PLAIN };
     assert_eq!(steps(with_password), expected);
     assert!(steps(PLAIN).iter().all(|step| !step.contains("basicAuth")));
-    let summary = compared.explain(with_password, None).summary();
+    let summary = harness.explain(with_password, None).summary();
     assert_eq!(summary, "if the password is right: the request goes to a target");
     let refused = "401 Unauthorized: needs a password: `basicAuth` of the site `office`";
-    assert_eq!(compared.summary("/admin"), refused);
+    assert_eq!(harness.summary("/admin"), refused);
 }
 
 #[test]
-fn a_refusal_names_the_reading_of_the_path_only_if_that_decides() {
-    let mut compared = Compared::start();
+fn explain_mentions_path_interpretation_only_when_relevant() {
+    let mut harness = ExplainHarness::start();
     let admin = json!({ "match": { "any": below("/admin") }, "filters": [basic_auth(json!({}))] });
     let mut conditional = basic_auth(json!({}));
     conditional["when"] = below("/admin");
@@ -333,49 +333,47 @@ fn a_refusal_names_the_reading_of_the_path_only_if_that_decides() {
         vec![("shop", json!({})), ("admin", admin)],
     ];
     for rules in rules {
-        compared.set_rules(&rules);
+        harness.set_rules(&rules);
         for path in ["/admin", "//admin", "/admin;x", "/ADMIN", "/a/..;/admin"] {
-            let explained = compared.explain(Asked { path, ..PLAIN }, None);
+            let explained = harness.explain(TestRequest { path, ..PLAIN }, None);
             assert!(explained.verdict.status.is_some_and(|it| it.is_client_error()), "{path}");
             let named = explained.trace.steps.iter().any(|step| step.text.contains(" as `/admin`"));
             assert_eq!(named, path != "/admin", "{path}: {:?}", explained.trace.steps);
         }
     }
-    compared.set_rules(&[(
+    harness.set_rules(&[(
         "shop",
         json!({ "filters": [{ "access": { "allow": below("/public") } }] }),
     )]);
-    assert!(compared.summary("/public/..;/admin").contains("read the path as `/admin`"));
-    assert!(compared.summary("/admin").contains("nothing in `allow` (/public): `access`"));
+    assert!(harness.summary("/public/..;/admin").contains("read the path as `/admin`"));
+    assert!(harness.summary("/admin").contains("nothing in `allow` (/public): `access`"));
 }
 
 #[test]
-fn explaining_uses_nothing_of_a_rate_limit_and_asks_no_auth_service() {
-    let mut compared = Compared::start();
+fn explain_has_no_side_effects() {
+    let mut harness = ExplainHarness::start();
     let filters = [json!({ "rateLimit": { "rate": "1/day" } }), forward_auth(json!({}))];
-    compared.set_rules(&[("shop", json!({ "filters": filters }))]);
+    harness.set_rules(&[("shop", json!({ "filters": filters }))]);
     for _ in 0..3 {
-        assert!(compared.summary("/").starts_with("if the auth service `login` approves"));
+        assert!(harness.summary("/").starts_with("if the auth service `login` approves"));
     }
-    assert!(compared.service.is_left_alone());
-    assert_eq!(status(&compared.send(PLAIN)), 200);
+    assert!(harness.service.is_left_alone());
+    assert_eq!(status(&harness.send(PLAIN)), 200);
     assert!(
-        compared
-            .summary("/")
-            .starts_with("429 Too Many Requests: the client has used up its 1/day")
+        harness.summary("/").starts_with("429 Too Many Requests: the client has used up its 1/day")
     );
-    assert!(compared.limiter.refused().is_empty());
-    let notes = |client| compared.explain(Asked { client, ..PLAIN }, None).trace.notes.len();
+    assert!(harness.limiter.refused().is_empty());
+    let notes = |client| harness.explain(TestRequest { client, ..PLAIN }, None).trace.notes.len();
     assert_eq!((notes("unknown"), notes("10.0.0.1")), (1, 0));
 }
 
 #[test]
-fn a_forwarding_header_gets_a_note_about_the_address_of_the_client() {
-    let compared = Compared::start();
+fn explain_adds_note_about_forwarding_headers() {
+    let harness = ExplainHarness::start();
     for (headers, is_noted) in
         [("x-forwarded-for: 10.1.1.1", true), ("forwarded: for=10.1.1.1", true), ("x-a: 1", false)]
     {
-        let notes = compared.explain(Asked { headers, ..PLAIN }, None).trace.notes;
+        let notes = harness.explain(TestRequest { headers, ..PLAIN }, None).trace.notes;
         assert_eq!(
             notes.iter().any(|note| note.contains("trusted proxies")),
             is_noted,
@@ -385,25 +383,25 @@ fn a_forwarding_header_gets_a_note_about_the_address_of_the_client() {
 }
 
 #[test]
-fn the_limits_of_the_rule_and_of_the_node_are_explained() {
-    let mut compared = Compared::start();
-    compared.set_rules(&[("shop", json!({ "limits": { "maxRequestBody": "4B" } }))]);
-    let post = |headers| Asked { method: "POST", headers, ..PLAIN };
-    assert_eq!(compared.compare(post("content-length: 5\r\n"), "too large"), "limits");
-    assert!(compared.explain(post("content-length: 4\r\n"), None).verdict.status.is_none());
-    let last_hop = Asked { method: "OPTIONS", headers: "max-forwards: 0\r\n", ..PLAIN };
-    assert_eq!(compared.compare(last_hop, "the last hop"), "respond");
-    let redirected = compared.explain(PLAIN, Some(8443));
+fn explain_reports_request_body_limit() {
+    let mut harness = ExplainHarness::start();
+    harness.set_rules(&[("shop", json!({ "limits": { "maxRequestBody": "4B" } }))]);
+    let post = |headers| TestRequest { method: "POST", headers, ..PLAIN };
+    assert_eq!(harness.compare(post("content-length: 5\r\n"), "too large"), "limits");
+    assert!(harness.explain(post("content-length: 4\r\n"), None).verdict.status.is_none());
+    let last_hop = TestRequest { method: "OPTIONS", headers: "max-forwards: 0\r\n", ..PLAIN };
+    assert_eq!(harness.compare(last_hop, "the last hop"), "respond");
+    let redirected = harness.explain(PLAIN, Some(8443));
     assert_eq!(redirected.verdict.location.as_deref(), Some("https://a.shop:8443/"));
     assert_eq!(redirected.rule.unwrap().as_str(), "shop");
 }
 
 #[test]
-fn a_401_and_a_403_have_different_texts() {
-    let mut compared = Compared::start();
+fn error_bodies_differ_for_401_and_403() {
+    let mut harness = ExplainHarness::start();
     let filters = [json!({ "access": { "deny": below("/admin") } }), basic_auth(json!({}))];
-    compared.set_rules(&[("shop", json!({ "filters": filters }))]);
-    assert!(compared.send(PLAIN).ends_with("the request needs valid credentials\n"));
-    let denied = compared.send(Asked { path: "/admin", ..PLAIN });
+    harness.set_rules(&[("shop", json!({ "filters": filters }))]);
+    assert!(harness.send(PLAIN).ends_with("the request needs valid credentials\n"));
+    let denied = harness.send(TestRequest { path: "/admin", ..PLAIN });
     assert!(denied.ends_with("the request is not allowed\n"), "{denied}");
 }

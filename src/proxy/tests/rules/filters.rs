@@ -35,7 +35,7 @@ fn missing(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn only_those_who_are_let_in_reach_the_target() {
+fn access_filter_applies_allow_and_deny_lists() {
     let origin = Origin::start(ok);
     let filters = json!([{ "access": {
         "allow": [{ "clientAddress": ["10.0.0.0/8"] }, { "path": { "exact": "/healthz" } }],
@@ -58,7 +58,7 @@ fn only_those_who_are_let_in_reach_the_target() {
 }
 
 #[test]
-fn a_connection_may_be_closed_without_a_response() {
+fn access_filter_can_close_connection_without_response() {
     let origin = Origin::start(ok);
     let deny = json!([{ "path": { "prefix": "/.git" } }]);
     let filters = json!([{ "access": { "deny": deny, "close": true } }]);
@@ -74,7 +74,7 @@ fn a_connection_may_be_closed_without_a_response() {
 }
 
 #[test]
-fn a_preflight_is_answered_and_every_response_has_the_headers() {
+fn cors_headers_are_added_to_preflights_and_responses() {
     let origin = Origin::start(ok);
     let cors = json!({ "cors": {
         "origins": ["https://*.shop.example"], "credentials": true, "maxAge": "1h",
@@ -123,7 +123,7 @@ fn a_preflight_is_answered_and_every_response_has_the_headers() {
 }
 
 #[test]
-fn own_pages_stand_in_place_of_errors() {
+fn custom_error_pages_replace_error_bodies() {
     let pages = json!([
         { "statuses": ["404"], "html": "<p>{status} {requestId}", "replaceTargets": true },
         { "statuses": ["5xx"], "html": "<p>soon" },
@@ -155,7 +155,7 @@ fn missing_with_directive(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn an_error_page_is_not_cached_longer_than_the_error() {
+fn custom_error_page_does_not_extend_cache_lifetime() {
     let pages = json!([{ "statuses": ["404", "502"], "html": "<p>sorry", "replaceTargets": true }]);
     let filters = json!([{ "errors": { "pages": pages } }]);
     let origin = Origin::start(missing_with_directive);
@@ -179,7 +179,7 @@ fn an_error_page_is_not_cached_longer_than_the_error() {
 }
 
 #[test]
-fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
+fn conditional_filter_applies_only_to_matching_requests() {
     let origin = Origin::start(ok);
     let below = |path: &str| json!([{ "path": { "prefix": path } }]);
     let cached = |age: u32| json!([{ "name": "cache-control", "value": format!("max-age={age}") }]);
@@ -207,7 +207,7 @@ fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
 }
 
 #[test]
-fn map_paths_leaves_an_absolute_url_that_another_rule_takes_by_its_path() {
+fn location_rewrite_skips_urls_owned_by_other_rules() {
     let origin = Origin::start(|head, stream| {
         let to = field(head, "x-to").unwrap();
         write!(stream, "HTTP/1.1 302 Found\r\nlocation: {to}\r\ncontent-length: 0\r\n\r\n").is_ok()

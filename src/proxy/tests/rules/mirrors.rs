@@ -50,7 +50,7 @@ fn accept(listener: &TcpListener) -> TcpStream {
 }
 
 #[test]
-fn the_copy_is_the_request_that_the_target_gets_and_is_counted_apart() {
+fn mirror_receives_same_request_as_target() {
     // The original of the larger body would be spliced without a mirror.
     for size in [10, 900_000] {
         let (origin, receiver) = (Origin::start(echo), TcpListener::bind("127.0.0.1:0").unwrap());
@@ -79,7 +79,7 @@ fn the_copy_is_the_request_that_the_target_gets_and_is_counted_apart() {
 }
 
 #[test]
-fn a_hanging_mirror_gets_a_limited_number_of_copies_and_delays_nothing() {
+fn hanging_mirror_does_not_block_requests() {
     let (origin, receiver) = (Origin::start(ok), Origin::start(silent));
     let mut proxy = proxy(&origin, json!({}), receiver.address);
     let limited = json!({
@@ -93,7 +93,7 @@ fn a_hanging_mirror_gets_a_limited_number_of_copies_and_delays_nothing() {
 }
 
 #[test]
-fn a_dead_or_missing_mirror_fails_nothing() {
+fn dead_or_missing_mirror_does_not_fail_request() {
     let origin = Origin::start(ok);
     let mut proxy = proxy(&origin, json!({}), closed_port());
     assert_eq!(status(&proxy.get()), 200);
@@ -103,7 +103,7 @@ fn a_dead_or_missing_mirror_fails_nothing() {
 }
 
 #[test]
-fn a_body_is_copied_whole_or_not_at_all() {
+fn mirror_skips_incomplete_or_oversized_bodies() {
     let read_chunks = |head: &str, stream: &mut TcpStream| {
         read_until(stream, "0\r\n\r\n").is_some() && ok(head, stream)
     };
@@ -126,7 +126,7 @@ fn a_body_is_copied_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_share_of_the_requests_is_copied_without_their_bodies() {
+fn mirror_can_sample_requests_and_omit_bodies() {
     let (origin, receiver) = (Origin::start(echo), Origin::start(ok));
     let mut proxy = proxy(&origin, json!({ "percent": "50%", "omitBody": true }), receiver.address);
     (0..40).for_each(|_| assert!(post(&proxy, "/", "body").ends_with("body")));
@@ -138,7 +138,7 @@ fn a_share_of_the_requests_is_copied_without_their_bodies() {
 }
 
 #[test]
-fn a_rule_never_mirrors_to_itself() {
+fn rule_never_mirrors_to_itself() {
     let origin = Origin::start(echo);
     let mut proxy = proxy(&origin, json!({}), origin.address);
     let copy = json!({

@@ -72,12 +72,12 @@ fn drain_node(proxy: &mut TestProxy, has_ready_rule: bool) {
     update(proxy, &mut ReadinessWatch::default(), proxy.clock.now());
 }
 
-fn ending_at_once() -> Bounds {
+fn immediate_drain() -> Bounds {
     Bounds { drain_spread: Duration::ZERO, ..Bounds::default() }
 }
 
 #[test]
-fn checkers_get_an_answer_without_host_and_leave_no_trace() {
+fn readiness_probe_needs_no_host_and_is_not_counted() {
     let proxy = TestProxy::start(ready(&[]));
     for (request, body) in [
         ("GET /ready HTTP/1.0\r\n\r\n", "ready\n"),
@@ -96,7 +96,7 @@ fn checkers_get_an_answer_without_host_and_leave_no_trace() {
 }
 
 #[test]
-fn of_the_other_rules_and_sites_of_a_host_only_access_applies() {
+fn readiness_probe_skips_all_filters_except_access() {
     let hosts = json!({ "hosts": ["shop.example"] });
     let mut proxy =
         TestProxy::start(rule(&json!({ "match": hosts, "respond": { "status": 404 } })));
@@ -126,7 +126,7 @@ fn of_the_other_rules_and_sites_of_a_host_only_access_applies() {
 }
 
 #[test]
-fn a_node_that_sheds_load_stays_ready() {
+fn node_stays_ready_while_shedding_load() {
     let setup = Setup::default();
     setup.shedding.memory_is_short(true);
     let proxy = TestProxy::set_up(ready(&[]), setup);
@@ -136,7 +136,7 @@ fn a_node_that_sheds_load_stays_ready() {
 }
 
 #[test]
-fn a_check_is_never_misdirected() {
+fn readiness_probe_never_gets_421() {
     let wardrobe = Wardrobe::new();
     let certificates = Some(wardrobe.certificates.clone());
     let proxy = TestProxy::set_up(ready(&[]), Setup { certificates, ..Setup::default() });
@@ -152,7 +152,7 @@ fn a_check_is_never_misdirected() {
 }
 
 #[test]
-fn readiness_follows_the_health_checks_of_the_named_rules() {
+fn readiness_follows_health_checks_of_listed_rules() {
     let target = |weight| json!({ "url": format!("http://{}", closed_port()), "weight": weight });
     let health = json!({ "active": { "tcp": true } });
     let mut proxy = TestProxy::start(ready(&["shop", "absent", "unchecked"]));
@@ -191,7 +191,7 @@ fn readiness_follows_the_health_checks_of_the_named_rules() {
 }
 
 #[test]
-fn a_rule_without_a_result_fails_only_a_node_that_has_just_started() {
+fn pending_health_check_fails_readiness_only_at_startup() {
     let checked = || {
         let target = json!({ "url": format!("http://{}", closed_port()) });
         rule(&json!({ "targets": [target], "health": { "active": { "tcp": true } } }))
@@ -216,7 +216,7 @@ fn a_rule_without_a_result_fails_only_a_node_that_has_just_started() {
 }
 
 /// Sends a request on a kept connection, and returns whether the response ends it.
-fn is_ended(client: &mut TcpStream) -> bool {
+fn response_closes_connection(client: &mut TcpStream) -> bool {
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     let answer = read_until(client, "\r\n\r\nok").unwrap();
     assert_eq!(status(&answer), 200);
@@ -224,37 +224,37 @@ fn is_ended(client: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn the_drain_of_its_own_region_fails_a_node_and_ends_its_connections() {
+fn region_drain_fails_readiness_and_closes_connections() {
     let origin = Origin::start(ok);
     let relaying = Relaying { region: "SIN".into(), ..Relaying::default() };
-    let setup = Setup { relaying, bounds: ending_at_once(), ..Setup::default() };
+    let setup = Setup { relaying, bounds: immediate_drain(), ..Setup::default() };
     let (mut proxy, mut watch) =
         (TestProxy::set_up(forward(&[origin.address]), setup), Default::default());
     proxy.put("ready", ready(&[]));
     let mut client = proxy.client();
     put_drain(&mut proxy, "fra");
     update(&proxy, &mut watch, proxy.clock.now());
-    assert!(check(&proxy).0 == 200 && !is_ended(&mut client));
+    assert!(check(&proxy).0 == 200 && !response_closes_connection(&mut client));
     put_drain(&mut proxy, "sin");
     assert_eq!(check(&proxy), (503, "drained".into()));
     update(&proxy, &mut watch, proxy.clock.now());
-    assert!(is_ended(&mut client));
+    assert!(response_closes_connection(&mut client));
     assert_eq!(read_all(&mut client), "");
     remove(&mut proxy, "tradewind.drain.sin");
     update(&proxy, &mut watch, proxy.clock.now());
-    assert!(check(&proxy).0 == 200 && !is_ended(&mut proxy.client()));
+    assert!(check(&proxy).0 == 200 && !response_closes_connection(&mut proxy.client()));
 }
 
 #[test]
-fn a_connection_is_kept_before_its_moment_and_without_a_ready_rule() {
+fn drain_closes_connection_only_when_due_with_ready_rule() {
     let origin = Origin::start(ok);
     let never = Bounds { drain_spread: Duration::from_secs(1 << 32), ..Bounds::default() };
     for (bounds, has_ready_rule, expected) in
-        [(ending_at_once(), true, true), (ending_at_once(), false, false), (never, true, false)]
+        [(immediate_drain(), true, true), (immediate_drain(), false, false), (never, true, false)]
     {
         let mut proxy = TestProxy::within(forward(&[origin.address]), bounds);
         drain_node(&mut proxy, has_ready_rule);
-        assert_eq!(is_ended(&mut proxy.client()), expected);
+        assert_eq!(response_closes_connection(&mut proxy.client()), expected);
     }
 }
 
@@ -277,9 +277,9 @@ fn end_stream(origin: &Origin) {
 }
 
 #[test]
-fn a_busy_http2_connection_gets_goaway_and_its_stream_stays() {
+fn drain_sends_http2_goaway_and_finishes_open_stream() {
     let origin = Origin::start(streaming::<0>);
-    let mut proxy = TestProxy::within(forward(&[origin.address]), ending_at_once());
+    let mut proxy = TestProxy::within(forward(&[origin.address]), immediate_drain());
     with_runtime(async {
         let sender = http2::connect(&proxy, &h2::client::Builder::new()).await;
         let stream = http2::ask(&sender, http2::get("http://a/stream")).await.unwrap();
@@ -302,9 +302,9 @@ fn a_busy_http2_connection_gets_goaway_and_its_stream_stays() {
 }
 
 #[test]
-fn a_busy_http3_connection_gets_goaway_and_its_stream_stays() {
+fn drain_sends_http3_goaway_and_finishes_open_stream() {
     let (origin, wardrobe) = (Origin::start(streaming::<1>), Wardrobe::new());
-    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, ending_at_once());
+    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, immediate_drain());
     with_runtime(async {
         let client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let stream = client.ask(http3::get("https://shop.example/stream"), b"");

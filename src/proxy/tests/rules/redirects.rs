@@ -20,7 +20,7 @@ fn proxy(one: &Value) -> TestProxy {
 
 /// Where a request for this URL is sent; none where the rule behind answers it. What is explained
 /// is the same.
-fn led(proxy: &TestProxy, url: &str) -> Option<String> {
+fn location_for(proxy: &TestProxy, url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://").unwrap();
     let (host, path) = rest.split_at(rest.find('/').unwrap());
     let answer = proxy.raw(&format!(
@@ -35,7 +35,7 @@ fn led(proxy: &TestProxy, url: &str) -> Option<String> {
 }
 
 #[test]
-fn a_redirect_keeps_the_port_of_the_request_with_its_scheme_and_host_only() {
+fn redirect_drops_port_when_scheme_or_host_changes() {
     for (redirect, url, location) in [
         // What the rule says, unless it is the scheme's own.
         (json!({ "port": 8443 }), "https://shop/x", "https://shop:8443/x"),
@@ -55,13 +55,13 @@ fn a_redirect_keeps_the_port_of_the_request_with_its_scheme_and_host_only() {
         (json!({ "path": "/y" }), "https://shop:8443/x", "https://shop:8443/y"),
         (json!({ "scheme": "http", "path": "/y" }), "http://shop:8080/x", "http://shop:8080/y"),
     ] {
-        let led = led(&proxy(&json!({ "redirect": redirect })), url);
-        assert_eq!(led.as_deref(), Some(location), "{redirect} from {url}");
+        let actual = location_for(&proxy(&json!({ "redirect": redirect })), url);
+        assert_eq!(actual.as_deref(), Some(location), "{redirect} from {url}");
     }
 }
 
 #[test]
-fn a_redirect_keeps_the_query_unless_it_has_its_own() {
+fn redirect_preserves_query_unless_overridden() {
     let old = json!({ "any": [{ "path": { "prefix": "/old" } }] });
     for (redirect, path, location) in [
         (json!({ "path": "/new" }), "/old?a=b&c", "/new?a=b&c"),
@@ -75,51 +75,54 @@ fn a_redirect_keeps_the_query_unless_it_has_its_own() {
         (json!({ "host": "shop" }), "/old?a=b", "/old?a=b"),
     ] {
         let proxy = proxy(&json!({ "match": old, "redirect": redirect }));
-        let led = led(&proxy, &format!("http://host{path}"));
+        let actual = location_for(&proxy, &format!("http://host{path}"));
         let host = if redirect["host"].is_null() { "host" } else { "shop" };
-        assert_eq!(led, Some(format!("http://{host}{location}")), "{redirect} from {path}");
+        assert_eq!(actual, Some(format!("http://{host}{location}")), "{redirect} from {path}");
     }
 }
 
 #[test]
-fn who_is_there_already_is_not_redirected() {
+fn redirect_to_same_url_is_skipped() {
     let https = proxy(&json!({ "redirect": { "scheme": "https", "status": 308 } }));
-    assert_eq!(led(&https, "http://shop/cart?x").as_deref(), Some("https://shop/cart?x"));
+    assert_eq!(location_for(&https, "http://shop/cart?x").as_deref(), Some("https://shop/cart?x"));
     for url in ["https://shop/cart?x", "https://SHOP:443/cart", "https://shop./"] {
-        assert_eq!(led(&https, url), None, "{url}");
+        assert_eq!(location_for(&https, url), None, "{url}");
     }
     let other_port = proxy(&json!({ "redirect": { "scheme": "https", "port": 8443 } }));
-    assert!(led(&other_port, "https://shop/").is_some());
-    assert_eq!(led(&other_port, "https://shop:8443/"), None);
-    assert_eq!(led(&https, "https://shop:8443/cart"), None, "wherever https is served");
+    assert!(location_for(&other_port, "https://shop/").is_some());
+    assert_eq!(location_for(&other_port, "https://shop:8443/"), None);
+    assert_eq!(location_for(&https, "https://shop:8443/cart"), None, "wherever https is served");
     let canonical = proxy(&json!({ "redirect": { "host": "www.shop" } }));
-    assert!(led(&canonical, "http://shop/x").is_some());
-    assert_eq!(led(&canonical, "http://WWW.shop/x"), None);
+    assert!(location_for(&canonical, "http://shop/x").is_some());
+    assert_eq!(location_for(&canonical, "http://WWW.shop/x"), None);
     let one_page = proxy(&json!({ "redirect": { "path": "/caf%c3%a9|~" } }));
-    assert_eq!(led(&one_page, "http://shop/").as_deref(), Some("http://shop/caf%c3%a9%7C~"));
+    assert_eq!(
+        location_for(&one_page, "http://shop/").as_deref(),
+        Some("http://shop/caf%c3%a9%7C~")
+    );
     for path in ["/caf%C3%A9%7c%7E", "/caf%c3%a9|~", "/./caf%C3%A9%7C~?x=y"] {
-        assert_eq!(led(&one_page, &format!("http://shop{path}")), None, "{path}");
+        assert_eq!(location_for(&one_page, &format!("http://shop{path}")), None, "{path}");
     }
     let no_query = proxy(&json!({ "redirect": { "path": "/new?" } }));
-    assert!(led(&no_query, "http://shop/new?x").is_some());
-    assert_eq!(led(&no_query, "http://shop/new"), None);
+    assert!(location_for(&no_query, "http://shop/new?x").is_some());
+    assert_eq!(location_for(&no_query, "http://shop/new"), None);
     let nowhere = proxy(&json!({ "redirect": { "status": 301 } }));
-    assert_eq!(led(&nowhere, "http://shop/x?y"), None);
+    assert_eq!(location_for(&nowhere, "http://shop/x?y"), None);
 }
 
 #[test]
-fn rules_can_ask_for_a_scheme() {
+fn rule_can_match_on_scheme() {
     let rule = json!({
         "match": { "any": [{ "scheme": "http" }] },
         "redirect": { "host": "plain" },
     });
     let proxy = proxy(&rule);
-    assert_eq!(led(&proxy, "http://shop/").as_deref(), Some("http://plain/"));
-    assert_eq!(led(&proxy, "https://shop/"), None);
+    assert_eq!(location_for(&proxy, "http://shop/").as_deref(), Some("http://plain/"));
+    assert_eq!(location_for(&proxy, "https://shop/"), None);
 }
 
 #[test]
-fn a_redirect_without_a_host_names_none() {
+fn redirect_without_host_header_is_relative() {
     let ask = |proxy: &TestProxy, path: &str| proxy.raw(&format!("GET {path} HTTP/1.0\r\n\r\n"));
     let proxy = proxy(&json!({ "redirect": { "scheme": "https" } }));
     assert_eq!(field(&ask(&proxy, "/x?y"), "location"), Some("/x?y"));

@@ -17,7 +17,7 @@ fn long(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn two_hundred_changes_leave_a_running_answer_and_its_connection_alone() {
+fn rule_updates_do_not_interrupt_streaming_response() {
     let origin = Origin::start(long);
     let mut proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -35,7 +35,7 @@ fn two_hundred_changes_leave_a_running_answer_and_its_connection_alone() {
 }
 
 #[test]
-fn kept_connections_outlive_a_change_of_their_rule() {
+fn idle_connections_survive_rule_update() {
     let origin = Origin::start(ok);
     let mut proxy = TestProxy::start(forward(&[origin.address]));
     for _ in 0..20 {

@@ -36,7 +36,7 @@ fn get(proxy: &TestProxy, host: &str, path: &str) -> String {
 }
 
 #[test]
-fn access_of_a_site_comes_before_every_route_and_without_one() {
+fn site_access_filter_runs_before_routing() {
     let origin = Origin::start(ok);
     let target = json!([{ "url": format!("http://{}", origin.address) }]);
     let mut proxy =
@@ -61,7 +61,7 @@ fn access_of_a_site_comes_before_every_route_and_without_one() {
 }
 
 #[test]
-fn the_more_specific_level_counts_and_nothing_protective_is_lost() {
+fn nested_sites_merge_headers_and_access_rules() {
     let origin = Origin::start(ok);
     let mut data = json!({
         "match": { "hosts": ["a.b.x"] },
@@ -99,7 +99,7 @@ fn the_more_specific_level_counts_and_nothing_protective_is_lost() {
 }
 
 #[test]
-fn a_whole_site_leads_to_https_and_keeps_its_pages_for_errors() {
+fn site_applies_https_redirect_and_error_pages() {
     let origin = Origin::start(ok);
     let target = json!([{ "url": format!("http://{}", origin.address) }]);
     let mut proxy =
@@ -118,7 +118,7 @@ fn a_whole_site_leads_to_https_and_keeps_its_pages_for_errors() {
 }
 
 #[test]
-fn rules_of_a_site_share_its_limit_and_keep_their_own_timeouts() {
+fn rules_share_site_limit_but_override_its_timeout() {
     let origin = Origin::start(silent);
     let rule_of = |host: &str, timeouts: Value| {
         let target = json!([{ "url": format!("http://{}", origin.address) }]);

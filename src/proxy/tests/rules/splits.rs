@@ -10,7 +10,7 @@ fn track(value: &str) -> Value {
 }
 
 #[test]
-fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
+fn target_gets_its_group_headers_even_after_retry() {
     let [stable, canary, pooled] = [(); 3].map(|()| Origin::start(ok));
     let url = |origin: &Origin| format!("http://{}", origin.address);
     let mut proxy = TestProxy::start(rule(&json!({
@@ -37,7 +37,7 @@ fn each_target_gets_the_headers_of_its_own_group_even_after_a_retry() {
 }
 
 #[test]
-fn a_share_of_the_requests_fails_without_reaching_a_target() {
+fn abort_filter_fails_configured_share_of_requests() {
     for (percent, expected) in [("0%", 0..=0), ("50%", 20..=80), ("100%", 100..=100)] {
         let origin = Origin::start(ok);
         let proxy = TestProxy::start(rule(&json!({

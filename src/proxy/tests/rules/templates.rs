@@ -24,7 +24,7 @@ fn path_of(head: &str) -> &str {
 }
 
 #[test]
-fn a_header_is_made_of_a_header_and_a_parameter() {
+fn header_template_expands_header_and_query_values() {
     let proxy = AuthProxy::start(&[setting("requestHeaders", "{header.X-Org} {query.q}")]);
     for (request, headers, expected) in [
         ("GET /?a=1&q=b+c%21&q=d", "x-org: Müller\r\nx-org: other\r\n", "Müller b c!"),
@@ -38,7 +38,7 @@ fn a_header_is_made_of_a_header_and_a_parameter() {
 }
 
 #[test]
-fn a_value_stays_within_its_segment_or_its_parameter() {
+fn template_value_cannot_escape_path_segment_or_parameter() {
     let proxy = AuthProxy::start(&[rewrite("/files/{query.id}/public?org={header.x-org}")]);
     for (id, expected) in [("a.b", "a.b"), ("a%3Fb%23+c", "a%3Fb%23%20c"), ("%252e", "%252e")] {
         let head = proxy.forwarded(&format!("GET /?id={id}"), "x-org: a&admin=1#\r\n");
@@ -52,7 +52,7 @@ fn a_value_stays_within_its_segment_or_its_parameter() {
 }
 
 #[test]
-fn a_value_does_not_lead_to_a_protected_page() {
+fn template_value_cannot_rewrite_to_protected_path() {
     let below = |path: &str| json!([{ "path": { "prefix": path } }]);
     let mut proxy = AuthProxy::start(&[rewrite("/{query.page}?")]);
     let mut password = basic_auth(json!({}));
@@ -76,7 +76,7 @@ fn a_value_does_not_lead_to_a_protected_page() {
 }
 
 #[test]
-fn a_value_does_not_change_the_host_of_a_redirect() {
+fn template_value_cannot_change_redirect_host() {
     let data = json!({ "redirect": { "pathTemplate": "/{header.x-to}?" } });
     let proxy = TestProxy::start(rule_data_from_json("one", &data).unwrap().rule);
     let answer = get(&proxy, "/", "x-to: @evil.example\r\n");
@@ -92,7 +92,7 @@ fn a_value_does_not_change_the_host_of_a_redirect() {
 }
 
 #[test]
-fn an_identity_header_has_the_value_of_authentication_and_never_the_clients() {
+fn template_uses_authenticated_user_instead_of_spoofed_header() {
     let mut auth = basic_auth(json!({ "userHeader": "remote-user" }));
     auth["when"] = json!([{ "path": { "prefix": "/private" } }]);
     let mut redirect = json!({ "redirect": { "pathTemplate": "/new?user={header.remote-user}" } });
@@ -111,7 +111,7 @@ fn an_identity_header_has_the_value_of_authentication_and_never_the_clients() {
 }
 
 #[test]
-fn a_header_that_the_proxy_drops_is_empty() {
+fn stripped_header_expands_to_empty_string() {
     let filters = [setting("requestHeaders", "{header.x-forwarded-user},{header.x-org}")];
     let sent = "x-forwarded-user: root\r\nx-org: a\r\n";
     let trusting = AuthProxy::start(&filters);
@@ -124,7 +124,7 @@ fn a_header_that_the_proxy_drops_is_empty() {
 }
 
 #[test]
-fn a_response_that_depends_on_a_header_tells_caches_so() {
+fn header_template_adds_vary_when_response_depends_on_it() {
     let mut proxy = AuthProxy::start(&[]);
     for (filter, vary) in [
         (setting("responseHeaders", "{header.x-org}"), Some("x-org")),
@@ -139,7 +139,7 @@ fn a_response_that_depends_on_a_header_tells_caches_so() {
 }
 
 #[test]
-fn a_rate_limit_counts_every_spelling_of_a_parameter_together() {
+fn rate_limit_key_decodes_query_parameter() {
     let limit = json!({ "rateLimit": { "rate": "1/h", "key": { "template": "{query.key}" } } });
     let proxy = AuthProxy::start(&[limit]);
     for (query, expected) in [("key=a", 200), ("x=1&k%65y=%61", 429), ("key=b", 200)] {
@@ -148,7 +148,7 @@ fn a_rate_limit_counts_every_spelling_of_a_parameter_together() {
 }
 
 #[test]
-fn each_filter_sees_the_groups_of_its_own_when() {
+fn capture_groups_are_scoped_to_their_filter() {
     let when = |mut filter: Value, expressions: &[&str]| {
         filter["when"] = expressions.iter().map(|it| json!({ "path": { "regex": it } })).collect();
         filter
@@ -172,7 +172,7 @@ fn each_filter_sees_the_groups_of_its_own_when() {
 }
 
 #[test]
-fn a_rate_limit_counts_each_value_of_a_group_by_itself() {
+fn rate_limit_can_be_keyed_by_capture_group() {
     let paths = json!([{ "path": { "regex": "/(?<team>[a-z]+)/.*" } }]);
     let limit = json!({ "rate": "1/h", "key": { "template": "{team}" } });
     for data in [

@@ -54,7 +54,7 @@ fn check(site: &str, cases: &[Case]) -> (TestProxy, Origin) {
 const CURL: &str = "user-agent: curl/8\r\n";
 
 #[test]
-fn a_site_of_nginx() {
+fn translated_nginx_config_routes_correctly() {
     let (proxy, origin) = check(
         "nginx",
         &[
@@ -72,7 +72,7 @@ fn a_site_of_nginx() {
 }
 
 #[test]
-fn a_site_of_caddy() {
+fn translated_caddy_config_routes_correctly() {
     let (proxy, origin) = check(
         "caddy",
         &[
@@ -89,7 +89,7 @@ fn a_site_of_caddy() {
 }
 
 #[test]
-fn a_site_of_haproxy() {
+fn translated_haproxy_config_routes_correctly() {
     check(
         "haproxy",
         &[
@@ -109,7 +109,7 @@ fn a_site_of_haproxy() {
 }
 
 #[test]
-fn a_site_of_traefik() {
+fn translated_traefik_config_routes_correctly() {
     let inside = "x-forwarded-for: 192.168.0.7\r\n";
     let (proxy, origin) = check(
         "traefik",
@@ -128,7 +128,7 @@ fn a_site_of_traefik() {
 }
 
 #[test]
-fn a_site_of_kubernetes() {
+fn translated_kubernetes_ingress_routes_correctly() {
     let preflight =
         "origin: https://frontend.example.com\r\naccess-control-request-method: PUT\r\n";
     let (proxy, origin) = check(
@@ -153,7 +153,7 @@ fn a_site_of_kubernetes() {
 }
 
 #[test]
-fn a_site_of_envoy() {
+fn translated_envoy_config_routes_correctly() {
     let (proxy, origin) = check(
         "envoy",
         &[

@@ -59,7 +59,7 @@ impl Logged {
 }
 
 #[test]
-fn a_line_tells_the_rule_its_version_the_target_and_the_time() {
+fn access_log_records_rule_target_and_timing() {
     let origin = Origin::start(ok);
     let logged = Logged::start(forward(&[origin.address]));
     let request = "GET /a/b?secret=1 HTTP/1.1\r\nhost: shop.example\r\nx-request-id: id-7\r\n\
@@ -88,7 +88,7 @@ fn a_line_tells_the_rule_its_version_the_target_and_the_time() {
 }
 
 #[test]
-fn user_names_and_passwords_of_urls_are_not_logged() {
+fn access_log_omits_credentials_in_urls() {
     let origin = Origin::start(ok);
     let logged = Logged::start(forward(&[origin.address]));
     let long = format!("secret{}", "x".repeat(2_000));
@@ -108,7 +108,7 @@ fn user_names_and_passwords_of_urls_are_not_logged() {
 }
 
 #[test]
-fn retries_failures_and_what_no_rule_takes_are_told_apart() {
+fn access_log_distinguishes_failed_unmatched_and_local_responses() {
     let nobody = closed_port();
     let mut rule = forward(&[nobody]);
     rule.balance = Balance::RoundRobin;
@@ -134,7 +134,7 @@ fn retries_failures_and_what_no_rule_takes_are_told_apart() {
 }
 
 #[test]
-fn a_client_that_goes_away_leaves_a_line() {
+fn client_disconnect_is_logged() {
     let origin = Origin::start(silent);
     let logged = Logged::start(forward(&[origin.address]));
     let mut client = logged.proxy.client();
@@ -148,7 +148,7 @@ fn a_client_that_goes_away_leaves_a_line() {
 }
 
 #[test]
-fn a_request_that_cannot_be_read_leaves_a_line() {
+fn malformed_request_is_logged() {
     let origin = Origin::start(ok);
     let logged = Logged::start(forward(&[origin.address]));
     let endless = "a".repeat(70 << 10);
@@ -170,7 +170,7 @@ fn a_request_that_cannot_be_read_leaves_a_line() {
 }
 
 #[test]
-fn an_answer_with_a_blank_before_the_value_of_a_trailer_is_complete() {
+fn trailer_with_leading_space_does_not_fail_response() {
     async fn blank(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         body.send_data(Bytes::from_static(b"all of it"), false).unwrap();
@@ -189,7 +189,7 @@ fn an_answer_with_a_blank_before_the_value_of_a_trailer_is_complete() {
 }
 
 #[test]
-fn an_answer_whose_head_is_malformed_is_its_streams_own() {
+fn malformed_http2_response_fails_only_its_stream() {
     async fn blank(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let response = Response::builder().header("te", "trailers").body(()).unwrap();
         let _ = respond.send_response(response, true);
@@ -207,7 +207,7 @@ fn an_answer_whose_head_is_malformed_is_its_streams_own() {
 }
 
 #[test]
-fn an_answer_that_breaks_off_is_not_complete() {
+fn truncated_response_is_logged_as_incomplete() {
     fn half(_: &str, stream: &mut std::net::TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nha");
         false
@@ -224,7 +224,7 @@ fn an_answer_that_breaks_off_is_not_complete() {
 }
 
 #[test]
-fn what_a_drain_cuts_off_is_said_before_the_drain_is_over() {
+fn aborted_request_is_logged_before_drain_finishes() {
     let origin = Origin::start(silent);
     let logged = Logged::start(forward(&[origin.address]));
     let mut client = logged.proxy.client();
@@ -238,7 +238,7 @@ fn what_a_drain_cuts_off_is_said_before_the_drain_is_over() {
 }
 
 #[test]
-fn a_line_has_the_cause_of_an_error_and_the_trace_of_the_client() {
+fn access_log_records_error_cause_and_trace_id() {
     let trace = "0af7651916cd43dd8448eb211c80319c";
     let logged = Logged::start(forward(&[closed_port()]));
     let header = format!("traceparent: 00-{trace}-b7ad6b7169203331-01");
@@ -249,7 +249,7 @@ fn a_line_has_the_cause_of_an_error_and_the_trace_of_the_client() {
 }
 
 #[test]
-fn a_call_has_the_grpc_status_of_its_target_or_of_this_node() {
+fn access_log_records_grpc_status() {
     async fn data_loss(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         let trailers = [(HeaderName::from_static("grpc-status"), HeaderValue::from(15))];

@@ -13,7 +13,7 @@ use crate::tests::test_proxy::{
 };
 
 #[test]
-fn a_client_that_goes_away_counts_as_aborted_and_leaves_nothing_behind() {
+fn client_disconnect_is_counted_as_aborted() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -30,7 +30,7 @@ fn a_client_that_goes_away_counts_as_aborted_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_request_is_in_flight_until_its_last_byte() {
+fn request_stays_in_flight_while_body_streams() {
     fn half(_: &str, stream: &mut std::net::TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nha");
         read_until(stream, "\r\n\r\n");
@@ -48,7 +48,7 @@ fn a_request_is_in_flight_until_its_last_byte() {
 }
 
 #[test]
-fn without_a_connection_another_target_is_asked_if_the_rule_says_so() {
+fn connect_failure_is_retried_elsewhere_if_configured() {
     let nobody = closed_port();
     let origin = Origin::start(ok);
     let mut rule = forward(&[nobody, origin.address]);
@@ -67,7 +67,7 @@ fn without_a_connection_another_target_is_asked_if_the_rule_says_so() {
 }
 
 #[test]
-fn with_every_target_away_the_answer_comes_at_once_and_says_so() {
+fn request_fails_fast_when_no_target_is_available() {
     let nobody = closed_port();
     let proxy = TestProxy::start(forward(&[nobody]));
     let begun = std::time::Instant::now();
@@ -86,7 +86,7 @@ fn with_every_target_away_the_answer_comes_at_once_and_says_so() {
 }
 
 #[test]
-fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
+fn invalid_rule_update_keeps_previous_version() {
     let origin = Origin::start(ok);
     let mut proxy = TestProxy::start(forward(&[origin.address]));
     let mut bad = forward(&["127.0.0.1:1".parse().unwrap()]);
@@ -100,7 +100,7 @@ fn a_rule_that_cannot_be_compiled_leaves_its_last_version_and_no_trace() {
 }
 
 #[test]
-fn what_is_known_of_a_target_outlives_its_rule_and_goes_with_the_last_one() {
+fn target_stats_are_kept_while_rule_references_target() {
     let origin = Origin::start(ok);
     let mut proxy = TestProxy::start(forward(&[origin.address]));
     assert_eq!(status(&proxy.get()), 200);
@@ -121,7 +121,7 @@ fn what_is_known_of_a_target_outlives_its_rule_and_goes_with_the_last_one() {
 }
 
 #[test]
-fn what_peers_find_typical_is_the_mean_over_a_rules_targets_whoever_else_names_them() {
+fn imported_latencies_are_averaged_per_rule() {
     let at = |port: u16| std::net::SocketAddr::from(([127, 0, 0, 1], port));
     let mut proxy = TestProxy::start(forward(&[at(1), at(2)]));
     let mut other = forward(&[at(2), at(3)]);

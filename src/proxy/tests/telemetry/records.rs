@@ -73,7 +73,7 @@ fn request(host: &str) -> String {
 }
 
 #[test]
-fn responses_over_http1_leave_one_record() {
+fn each_http1_request_is_recorded_once() {
     let origin = Origin::start(ok);
     let proxy = proxy(&origin);
     for (host, status, attempts, outcome, sent) in [
@@ -101,7 +101,7 @@ fn responses_over_http1_leave_one_record() {
 }
 
 #[test]
-fn a_client_that_leaves_leaves_one_record() {
+fn cancelled_request_is_recorded_once() {
     let (never, endless) = (Origin::start(silent), Origin::start(vast));
     for (origin, read, status) in [(&never, "", 0), (&endless, "xxx", 200)] {
         let proxy = proxy(origin);
@@ -116,7 +116,7 @@ fn a_client_that_leaves_leaves_one_record() {
 }
 
 #[test]
-fn a_target_that_breaks_off_leaves_one_record() {
+fn truncated_response_is_recorded_once() {
     fn half(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nha");
         false
@@ -128,7 +128,7 @@ fn a_target_that_breaks_off_leaves_one_record() {
 }
 
 #[test]
-fn a_tunnel_leaves_one_record_with_its_bytes() {
+fn tunnel_is_recorded_once_with_byte_counts() {
     let origin = Origin::start(shouting);
     let proxy = proxy(&origin);
     let mut client = proxy.client();
@@ -141,7 +141,7 @@ fn a_tunnel_leaves_one_record_with_its_bytes() {
 }
 
 #[test]
-fn a_shutdown_leaves_one_record() {
+fn request_cancelled_by_shutdown_is_recorded_once() {
     let origin = Origin::start(silent);
     let proxy = proxy(&origin);
     let mut client = proxy.client();
@@ -155,7 +155,7 @@ fn a_shutdown_leaves_one_record() {
 }
 
 #[test]
-fn streams_of_http2_leave_one_record_each() {
+fn each_http2_stream_is_recorded_once() {
     let (origin, never) = (Origin::start(ok), Origin::start(silent));
     let mut proxy = proxy(&origin);
     let hosts = vec![HostPattern::Exact("never".to_string())];
@@ -187,7 +187,7 @@ fn streams_of_http2_leave_one_record_each() {
 }
 
 #[test]
-fn a_tunnel_over_a_stream_leaves_one_record() {
+fn http2_tunnel_is_recorded_once() {
     let origin = Origin::start(echoing);
     let proxy = proxy(&origin);
     run(async {

@@ -35,7 +35,7 @@ fn refusals(proxy: &TestProxy) -> Vec<String> {
 }
 
 #[test]
-fn the_level_whose_filter_refuses_is_named() {
+fn refusal_is_attributed_to_rule_or_site() {
     let mut auth = AuthProxy::start(&[deny("/own"), basic_auth(json!({}))]);
     let limit = json!({ "rateLimit": { "rate": "4/day" } });
     auth.set_site(&[deny("/site"), forward_auth(json!({})), limit]);
@@ -56,7 +56,7 @@ fn the_level_whose_filter_refuses_is_named() {
 }
 
 #[test]
-fn an_auth_service_asks_for_a_sign_in_or_refuses_credentials_and_a_missing_one_refuses_nothing() {
+fn forward_auth_refusals_are_counted_by_cause() {
     let mut auth = AuthProxy::start(&[]);
     auth.set_site(&[forward_auth(json!({}))]);
     assert_eq!(auth.status("GET /", ""), 401);
@@ -69,7 +69,7 @@ fn an_auth_service_asks_for_a_sign_in_or_refuses_credentials_and_a_missing_one_r
 }
 
 #[test]
-fn rules_that_share_their_filters_are_told_apart() {
+fn rules_with_identical_filters_count_refusals_separately() {
     let for_host = |host: &str| {
         rule(&json!({ "match": { "hosts": [host] }, "respond": {}, "filters": [deny("/")] }))
     };
@@ -80,7 +80,7 @@ fn rules_that_share_their_filters_are_told_apart() {
 }
 
 #[test]
-fn a_request_without_a_rule_names_the_rule_that_matched_it_before() {
+fn unmatched_request_is_attributed_to_previously_matching_rule() {
     let matching = |host: &str| {
         let conditions = json!({ "hosts": [host], "any": [{ "path": { "prefix": "/api" } }] });
         rule(&json!({ "match": conditions, "respond": {} }))
@@ -103,7 +103,7 @@ fn a_request_without_a_rule_names_the_rule_that_matched_it_before() {
 }
 
 #[test]
-fn a_site_counts_the_requests_that_it_applies_to() {
+fn site_stats_include_only_matching_requests() {
     let targets = json!([{ "url": format!("http://{}", closed_port()) }]);
     let mut proxy = TestProxy::start(rule(&json!({ "targets": targets })));
     let limits = json!({ "maxRequestBody": "1KiB" });
@@ -124,7 +124,7 @@ fn a_site_counts_the_requests_that_it_applies_to() {
 }
 
 #[test]
-fn the_access_log_names_the_site_and_the_filter() {
+fn access_log_records_refusing_site_and_filter() {
     let mut logged = Logged::start(rule(&json!({ "respond": { "status": 403 } })));
     let site = json!({ "site": {}, "filters": [deny("/x")] });
     assert!(logged.proxy.put("office", rule(&site)).is_empty());

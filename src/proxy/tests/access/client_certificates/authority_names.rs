@@ -10,9 +10,9 @@ use super::*;
 
 /// A client without a certificate, which keeps the names of the last request for one.
 #[derive(Debug, Default)]
-struct Visitor(Mutex<Option<Vec<Vec<u8>>>>);
+struct RecordingResolver(Mutex<Option<Vec<Vec<u8>>>>);
 
-impl ResolvesClientCert for Visitor {
+impl ResolvesClientCert for RecordingResolver {
     fn resolve(&self, names: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         *self.0.lock().unwrap() = Some(names.iter().map(|name| name.to_vec()).collect());
         None
@@ -30,44 +30,47 @@ fn trusting(host: &str, ca: &str) -> Rule {
 }
 
 #[test]
-fn a_handshake_names_the_current_authorities_of_its_host_or_none_if_they_are_too_many() {
+fn handshake_advertises_host_cas_up_to_size_limit() {
     let [a, b] = ["a", "b"].map(authority);
     let name = |ca: &Authority| X509::parse(ca.der()).unwrap().authority_name().to_vec();
     for version in rustls::ALL_VERSIONS {
-        let mut shop = Shop::requiring(&json!({ "ca": a.pem() }));
-        let visitor = Arc::new(Visitor::default());
-        let mut client = shop.wardrobe.client_of(&[version]);
-        client.client_auth_cert_resolver = visitor.clone();
+        let mut mtls = MtlsProxy::requiring(&json!({ "ca": a.pem() }));
+        let resolver = Arc::new(RecordingResolver::default());
+        let mut client = mtls.wardrobe.client_of(&[version]);
+        client.client_auth_cert_resolver = resolver.clone();
         let client = Arc::new(client);
-        let mut names_beside = |host: &str, ca: &str| {
-            shop.proxy.put("other", trusting(host, ca));
-            assert_eq!(status_of(&mut shop.connect(&client, API), API, "/"), 403);
-            visitor.0.lock().unwrap().take()
+        let mut advertised_after_adding = |host: &str, ca: &str| {
+            mtls.proxy.put("other", trusting(host, ca));
+            assert_eq!(status_of(&mut mtls.connect(&client, API), API, "/"), 403);
+            resolver.0.lock().unwrap().take()
         };
-        assert_eq!(names_beside(WWW, &b.pem()), Some(vec![name(&a)]));
-        assert_eq!(names_beside(API, &a.pem()), None, "with the same names, it resumes");
+        assert_eq!(advertised_after_adding(WWW, &b.pem()), Some(vec![name(&a)]));
+        assert_eq!(advertised_after_adding(API, &a.pem()), None, "with the same names, it resumes");
         let listed = pem(&issue(&b, |_| ()).0[0]);
-        assert_eq!(names_beside("*.shop.example", &listed), Some(vec![name(&a), name(&b)]));
+        assert_eq!(
+            advertised_after_adding("*.shop.example", &listed),
+            Some(vec![name(&a), name(&b)])
+        );
         for (length, count) in [(15_000, 2), (16_000, 0)] {
             let long = authority_params(&"c".repeat(length));
             let long = long
                 .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &b)
                 .unwrap();
-            assert_eq!(names_beside(API, &long.pem()).unwrap().len(), count);
+            assert_eq!(advertised_after_adding(API, &long.pem()).unwrap().len(), count);
         }
-        assert_eq!(names_beside(WWW, &b.pem()), Some(vec![name(&a)]));
+        assert_eq!(advertised_after_adding(WWW, &b.pem()), Some(vec![name(&a)]));
     }
 }
 
 #[test]
-fn a_client_that_has_chosen_for_the_authorities_of_another_host_is_told_to_reconnect() {
+fn certificate_chosen_for_another_host_gets_421() {
     let [a, b] = ["a", "b"].map(authority);
-    let mut shop = Shop::requiring(&json!({ "ca": a.pem() }));
+    let mut mtls = MtlsProxy::requiring(&json!({ "ca": a.pem() }));
     for (of_other_host, issuer, expected) in
         [(&b, None, 421), (&b, Some(&b), 421), (&b, Some(&a), 200), (&a, Some(&b), 403)]
     {
-        shop.proxy.put("other", trusting(WWW, &of_other_host.pem()));
-        let client = shop.client(issuer.map(|ca| issue(ca, |_| ())).as_ref());
-        assert_eq!(status_of(&mut shop.connect(&client, WWW), API, "/"), expected);
+        mtls.proxy.put("other", trusting(WWW, &of_other_host.pem()));
+        let client = mtls.client(issuer.map(|ca| issue(ca, |_| ())).as_ref());
+        assert_eq!(status_of(&mut mtls.connect(&client, WWW), API, "/"), expected);
     }
 }

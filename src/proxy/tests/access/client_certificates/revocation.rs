@@ -18,12 +18,12 @@ fn endless(head: &str, stream: &mut TcpStream) -> bool {
     false
 }
 
-fn numbered(by: &Authority, serial: u64) -> Holder {
+fn numbered(by: &Authority, serial: u64) -> ClientIdentity {
     issue(by, |it| it.serial_number = Some(serial.into()))
 }
 
 #[test]
-fn one_certificate_is_refused_by_its_serial_number_or_its_fingerprint() {
+fn certificate_can_be_revoked_by_serial_or_fingerprint() {
     let company = authority("company");
     let [stolen, kept] = [0x8a01, 0x8a010].map(|serial| numbered(&company, serial));
     let fingerprint = digest(&SHA256, &stolen.0[0]);
@@ -34,19 +34,20 @@ fn one_certificate_is_refused_by_its_serial_number_or_its_fingerprint() {
         ("revokedSerials", "00:8a:01"),
         ("revokedFingerprints", &fingerprint),
     ] {
-        let shop = Shop::requiring(&json!({ "ca": company.pem(), "optional": true, key: [value] }));
-        assert_eq!(shop.outcome(Some(&stolen)), (403, Some(AuthFailure::CertificateRevoked)));
-        assert_eq!(shop.outcome(Some(&kept)), (200, None));
+        let mtls =
+            MtlsProxy::requiring(&json!({ "ca": company.pem(), "optional": true, key: [value] }));
+        assert_eq!(mtls.outcome(Some(&stolen)), (403, Some(AuthFailure::CertificateRevoked)));
+        assert_eq!(mtls.outcome(Some(&kept)), (200, None));
     }
 }
 
 #[test]
-fn only_the_websockets_of_refused_certificates_end() {
+fn revoking_certificate_closes_only_its_websockets() {
     let company = authority("company");
     let filter = |serials: &[&str]| json!({ "clientCertificate": { "ca": company.pem(), "revokedSerials": serials } });
-    let mut shop = Shop::start(&json!([filter(&[])]), Origin::start(endless));
+    let mut mtls = MtlsProxy::start(&json!([filter(&[])]), Origin::start(endless));
     let [mut kept, first, second] = [1, 2, 3].map(|serial| {
-        let mut stream = shop.connect(&shop.client(Some(&numbered(&company, serial))), API);
+        let mut stream = mtls.connect(&mtls.client(Some(&numbered(&company, serial))), API);
         let upgrade = "connection: upgrade\r\nupgrade: websocket";
         write!(stream, "GET / HTTP/1.1\r\nhost: {API}\r\n{upgrade}\r\n\r\n").unwrap();
         assert_eq!(status(&read_until(&mut stream, "\r\n\r\n").unwrap()), 101);
@@ -57,26 +58,26 @@ fn only_the_websockets_of_refused_certificates_end() {
     let closed = json!({ "access": { "deny": [{ "path": { "prefix": "/" } }] } });
     for (serial, mut stolen) in [("2", first), ("3", second)] {
         assert!(answers(&mut stolen));
-        shop.proxy.put("api", site(&json!([filter(&[serial]), closed])));
+        mtls.proxy.put("api", site(&json!([filter(&[serial]), closed])));
         eventually("the WebSocket ends", || !answers(&mut stolen));
         assert!(answers(&mut kept), "other filters do not apply to open tunnels");
     }
-    assert!(shop.proxy.shown().contains("tradewind_terminations_total{reason=\"revoked\"} 2"));
+    assert!(mtls.proxy.shown().contains("tradewind_terminations_total{reason=\"revoked\"} 2"));
 }
 
 #[test]
-fn a_refused_stream_ends_and_the_others_of_its_connection_go_on() {
+fn removing_ca_resets_only_protected_http2_streams() {
     let filters = |ca: &Authority| {
         let when = json!([{ "path": { "prefix": "/orders" } }]);
         json!([{ "clientCertificate": { "ca": ca.pem() }, "when": when }])
     };
     let company = authority("company");
-    let mut shop = Shop::start(&filters(&company), Origin::start(endless));
-    let mut config = (*shop.client(Some(&issue(&company, |_| ())))).clone();
+    let mut mtls = MtlsProxy::start(&filters(&company), Origin::start(endless));
+    let mut config = (*mtls.client(Some(&issue(&company, |_| ())))).clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
     with_runtime(async {
         let socket =
-            tokio::net::TcpStream::connect(shop.proxy.handle.addresses()[0]).await.unwrap();
+            tokio::net::TcpStream::connect(mtls.proxy.handle.addresses()[0]).await.unwrap();
         let stream = TlsConnector::from(Arc::new(config)).connect(API.try_into().unwrap(), socket);
         let (client, connection) = h2::client::handshake(stream.await.unwrap()).await.unwrap();
         tokio::spawn(connection);
@@ -89,7 +90,7 @@ fn a_refused_stream_ends_and_the_others_of_its_connection_go_on() {
         };
         let (mut public, mut upload) = open("/news").await;
         let (protected, _upload) = open("/orders").await;
-        shop.proxy.put("api", site(&filters(&authority("next"))));
+        mtls.proxy.put("api", site(&filters(&authority("next"))));
         assert!(timeout(PATIENCE, http2::whole(protected)).await.unwrap().unwrap_err().is_reset());
         upload.send_data("!".into(), false).unwrap();
         while !timeout(PATIENCE, public.data()).await.unwrap().unwrap().unwrap().contains(&b'!') {}

@@ -6,16 +6,19 @@ use tradewind_platform::tls::der::{BIT_STRING, SEQUENCE, element, fields};
 use super::*;
 
 /// A certificate without the version and the extensions, followed by its issuer.
-fn version1(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder {
-    let Holder(chain, key) = issue(by, change);
+fn version1(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> ClientIdentity {
+    let ClientIdentity(chain, key) = issue(by, change);
     let parts = fields(&chain[0]).unwrap();
     let content = element(SEQUENCE, &fields(parts[0]).unwrap()[1..7]);
     let signature = element(BIT_STRING, &[&[0], &by.key().sign(&content).unwrap()]);
-    Holder(vec![element(SEQUENCE, &[&content, parts[1], &signature]).into(), by.der().clone()], key)
+    ClientIdentity(
+        vec![element(SEQUENCE, &[&content, parts[1], &signature]).into(), by.der().clone()],
+        key,
+    )
 }
 
 #[test]
-fn version_1_passes_the_same_checks_as_version_3() {
+fn x509_v1_certificates_are_validated_like_v3() {
     use AuthFailure::*;
     let company = authority("company");
     let below = |params| {
@@ -34,8 +37,8 @@ fn version_1_passes_the_same_checks_as_version_3() {
     let partner = below(partner);
     let of_partner =
         |name| version1(&partner, |it| it.distinguished_name.push(DnType::CommonName, name));
-    let shop = Shop::requiring(&json!({ "ca": company.pem() }));
-    for (holder, refusal) in [
+    let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
+    for (identity, refusal) in [
         (version1(&company, |_| ()), None),
         (of_partner(NAME), None),
         (of_partner("billing.company.example"), Some(BadCertificate)),
@@ -50,22 +53,22 @@ fn version_1_passes_the_same_checks_as_version_3() {
             Some(CertificateNotYetValid),
         ),
     ] {
-        assert_eq!(shop.outcome(Some(&holder)), (refusal.map_or(200, |_| 403), refusal));
+        assert_eq!(mtls.outcome(Some(&identity)), (refusal.map_or(200, |_| 403), refusal));
     }
 }
 
 #[test]
-fn a_client_issues_no_certificates_even_if_the_rule_lists_its_own() {
+fn client_certificate_cannot_act_as_ca() {
     let company = authority("company");
     for client in [version1(&company, |_| ()), issue(&company, |_| ())] {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let issuer = Issuer::new(authority_params("Billing"), &client.1);
         let forged = CertificateParams::default().signed_by(&key, &issuer).unwrap();
-        let forged = Holder(vec![forged.into(), client.0[0].clone()], key);
+        let forged = ClientIdentity(vec![forged.into(), client.0[0].clone()], key);
         for ca in [company.pem(), pem(&client.0[0])] {
-            let shop = Shop::requiring(&json!({ "ca": ca }));
-            assert_eq!(shop.outcome(Some(&client)).0, 200);
-            assert_eq!(shop.outcome(Some(&forged)).0, 403);
+            let mtls = MtlsProxy::requiring(&json!({ "ca": ca }));
+            assert_eq!(mtls.outcome(Some(&client)).0, 200);
+            assert_eq!(mtls.outcome(Some(&forged)).0, 403);
         }
     }
 }
