@@ -75,14 +75,17 @@ fn embedded_orchestrator_accepts_and_explains_rules() {
     let target = proto::Target { url: "http://127.0.0.1:9".into(), ..Default::default() };
     let body = proto::RuleData { targets: vec![target], ..Default::default() };
     let rule = Some(proto::Rule { id: "shop".into(), data: Some(body) });
+
     runtime.block_on(async {
         let url = format!("http://{}", orchestrator.grpc_addr());
         let mut rules = RuleServiceClient::connect(url).await.unwrap();
         rules.put_rule(proto::PutRuleRequest { rule, ..Default::default() }).await.unwrap();
     });
+
     let get = |path| http(orchestrator.http_addr(), "GET", path, None).unwrap().json();
     assert_eq!(get("/v1/explain?url=http://shop.example/")["rule"], "shop");
     assert_eq!(get("/version")["commit"].as_str(), commit());
+
     let key = orchestrator.public_key();
     runtime.block_on(orchestrator.shutdown());
     assert_eq!(keeping::show_key(data.path()).unwrap(), key);

@@ -15,6 +15,7 @@ fn script_for_first_release_runs_unchanged() {
     command.env("TRADEWIND", binary().get_program()).env("ORCHESTRATOR", fleet.url());
     let output = command.env("NODE", format!("http://{}", fleet.nodes[0].peer)).output().unwrap();
     let found = String::from_utf8(output.stdout).unwrap();
+
     assert_eq!(found.lines().count(), expected.lines().count(), "{found}");
     for (found, expected) in found.lines().zip(expected.lines()) {
         // Name and exit code are the same. There may be more keys than there were.

@@ -64,6 +64,7 @@ fn node_certificate_includes_advertised_address_only_if_verified() {
             [&words[..], &["--peer-listen", &peer, "--peer-advertise", &advertised]].concat();
         Process::start(&words.into_iter().map(str::to_owned).collect::<Vec<_>>())
     };
+
     let node = start("127.0.0.9");
     eventually(DEADLINE, "it follows", || cluster.live("a").then_some(()));
     assert!(verifies(ports[1], "node.tradewind.internal", &ca));

@@ -20,9 +20,11 @@ fn health_endpoints_accept_requests_without_host_header() {
                 assert_eq!(status(port, &format!("{method} {path} HTTP/1.0")), 200, "{path}");
             }
         }
+
         assert_eq!(status(port, "GET /readyz HTTP/1.1"), 400);
         assert_eq!(status(port, "GET /metrics HTTP/1.0"), 400);
     }
+
     let peer = fleet.nodes[0].peer;
     assert_eq!(http(peer, "POST", "/v1/drain", None).unwrap().status, 200);
     eventually(DEADLINE, "it is not ready", || {

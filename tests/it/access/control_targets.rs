@@ -23,6 +23,7 @@ fn node_never_proxies_to_orchestrator_port() {
             }
         }
     });
+
     let rules = format!(
         "id: named\ndata: {{ targets: [{{ url: \"http://localhost:{port}\" }}] }}\n---\n\
          id: literal\ndata: {{ match: {{ any: [{{ path: {{ prefix: /literal }} }}] }}, \
@@ -35,12 +36,15 @@ fn node_never_proxies_to_orchestrator_port() {
     let url = format!("http://127.0.0.1:{port}");
     let node =
         RulesNode::start("edge", &rules, &["--traffic-threads", "1", "--orchestrator", &url]);
+
     let answer = eventually(DEADLINE, "the node answers", || http(node.traffic, "GET", "/", None));
     assert!([502, 503].contains(&answer.status), "{answer:?}");
+
     let status = http(node.peer, "GET", "/v1/status", None).unwrap().json();
     let rejected = status["rejected"].to_string();
     assert!(rejected.contains("a control port of this fleet"), "{status}");
     assert!(!rejected.contains("pool"), "{status}");
+
     let answer = http(node.traffic, "GET", "/pooled", None).unwrap();
     assert!([502, 503].contains(&answer.status), "{answer:?}");
     assert_eq!(proxied.load(SeqCst), 0);

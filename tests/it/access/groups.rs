@@ -116,12 +116,15 @@ fn check_fails_when_group_loses_all_nodes() {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let node = start(&cluster, "a", &token);
+
     node.process.signal("STOP");
     check_says(&cluster, 3, "tradewind forget --group edge");
+
     eventually(TIMEOUT, "its stream is ended", || (!cluster.live(&node.name)).then_some(()));
     cluster.stop_orchestrator();
     cluster.start_orchestrator();
     check_says(&cluster, 3, "group edge has lost all its nodes");
+
     assert!(!cluster.run(&["forget", "--group", "other"]).status.success());
     cluster.ok(&["forget", "--group", "edge"]);
     assert_eq!(check(&cluster).0, Some(0));
@@ -188,6 +191,7 @@ fn revoking_unknown_group_requires_force() {
     let _node = start(&cluster, "a", &group_token(&cluster, &[]));
     let unused = cluster.ok(&["join-token", "--group", "spare"]);
     let revision = status(&cluster)["revision"].clone();
+
     let refused = cluster.run(&["revoke", "--group", "spare"]);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{said}");
@@ -216,12 +220,15 @@ fn revoked_group_nodes_are_dropped_by_neighbours() {
     let cluster = Cluster::start();
     let revoked = start(&cluster, "a", &group_token(&cluster, &[]));
     let other = start(&cluster, "b", &cluster.ok(&["join-token", "--id", "fra1"]));
+
     let is_neighbour =
         || call(&cluster, other.peer, "GET", "/v1/neighbours", None).body.contains(&revoked.name);
     eventually(TIMEOUT, "they are neighbours", || is_neighbour().then_some(()));
+
     cluster.ok(&["revoke", "--group", "edge"]);
     eventually(TIMEOUT, "it is cut off", || (!cluster.live(&revoked.name)).then_some(()));
     cluster.ok(&["apply", "-f", &cluster.file("a.json", &rule("a")), "--wait"]);
+
     eventually(TIMEOUT, "it is dropped", || (!is_neighbour()).then_some(()));
     let status = |node: &Member| http(node.traffic, "GET", "/a", None).unwrap().status;
     assert_eq!((status(&other), status(&revoked)), (200, 404));
@@ -232,7 +239,9 @@ fn apply_does_not_wait_for_unresponsive_group_node() {
     let cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
     let [_stays, silent] = ["a", "b"].map(|directory| start(&cluster, directory, &token));
+
     silent.process.signal("STOP");
+
     let applied = cluster.ok(&["apply", "-f", &cluster.file("a.json", &rule("a")), "--wait"]);
     assert!(applied.contains("1/1") && !applied.contains(&silent.name), "{applied}");
     check_says(&cluster, 0, &format!("group edge has lost {}", silent.name));
@@ -245,12 +254,15 @@ fn rollout_continues_when_canary_node_shuts_down() {
     let token = group_token(&cluster, &[]);
     let mut nodes = Vec::from(["a", "b"].map(|directory| start(&cluster, directory, &token)));
     cluster.ok(&["apply", "-f", &cluster.file("a.json", &rule("a")), "--wait"]);
+
     let changed = cluster.file("b.json", &rule("a").replace("\"body\":\"a\"", "\"body\":\"new\""));
     cluster.ok(&["apply", "-f", &changed, "--rollout"]);
+
     let has_new =
         |node: &Member| http(node.traffic, "GET", "/a", None).is_some_and(|it| it.body == "new");
     let in_stage = |nodes: &[Member]| nodes.iter().position(has_new);
     let first = eventually(TIMEOUT, "the first stage begins", || in_stage(&nodes));
+
     assert_eq!(nodes.remove(first).process.terminate(), Some(0));
     assert_eq!(in_stage(&nodes), None, "the stage had one node");
     eventually(TIMEOUT, "the other node takes its place", || in_stage(&nodes));
@@ -279,9 +291,11 @@ fn suggested_command_drains_already_revoked_group() {
     let running = start(&cluster, "running", &group_token(&cluster, &[]));
     let readiness = || http(running.peer, "GET", "/readyz", None).unwrap().status;
     eventually(TIMEOUT, "it is ready", || (readiness() == 200).then_some(()));
+
     let mut command = vec!["revoke", "--group", "edge"];
     let output = cluster.ok(&command);
     eventually(TIMEOUT, "it is forgotten", || known(&cluster).is_empty().then_some(()));
+
     let (_, advice) = output.split_once("repeat this with ").unwrap();
     command.extend(advice.split([' ', ',']).take_while(|word| word.starts_with("--")));
     assert!(cluster.ok(&command).contains("are drained when"));

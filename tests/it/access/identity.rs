@@ -265,12 +265,14 @@ fn history_records_author_of_write_during_outage() {
     let anna = cluster.ok(&["token", "anna", "--role", "writer"]);
     let anna = format!("Bearer {anna}");
     let headers = [("authorization", &*anna), ("content-type", "application/json")];
+
     cluster.orchestrator = None;
     eventually(wait, "a write without an orchestrator", || {
         let rule = respond_rule("shop");
         let answer = http_with(at, "POST", "/v1/configuration/shop", &headers, Some(&rule))?;
         (answer.status == 200).then_some(())
     });
+
     cluster.start_orchestrator();
     let history = eventually(wait, "the orchestrator has it", || {
         let history = cluster.run(&["rule", "history", "shop"]);
@@ -353,6 +355,7 @@ fn dashboard_hides_actions_that_role_cannot_perform() {
         let from = page.body.find("<main id=\"content\"").expect("the page");
         page.body[from..].split_once('>').unwrap().0.to_owned()
     };
+
     let reader = offered(&["token", "bob"]);
     assert!(!reader.contains("data-"), "{reader}");
     let writer = ["token", "anna", "--role", "writer", "--prefix", "shop-", "--prefix", "blog"];
@@ -369,6 +372,7 @@ fn prometheus_scrapes_tls_fleet_with_documented_config() {
         crate::harness::skip_without("Prometheus", "prometheus");
         return;
     }
+
     let cluster = Cluster::start();
     let joining = cluster.ok(&["join-token", "--id", "fra1"]);
     let _fra1 = cluster.node("fra1", &joining);
@@ -376,6 +380,7 @@ fn prometheus_scrapes_tls_fleet_with_documented_config() {
     let token = token.to_str().unwrap();
     let made = ["token", "prometheus", "--role", "reader", "--valid", "365d", "--out", token];
     cluster.ok(&made);
+
     let documented = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/observability");
     let alerts = documented.join("alerts.yml");
     let text = std::fs::read_to_string(documented.join("prometheus-certificates.yml")).unwrap();
@@ -393,12 +398,14 @@ fn prometheus_scrapes_tls_fleet_with_documented_config() {
         config = config.replace(example, here);
     }
     let config = cluster.file("prometheus.yml", &config);
+
     let at = free_ports(1)[0];
     let mut command = std::process::Command::new("prometheus");
     command.arg("--config.file").arg(config).arg("--web.listen-address").arg(at.to_string());
     command.arg("--storage.tsdb.path").arg(cluster.home.path().join("series"));
     command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
     let _prometheus = Running(command.spawn().unwrap());
+
     eventually(Duration::from_secs(40), "the node and the orchestrator are read", || {
         let up = http(at, "GET", "/api/v1/query?query=sum(up)", None)?;
         let up = Some(up).filter(|answer| answer.status == 200)?.json();

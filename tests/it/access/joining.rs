@@ -113,6 +113,7 @@ fn node_notifies_systemd_while_waiting_for_orchestrator() {
         let length = manager.recv(&mut bytes).expect("systemd is notified");
         String::from_utf8_lossy(&bytes[..length]).into_owned()
     };
+
     let mut node = Node::new(&cluster, "fra1", &token, &[]);
     node.restart();
     node.is_unready("Connection refused");
@@ -140,17 +141,20 @@ fn join_fails_over_when_orchestrator_is_unresponsive() {
     cluster.stop_orchestrator();
     // The kernel accepts its connections, and nobody answers.
     let frozen = TcpListener::bind(cluster.grpc).unwrap();
+
     let [grpc, web] = [(); 2].map(|()| free_ports(1)[0].to_string());
     let data = cluster.home.path().join("orchestrator").display().to_string();
     let ports = ["--advertise", &grpc, "--grpc-listen", &grpc, "--http-listen", &web];
     let arguments = [&["orchestrator", "--data", &data], &ports[..]].concat();
     let _other = Process::start(&arguments.into_iter().map(str::to_owned).collect::<Vec<_>>());
+
     for (directory, token) in ["named", "of-group"].into_iter().zip(&tokens) {
         let url = format!("http://{grpc}");
         let node = Node::start(&cluster, directory, token, &["--orchestrator", &url]);
         node.member();
         assert_eq!(node.status().unwrap()["orchestrator"], url);
     }
+
     frozen.set_nonblocking(true).unwrap();
     assert!(frozen.accept().is_ok(), "the frozen one was tried, too");
 }

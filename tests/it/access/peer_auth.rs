@@ -74,6 +74,7 @@ fn peer_requests_are_signed_without_revealing_token() {
     let seed = listener.local_addr().unwrap();
     let heads = record(listener);
     let _node = Node::start(directory.path(), ("n1", "compatible"), seed, free_ports(1)[0]);
+
     eventually(DEADLINE, "the seed receives a signature", || {
         let heads = heads.lock().unwrap();
         heads.iter().any(|head| head.contains("signature: peer=:")).then_some(())
@@ -90,6 +91,7 @@ fn nodes_with_shared_token_exchange_rules() {
         Node::start(directory.path(), ("n1", "signed"), ports[1], ports[0]),
         Node::start(directory.path(), ("n2", "compatible"), ports[0], ports[1]),
     ];
+
     let bearer = format!("Bearer {TOKEN}");
     let headers = [("authorization", bearer.as_str())];
     let path = "/v1/configuration/by-hand";
@@ -101,13 +103,16 @@ fn nodes_with_shared_token_exchange_rules() {
     eventually(DEADLINE, "the other one has it", || {
         http_with(nodes[1].peer, "GET", path, &headers, None).filter(|answer| answer.status == 200)
     });
+
     let post = |to: usize| {
         let from = nodes[1 - to].peer;
         let digest = format!("{{\"from\": \"http://{from}\", \"versions\": {{}}}}");
         let path = "/v1/configuration-update";
         http_with(nodes[to].peer, "POST", path, &headers, Some(&digest)).unwrap().status
     };
-    assert_eq!([post(0), post(1)], [401, 200], "a digest with the token itself");
+    assert_eq!(post(0), 401, "signed mode rejects a digest with a bearer token");
+    assert_eq!(post(1), 200, "compatible mode accepts it");
+
     let refused = http_with(nodes[1].peer, "GET", path, &[], None).unwrap();
     assert_eq!(refused.status, 401);
     assert!(refused.head.contains("accept-signature: peer=("), "{}", refused.head);

@@ -57,8 +57,10 @@ fn removing_access_control_warns_even_without_orchestrator() {
         String::from_utf8(output.stderr).unwrap()
     };
     let removed = "warning: office: this change removes access control from requests of every host";
+
     assert!(!warnings(&["apply", "-f", &file]).contains("warning: office"));
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));
+
     fleet.orchestrator.take().unwrap().kill();
     assert!(warnings(&["apply", "-f", &file]).contains("no orchestrator has checked"));
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));

@@ -77,6 +77,7 @@ fn node_survives_malicious_peer_digests() {
         let path = "/v1/configuration-update";
         http(node.peer, "POST", path, Some(body)).map_or(0, |answer| answer.status)
     };
+
     let deep = format!("{}{}", "[".repeat(50_000), "]".repeat(50_000));
     let large = format!(
         "{{\"from\": \"{from}\", \"versions\": {{}}, \"x\": \"{}\"}}",
@@ -93,6 +94,7 @@ fn node_survives_malicious_peer_digests() {
         "{\"from\": \"http://name.example:7500\", \"versions\": {}}".to_string(),
         large,
     ];
+
     for body in &hostile {
         let status = post(body);
         assert!(
@@ -101,12 +103,15 @@ fn node_survives_malicious_peer_digests() {
             &body[..60.min(body.len())]
         );
     }
+
     let declared = [("content-length", "2000000"), ("content-type", "application/json")];
     let large = http_with(node.peer, "POST", "/v1/configuration-update", &declared, None).unwrap();
     assert_eq!((large.status, large.json()["code"].as_str()), (413, Some("too_large")));
-    // A well-formed lie is answered, and believed in nothing: no signature, no rule.
+
+    // A well-formed but false digest gets a response, and changes no rule because it is unsigned.
     let lie = format!("{{\"from\": \"{from}\", \"versions\": {{\"demo\": 900, \"new\": 3}}}}");
     assert_eq!(post(&lie), 200);
+
     let status = node.status().unwrap();
     assert_eq!(status["known"], status["active"]);
     let held = http(node.peer, "GET", "/v1/configuration", None).unwrap().json();
@@ -127,6 +132,7 @@ fn oversized_digest_is_rejected_with_bounded_memory() {
     let digest = |versions: &str| {
         format!("{{\"from\":\"http://127.0.0.1:65001\",\"versions\":{{{versions}}}}}")
     };
+
     let expectations = [
         (digest(&ids(1_000_000)), 413, "too_large"),
         (digest(&ids(50_000)), 400, "bad_digest"),
@@ -134,6 +140,7 @@ fn oversized_digest_is_rejected_with_bounded_memory() {
         (digest("\"a\":0"), 400, "bad_digest"),
         (digest("\"a\":1,\"\\ud800\":1"), 400, "bad_digest"),
     ];
+
     let before = node.process.as_ref().unwrap().resident_kib();
     let post_all = |may_time_out: bool| {
         for (body, status, code) in &expectations {
@@ -145,6 +152,7 @@ fn oversized_digest_is_rejected_with_bounded_memory() {
             assert!(answer.head.contains("application/problem+json"));
         }
     };
+
     post_all(false);
     // Digests wait for each other, and on a slow machine some of them reach the node's deadline.
     std::thread::scope(|scope| {
@@ -152,8 +160,10 @@ fn oversized_digest_is_rejected_with_bounded_memory() {
             scope.spawn(|| post_all(true));
         }
     });
+
     let grown = node.process.as_ref().unwrap().resident_kib().saturating_sub(before);
     assert!(grown < 100 << 10, "{grown} KiB more");
+
     let zipped = [("content-type", "application/json"), ("content-encoding", "gzip")];
     let answer = http_with(node.peer, "POST", path, &zipped, Some("{}")).unwrap();
     assert_eq!((answer.status, answer.json()["code"].as_str()), (415, Some("encoded")));
@@ -176,9 +186,11 @@ fn stalled_request_bodies_time_out_without_blocking_others() {
             stream
         })
         .collect();
+
     let lie = r#"{"from": "http://127.0.0.1:65001", "versions": {}}"#;
     let answer = http(node.peer, "POST", "/v1/configuration-update", Some(lie)).unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
+
     for mut stream in slow {
         let mut answer = [0; 12];
         stream.read_exact(&mut answer).unwrap();
@@ -199,6 +211,7 @@ fn slow_rule_parsing_does_not_block_health_checks() {
         )
     };
     let rules = format!("{{{}}}", (0..40).map(rule).collect::<Vec<_>>().join(","));
+
     std::thread::scope(|scope| {
         let path = "/v1/configuration?dry_run=true";
         let reading = scope.spawn(|| http(node.peer, "POST", path, Some(&rules)));
@@ -222,6 +235,7 @@ fn concurrent_config_reads_use_few_threads() {
     let node = RulesNode::serving("asked", &rules, DEADLINE);
     let threads = || std::fs::read_dir(format!("/proc/{}/task", node.id())).unwrap().count();
     let before = threads();
+
     std::thread::scope(|scope| {
         for _ in 0..64 {
             scope.spawn(|| {
@@ -230,7 +244,8 @@ fn concurrent_config_reads_use_few_threads() {
             });
         }
     });
-    // Those that are not needed any more stay for some seconds.
+
+    // Idle threads stay alive for a few seconds.
     let more = threads() - before;
     assert!(more < 10, "{more} threads more: each takes its share of the processors from traffic");
 }
@@ -243,6 +258,7 @@ fn cli_reports_errors_with_documented_exit_codes() {
         "id: Bad_Id-\ndata:\n  targets: [{ url: ftp://x, wieght: 2 }]\n\
          \x20 balance: { policy: fast }\n---\nid: two\ndata: { targets: [] }\n",
     );
+
     for command in ["validate", "apply"] {
         let arguments: Vec<&str> =
             if command == "apply" { vec!["apply", "-f", &bad] } else { vec!["validate", &bad] };
@@ -253,14 +269,17 @@ fn cli_reports_errors_with_documented_exit_codes() {
             assert!(said.contains(part), "{part} is not named in:\n{said}");
         }
     }
+
     assert_eq!(run(&["apply"]).status.code(), Some(2));
     let nobody = run(&["status", "--orchestrator", "http://127.0.0.1:1"]);
     assert_eq!(nobody.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&nobody.stderr).contains("next:"));
+
     let same = fleet.rules_file("same.yaml", &fleet.demo_rule());
     assert_eq!(run(&["diff", "-f", &same, "--orchestrator", &fleet.url()]).status.code(), Some(0));
     let other = fleet.rules_file("other.yaml", "id: demo\ndata: { respond: { status: 204 } }\n");
     assert_eq!(run(&["diff", "-f", &other, "--orchestrator", &fleet.url()]).status.code(), Some(3));
+
     let stale = run(&["apply", "-f", &other, "--if-version", "7", "--orchestrator", &fleet.url()]);
     assert_eq!(stale.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&stale.stderr).contains("current version is v1"));
@@ -343,16 +362,20 @@ fn rejected_overlay_keeps_previous_rule_active() {
             (listed == count && status["rules"]["rejected"] == count).then_some(())
         });
     };
+
     let refused = set("POST", Some(r#"{"data": {"targets": [{"url": "http://127.0.0.1:9000"}]}}"#));
     assert_eq!(refused["state"], "rejected", "{refused}");
     assert!(refused["why"].as_str().unwrap().contains("127.0.0.1:9000"), "{refused}");
     rejected(1);
     assert!(says("first").is_some(), "the last good version stays");
+
     assert_eq!(set("DELETE", None)["state"], "ended");
     rejected(0);
+
     let elsewhere = r#"{"data": {"nodes": {"regions": ["x"]}, "respond": {"body": "x"}}}"#;
     let elsewhere = set("POST", Some(elsewhere));
     assert_eq!(elsewhere["state"], "not_for_this_node", "{elsewhere}");
+
     let taken = set("POST", Some(r#"{"data": {"respond": {"body": "over"}}}"#));
     assert_eq!(taken["state"], "active", "{taken}");
     assert!(says("over").is_some());

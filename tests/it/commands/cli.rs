@@ -24,6 +24,7 @@ fn if_version_flag_is_enforced_by_node_and_orchestrator() {
     let node = format!("http://{}", fleet.nodes[0].peer);
     let orchestrator = fleet.url();
     let doors = [["--node", &node], ["--orchestrator", &orchestrator]];
+
     let mut current = 0;
     for door in doors {
         let apply = ["apply", "-f", &file];
@@ -36,14 +37,17 @@ fn if_version_flag_is_enforced_by_node_and_orchestrator() {
             let said = String::from_utf8_lossy(&output.stderr).into_owned();
             assert_eq!(output.status.code(), Some(1), "{said}");
         }
+
         // A retired rule does not exist: 0 lets it come back, above every earlier version.
         let output = attempt(&apply, 0);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         current += 1;
+
         let output = attempt(&apply, 0);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.contains(&format!("the current version is v{current}")), "{said}");
+
         assert!(attempt(&delete, current).status.success());
         current += 1;
     }
@@ -73,6 +77,7 @@ data:
         arguments.extend(headers);
         json(&ok(&arguments))
     };
+
     let cases = [
         ("[2001:DB8:0::1]", "/", None, "six"),
         ("[2001:db8::1]:80", "/", None, "six"),
@@ -87,9 +92,11 @@ data:
         let explained = explained(host, path, header.as_slice());
         assert_eq!(explained["rule"], rule, "{host}{path}: {explained}");
     }
-    // What no rule is asked about.
+
+    // This request is rejected before rules are matched.
     let refused = explained("shop.example", "/a/%2e%2e/b", &[]);
     assert!(refused["why"].as_str().is_some_and(|why| why.ends_with(": 400")), "{refused}");
+
     let headless = run(&["explain", "http://shop.example/", "--node", &peer, "-H", "x-beta"]);
     let said = String::from_utf8_lossy(&headless.stderr).into_owned();
     assert!(!headless.status.success() && said.contains("NAME: VALUE"), "{said}");
@@ -137,6 +144,7 @@ fn rule_watch_streams_matching_changes() {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap());
+
     // The watch begins at some moment after the process does: write until it is seen.
     let seen = std::thread::spawn(move || {
         let mut line = String::new();
@@ -153,8 +161,10 @@ fn rule_watch_streams_matching_changes() {
         }
         seen.is_finished().then_some(())
     });
+
     let change = json(&seen.join().unwrap());
     assert_eq!(change["id"], "watched", "only what begins with w: {change}");
+
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
@@ -358,6 +368,7 @@ fn diff_supports_json_output() {
     let url = fleet.url();
     let file = fleet.rules_file("one.yaml", &rule("one"));
     let diff = || run(&["diff", "-f", &file, "-o", "json", "--orchestrator", &url]);
+
     let new = diff();
     assert_eq!(new.status.code(), Some(3));
     let new = json(&String::from_utf8(new.stdout).unwrap());
@@ -365,6 +376,7 @@ fn diff_supports_json_output() {
         (&new["differences"][0]["id"], &new["differences"][0]["version"]),
         (&"one".into(), &Value::Null)
     );
+
     ok(&["apply", "-f", &file, "--orchestrator", &url]);
     let same = diff();
     assert!(same.status.success());

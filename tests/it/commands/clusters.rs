@@ -177,12 +177,14 @@ fn tap_streams_requests_with_secrets_redacted() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut lines = BufReader::new(tap.stdout.take().unwrap());
     let seen = std::thread::spawn(move || {
         let mut line = String::new();
         lines.read_line(&mut line).unwrap();
         line
     });
+
     eventually(DEADLINE, "a request is seen", || {
         for host in ["blog.example", "shop.example"] {
             let headers = [
@@ -196,6 +198,7 @@ fn tap_streams_requests_with_secrets_redacted() {
         }
         seen.is_finished().then_some(())
     });
+
     let line = seen.join().unwrap();
     let request: Value = serde_json::from_str(&line).unwrap();
     assert!(!line.contains("secret"), "{line}");
@@ -210,8 +213,10 @@ fn tap_streams_requests_with_secrets_redacted() {
     for (name, value) in expected {
         assert_eq!(request[name], value, "{line}");
     }
+
     tap.kill().unwrap();
     tap.wait().unwrap();
+
     let wrong = http(fleet.nodes[0].peer, "GET", "/v1/requests?status=teapot", None).unwrap();
     assert_eq!(wrong.status, 400);
 }

@@ -125,12 +125,14 @@ fn orchestrator_explains_which_rule_matches_request() {
         let response = http(fleet.http, "GET", &format!("/v1/explain?{query}"), None).unwrap();
         (response.status, response.json())
     };
+
     let (status, found) = explain("url=http://shop.example.com/");
     assert_eq!(
         (status, &found["rule"], &found["version"]),
         (200, &"shop".into(), &1.into()),
         "{found}"
     );
+
     let (_, found) = explain("url=http://shop.example.com/a/%252e%252e/b");
     assert!(
         found["rule"].is_null() && found["why"].as_str().unwrap().ends_with(": 400"),
@@ -138,6 +140,7 @@ fn orchestrator_explains_which_rule_matches_request() {
     );
     assert_eq!(found["regions"], json!([]));
     assert_eq!(explain("method=GET").0, 400);
+
     let (_, found) = explain("url=http://127.0.0.1/&header=Host:shop.example.com:8080");
     assert_eq!(found["rule"], "shop", "the host is the header's: {found}");
     let (status, refused) = explain("url=http://m%C3%BCnchen.example/");

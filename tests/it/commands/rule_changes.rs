@@ -77,11 +77,13 @@ fn history_lists_changes_across_all_rules() {
     commands.ok(&["apply", "-f", &file, "--author", "anna", "-m", "both"]);
     commands.ok(&["apply", "-f", &file, "-m", "changes nothing"]);
     commands.ok(&["rule", "delete", "one", "--author", "ben"]);
+
     let changes = commands.json(&["rule", "history"]);
     assert_eq!(changes.as_array().unwrap().len(), 3, "with the first rule: {changes}");
     assert_eq!(changes[0]["author"], "ben");
     assert_eq!(changes[0]["rules"], serde_json::json!([{ "id": "one", "from": 1, "to": null }]));
     assert_eq!((&changes[1]["message"], &changes[1]["rulesTotal"]), (&"both".into(), &2.into()));
+
     fleet.orchestrator.take().unwrap().terminate();
     fleet.start_orchestrator();
     assert_eq!(commands.json(&["rule", "history"]), changes, "also after a restart");
@@ -125,15 +127,18 @@ fn renamed_rule_keeps_its_precedence() {
     );
     commands.ok(&["apply", "-f", &older]);
     commands.ok(&["apply", "-f", &younger, "--wait=all"]);
+
     let renamed = commands.json(&["rule", "rename", "one", "shop-one"]);
     assert_eq!(renamed["rules"][0]["outcome"], "written");
     assert_eq!(renamed["rules"][1]["outcome"], "retired");
+
     let reached = || commands.json(&["propagation"])["reached"] == 1;
     eventually(DEADLINE, "it is in force", || reached().then_some(()));
     let served = http_with(fleet.nodes[0].traffic, "GET", "/one", &[], None).unwrap();
     assert_eq!(served.body, "older");
     let history = commands.json(&["rule", "history", "shop-one"]);
     assert_eq!(history[0]["message"], "renamed from one");
+
     let taken = run(&["rule", "rename", "other", "shop-one", "--orchestrator", &fleet.url()]);
     let said = String::from_utf8_lossy(&taken.stderr).into_owned();
     assert!(taken.status.code() == Some(1) && said.contains("the current version is v1"), "{said}");
@@ -160,18 +165,22 @@ fn prune_requires_confirmation_before_deleting_rules() {
         let ids = rules.as_array().unwrap().iter().map(|rule| rule["id"].as_str().unwrap());
         ids.map(str::to_string).collect::<Vec<_>>()
     };
+
     let (code, said) = with("diff", &["--prefix", "a-"]);
     assert!(code == Some(3) && said.contains("- a-2 (v1, not in the files)"), "{said}");
     assert!(!said.contains("b-1"), "{said}");
+
     let (code, said) = with("apply", &[]);
     assert!(
         code == Some(2) && said.contains("Delete 3 rules?") && said.contains("--yes"),
         "{said}"
     );
+
     let (code, said) = with("apply", &["--dry-run"]);
     assert!(code == Some(0) && said.contains("would be deleted"), "{said}");
     assert!(said.contains("body: changed"), "{said}");
     assert_eq!(ids(), ["a-1", "a-2", "b-1", "demo"], "nothing has changed");
+
     let (code, said) = with("apply", &["--prefix", "a-", "--yes"]);
     assert!(code == Some(0) && said.contains("retired"), "{said}");
     assert_eq!(ids(), ["a-1", "b-1", "demo"]);
@@ -225,6 +234,7 @@ fn rollback_reverts_commit_or_restores_revision() {
         let body = |rule: &Value| format!("{}={}", rule["id"], rule["data"]["respond"]["body"]);
         rules.map(body).collect::<Vec<_>>().join(" ").replace('"', "")
     };
+
     let first = apply(&[("one", "1"), ("two", "1")]);
     let second = apply(&[("new", "1"), ("one", "2")]);
     let url = fleet.url();
@@ -233,20 +243,26 @@ fn rollback_reverts_commit_or_restores_revision() {
         let said = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8_lossy(&said).into_owned())
     };
+
     let (code, said) = rollback(&[&second, "--dry-run"]);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("- new (v1") && said.contains("+   body: \"1\""), "{said}");
+
     let (code, said) = rollback(&[&second]);
     assert!(code == Some(2) && said.contains("--yes"), "{said}");
     assert_eq!(bodies(), "new=1 one=2 two=1", "nothing has changed");
+
     assert_eq!(rollback(&[&second, "--yes"]).0, Some(0));
     assert_eq!(bodies(), "one=1 two=1");
+
     let (code, said) = rollback(&[&second, "--yes"]);
     assert!(code == Some(1) && said.contains("have changed again"), "{said}");
     let (code, said) = rollback(&["--to", "99", "--yes"]);
     assert!(code == Some(1) && said.contains("the newest revision is"), "{said}");
+
     assert_eq!(rollback(&["--to", &second, "--prefix", "o", "--yes"]).0, Some(0));
     assert_eq!(bodies(), "one=2 two=1");
+
     apply(&[("two", "2")]);
     assert_eq!(rollback(&["--to", &first, "--yes"]).0, Some(0));
     assert_eq!(bodies(), "one=1 two=1");

@@ -130,6 +130,7 @@ fn cli_finds_local_server_from_any_directory() {
     let _process = machine.serve(&["--to", &machine.application, "--data", "some/where"]);
     assert_eq!(machine.status("/"), 200, "it is ready, and without HTTPS there is no redirect");
     let (elsewhere, rule) = (tempfile::tempdir().unwrap(), machine.file("a.json", &rule("a")));
+
     for words in [
         &["status"][..],
         &["check"],
@@ -145,6 +146,7 @@ fn cli_finds_local_server_from_any_directory() {
         let output = machine.user.command(words).current_dir(&elsewhere).output().unwrap();
         assert!(output.status.success(), "{words:?}: {}", all(&output));
     }
+
     let port = machine.control[1].parse().unwrap();
     let bearer = format!("Bearer {}", machine.user.ok(&["token", "--show"]).trim());
     let rules = |headers: &[(&str, &str)]| http_with(port, "GET", "/v1/rules", headers, None);

@@ -79,8 +79,10 @@ fn cli_uses_first_reachable_orchestrator() {
     // This one accepts connections and never answers.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = format!("http://{}", silent.local_addr().unwrap());
+
     ok(&["status", "--orchestrator", &format!("{gone}, {silent},{url},")]);
     ok(&["status", "--orchestrator", &gone, "--orchestrator", &url]);
+
     let none = run(&["status", "--orchestrator", &format!("{gone},{gone}")]);
     let text = String::from_utf8_lossy(&none.stderr).into_owned();
     assert_eq!(none.status.code(), Some(1));
@@ -96,8 +98,10 @@ fn write_is_applied_once_when_response_is_lost() {
     let file = directory.path().join("rule.yaml").display().to_string();
     let rule = "id: lost-answer\ndata: {match: {hosts: [a.example]}, respond: {status: 200}}\n";
     std::fs::write(&file, rule).unwrap();
+
     let both = format!("{losing},{url}");
     let applied = ok(&["apply", "-f", &file, "--orchestrator", &both]);
+
     assert!(lost.load(SeqCst), "the answer was not lost");
     assert!(applied.contains("lost-answer"), "{applied}");
     let history = ok(&["rule", "history", "lost-answer", "-o", "json", "--orchestrator", &url]);

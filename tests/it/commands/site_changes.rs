@@ -60,6 +60,7 @@ fn site(hosts: &[&str]) -> Value {
 fn diff_and_apply_list_rules_affected_by_site() {
     let rules = Rules::start();
     rules.apply(&[rule("blog", &["blog.example"]), rule("shop", &["shop.example"])]);
+
     for (hosts, said) in [
         (
             &[][..],
@@ -79,12 +80,14 @@ fn diff_and_apply_list_rules_affected_by_site() {
         }
         assert!(!rules.apply(&[site(hosts)]).contains("affects"), "it is unchanged");
     }
+
     let together = [site(&["wiki.example"]), rule("wiki", &["wiki.example"])];
     let (_, text) = rules.with_file(&["diff", "-o", "json"], &together);
     let shown: Value =
         serde_json::Deserializer::from_str(&text).into_iter().next().unwrap().unwrap();
     let affects = json!({ "hosts": ["wiki.example"], "rules": ["wiki"] });
     assert_eq!(shown["differences"][0]["affects"], affects, "{text}");
+
     rules.apply(&together);
     let (_, text) = rules.with_file(&["diff", "--prune"], &together[1..]);
     assert!(text.contains("site office no longer affects wiki.example and 1 of 3 rules"), "{text}");
@@ -129,11 +132,13 @@ fn diff_reports_port_conflicts_between_tcp_rules() {
     };
     let rules = Rules::start();
     rules.apply(&[tcp("git", "ssh")]);
+
     let first = rules.0.rules_file("first.json", &tcp("orders", "db").to_string());
     for (port, conflicts) in [("ssh", true), ("db", true), ("smtp", false)] {
         let (_, text) = rules.with_file(&["diff", "-f", &first], &[tcp("other", port)]);
         assert_eq!(text.contains("cannot share the port"), conflicts, "{text}");
     }
+
     for hosts in [&[][..], &["shop.example"]] {
         let (_, text) = rules.with_file(&["diff"], &[site(hosts)]);
         assert_eq!(text.contains("(git)"), hosts.is_empty(), "{text}");
@@ -224,16 +229,19 @@ fn empty_retry_list_under_site_is_rejected_unless_unchanged() {
         let empty_site =
             |host: &str| json!({ "id": "other", "data": with_list(site(&[host]), &[])["data"] });
         let office = || with_list(site(&["*.shop.example"]), &[entry]);
+
         let rules = Rules::start();
         let assert_refused = |file: &[Value]| {
             let (code, text) = rules.with_file(&["apply"], file);
             assert!(code != 0 && text.contains("site office") && text.contains(remedy), "{text}");
         };
+
         assert_refused(&[office(), empty("pay", "a.shop.example")]);
         assert!(!rules.apply(&[empty("pay", "a.shop.example")]).contains(remedy));
         assert!(rules.apply(&[office(), empty("pay", "a.shop.example")]).contains(remedy));
         assert_refused(&[empty("pay", "b.shop.example")]);
         assert_refused(&[empty_site("a.shop.example")]);
+
         rules.apply(&[empty("blog", "blog.example"), empty_site("*.example")]);
         let (code, text) =
             rules.with_file(&["apply", "--prune", "--yes"], &[empty("pay", "b.shop.example")]);

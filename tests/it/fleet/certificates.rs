@@ -222,6 +222,7 @@ fn certificate_renewal_does_not_interrupt_handshakes() {
     fleet.ok(&["certificate", "add", "shop.example.com"]);
     let (node, root) = (&fleet.nodes[0], &authority.root);
     node.serves("shop.example.com", root, "hello");
+
     let (over, count) = (AtomicBool::new(false), AtomicU32::new(0));
     std::thread::scope(|scope| {
         let clients = scope.spawn(|| {
@@ -236,6 +237,7 @@ fn certificate_renewal_does_not_interrupt_handshakes() {
         over.store(true, Relaxed);
         clients.join().unwrap();
     });
+
     assert!(count.load(Relaxed) > 3 && authority.state().orders.len() == 4);
 
     // A revoked node had its key.
@@ -270,6 +272,7 @@ fn invalid_certificate_orders_fail_with_advice() {
         assert!(!output.status.success(), "{arguments:?}");
         String::from_utf8(output.stderr).unwrap()
     };
+
     let why = refused(&["certificate", "add", "10.0.0.1"]);
     assert!(why.contains("certificates are ordered for names"), "{why}");
     let why = refused(&["certificate", "add", "*.example.com"]);
@@ -280,16 +283,20 @@ fn invalid_certificate_orders_fail_with_advice() {
     assert!(why.contains("next: add it without --http"), "{why}");
     let why = refused(&["certificate", "add", "shop.example.com", "--dns", "--http"]);
     assert!(why.contains("cannot be used with"), "{why}");
+
     let data = fleet.home.path().join("alone").display().to_string();
     let why = refused(&["node", "--id", "x", "--listen-tls", "127.0.0.1:0", "--data", &data]);
     assert!(why.contains("--listen-tls needs --certificate"), "{why}");
+
     let why = refused(&["certificate", "renew", "shop.example.com"]);
     assert!(why.contains("orders no certificates for shop.example.com"), "{why}");
+
     // The name leads to something else.
     authority.state().nodes = free_ports(1);
     let why = refused(&["certificate", "add", "shop.example.com"]);
     assert!(why.contains("the certificate authority says: wrong answer"), "{why}");
     assert!(why.contains("tradewind certificate add shop.example.com --dns"), "{why}");
+
     let check = fleet.run(&["check"]);
     let check = String::from_utf8(check.stderr).unwrap();
     assert!(check.contains("there is no certificate for shop.example.com"), "{check}");
@@ -400,6 +407,7 @@ fn pebble_issues_certificates_for_hosts_and_wildcards() {
     let Some(pebble) = Pebble::start(port) else { return };
     let nodes: Vec<SocketAddr> =
         (2..5).map(|host| SocketAddr::from(([127, 0, 0, host], port))).collect();
+
     let hook = pebble.home.path().join("hook");
     let script = format!(
         "#!/bin/bash\ncase $1 in present) at=set-txt;; *) at=clear-txt;; esac\n\
@@ -412,17 +420,21 @@ fn pebble_issues_certificates_for_hosts_and_wildcards() {
     );
     std::fs::write(&hook, script).unwrap();
     Command::new("chmod").arg("+x").arg(&hook).status().unwrap();
+
     let (flags, hook) = (pebble.flags(), hook.display().to_string());
     let acme = [&flags[0], &flags[1], &flags[2], &flags[3], "--acme-dns-hook", &hook];
     let fleet = Fleet::start(&acme, &nodes);
     fleet.apply("hello");
+
     let names = ["a.example.com", "b.example.com", "c.example.com"];
     for (name, node) in names.iter().zip(&fleet.nodes) {
         let address = node.http.ip();
         pebble.names("/add-a", &format!("{{\"host\":\"{name}.\",\"addresses\":[\"{address}\"]}}"));
     }
+
     fleet.ok(&["certificate", "add", names[0], names[1], names[2], "*.shop.example.com"]);
     let root = pebble.root();
+
     for node in &fleet.nodes {
         for name in names.into_iter().chain(["any.shop.example.com"]) {
             node.serves(name, &root, "hello");
@@ -442,18 +454,21 @@ fn key_rotation_replaces_and_revokes_pebble_certificate() {
     pebble.names("/add-a", &format!("{{\"host\":\"{name}.\",\"addresses\":[\"{address}\"]}}"));
     fleet.ok(&["certificate", "add", name]);
     let (https, root) = (fleet.nodes[0].https, pebble.root());
+
     let serial = || {
         let stream = eventually(WAIT, "a certificate", || connect(https, name, &root).ok());
         let der = &stream.conn.peer_certificates().unwrap()[0];
         x509_parser::parse_x509_certificate(der).unwrap().1.serial.to_str_radix(16)
     };
     let before = serial();
+
     let data = fleet.home.path().join("orchestrator");
     assert!(
         binary().args(["keys", "rotate", "--data"]).arg(data).output().unwrap().status.success()
     );
     fleet.orchestrator.take().unwrap().kill();
     fleet.start_orchestrator();
+
     // Pebble lets only the account that has ordered a certificate revoke it.
     eventually(WAIT, "the old certificate is revoked", || {
         pebble.manage(&format!("/cert-status-by-serial/{before}")).contains("Revoked").then_some(())

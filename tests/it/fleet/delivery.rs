@@ -170,6 +170,7 @@ fn node_gets_rules_from_peer_when_stream_stalls() {
     let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
     fleet.all_forward(DEADLINE);
+
     eventually(DEADLINE, "every stream is live", || {
         let live = |node: &crate::harness::NodeProcess| Some(node.status()?["feed"] == "live");
         fleet.nodes.iter().all(|node| live(node) == Some(true)).then_some(())
@@ -182,6 +183,7 @@ fn node_gets_rules_from_peer_when_stream_stalls() {
     let took = fleet.all_serve("late", DEADLINE);
     println!("the rule came past a silent stream in {took:?}");
     assert!(relay.swallowed() > 0, "the stream was silent");
+
     for (node, counter) in [
         (0, "rule_propagation_seconds_count{path=\"stream\"}"),
         (2, "rule_propagation_seconds_count{path=\"peer\"}"),
@@ -195,6 +197,7 @@ fn node_gets_rules_from_peer_when_stream_stalls() {
             (count > Some(0)).then_some(())
         });
     }
+
     eventually(DEADLINE, "the silence is noticed", || {
         (fleet.nodes[2].status()?["feed"] == "lost").then_some(())
     });
@@ -246,10 +249,12 @@ fn node_writes_locally_when_orchestrator_port_drops_connections() {
     let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
     fleet.all_forward(DEADLINE);
+
     // Only then is the node certified: the rule may have come from its neighbour.
     eventually(DEADLINE, "the stream is live", || {
         (fleet.nodes[0].status()?["feed"] == "live").then_some(())
     });
+
     fleet.orchestrator.take().unwrap().kill();
     for number in 0..5 {
         let name = format!("by-hand-{number}");

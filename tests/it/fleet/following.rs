@@ -62,6 +62,7 @@ fn node_logs_why_orchestrator_connection_fails() {
     let ports = free_ports(13);
     let (right, wrong) = (token(at, "right"), token(at, "wrong"));
     let _orchestrator = orchestrator(at, (ports[0], ports[1]), &["--token-file", &right]);
+
     // A web server, which knows no HTTP/2.
     let web = TcpListener::bind("127.0.0.1:0").unwrap();
     let web_url = format!("http://{}", web.local_addr().unwrap());
@@ -75,6 +76,7 @@ fn node_logs_why_orchestrator_connection_fails() {
             let _ = std::io::copy(&mut stream, &mut std::io::sink());
         }
     });
+
     let (grpc_url, http_url) = (format!("http://{}", ports[0]), format!("http://{}", ports[1]));
     let closed_url = format!("http://{}", ports[2]);
     let with_token = ["--token-file", right.as_str()];
@@ -85,17 +87,20 @@ fn node_logs_why_orchestrator_connection_fails() {
         ("web-server", &web_url, &with_token, "needs the orchestrator's gRPC port"),
         ("closed", &closed_url, &with_token, "check that the orchestrator runs"),
     ];
+
     let nodes: Vec<(Logged, &str)> = cases
         .into_iter()
         .zip(ports[3..].chunks(2))
         .map(|((name, url, more, cause), ports)| (node(at, name, url, ports, more), cause))
         .collect();
+
     for (node, cause) in &nodes {
         let warnings = eventually(DEADLINE, cause, || {
             Some(node.warnings()).filter(|warnings| !warnings.is_empty())
         });
         assert!(warnings[0].contains(cause), "{cause}: {warnings:?}");
     }
+
     for (node, cause) in &nodes {
         assert_eq!(node.warnings().len(), 1, "{cause}: {:?}", node.warnings());
     }

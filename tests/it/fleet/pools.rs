@@ -134,7 +134,9 @@ fn regional_rules_do_not_bypass_access_control() {
         }
         rules.push(rule);
     }
+
     cluster.ok(&["apply", "--wait", "-f", &cluster.file("all.json", &json!(rules).to_string())]);
+
     for (host, path, expected) in [
         ("older.test", "/", [403, 403]),
         ("path.test", "/api", [403, 200]),

@@ -98,8 +98,10 @@ fn each_purge_type_evicts_matching_responses_on_all_nodes() {
     let revision =
         || http(fleet.http, "GET", "/v1/nodes", None).unwrap().json()["revision"].clone();
     let before = revision();
+
     let urls @ [a, query, image, product] =
         ["shop.example/a", "shop.example/a?v=1", "shop.example/img/b", "shop.example/product"];
+
     for (arguments, expected) in [
         (&["https://Shop.Example/%61"][..], &[a, query][..]),
         (&["http://shop.example/a?v=1"], &[query]),
@@ -116,6 +118,7 @@ fn each_purge_type_evicts_matching_responses_on_all_nodes() {
         });
         assert_eq!(purged, expected, "{arguments:?}");
     }
+
     for port in [fleet.http, fleet.nodes[0].peer] {
         let purged = origin.purged_by(&nodes, &urls, || {
             let body = json!({ "urls": [format!("http://{image}")], "wait": true }).to_string();
@@ -127,6 +130,7 @@ fn each_purge_type_evicts_matching_responses_on_all_nodes() {
         let refused = http(port, "POST", "/v1/purge", Some(r#"{"all": true}"#)).unwrap();
         assert_eq!((refused.status, &refused.json()["code"]), (400, &json!("bad_purge")));
     }
+
     assert_eq!(revision(), before);
     let list = ok(&["purge", "--list", "--orchestrator", &fleet.url()]);
     assert!(list.contains("soft: tag product-7") && list.contains("url /a?..."), "{list}");
@@ -144,6 +148,7 @@ fn purge_warns_when_unlikely_to_match() {
         let said = String::from_utf8(output.stderr).unwrap();
         said.lines().filter(|line| line.starts_with("warning: ")).collect::<String>()
     };
+
     for at in [["--orchestrator", &*url], ["--node", &*node]] {
         let said = warnings(&["http://shop.example/a", "http://eu.shpo.example/a"], at);
         assert!(said.contains("has a cache for eu.shpo.example;"), "{said}");
@@ -152,6 +157,7 @@ fn purge_warns_when_unlikely_to_match() {
             assert_eq!(warnings(&["--host", host, "--tag", "a"], at), "");
         }
     }
+
     let data = json!({ "match": { "hosts": ["*.shpo.example"] }, "site": {}, "filters": [{ "cache": {} }] });
     let file = fleet.rules_file("site.json", &json!({ "id": "site", "data": data }).to_string());
     ok(&["apply", "-f", &file, "--orchestrator", &url]);
@@ -168,14 +174,17 @@ fn frozen_node_applies_missed_purge_after_orchestrator_restart() {
         let url = fleet.url();
         let purge =
             |page| run(&["purge", page, "--wait", "--timeout=200ms", "--orchestrator", &url]);
+
         let late = purge("http://shop.example/c");
         let said = String::from_utf8_lossy(&late.stderr).into_owned();
         assert!(late.status.code() == Some(3) && said.contains("1 node (n1)"), "{said}");
+
         // The next process has no stream to the node, so only its disk keeps this purge.
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
         let said = ok(&["purge", "http://shop.example/a", "--wait", "--orchestrator", &url]);
         assert!(said.contains("not reachable, and purged on return: 1 node (n1)"), "{said}");
+
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
         fleet.nodes[0].process.as_ref().unwrap().signal("CONT");
@@ -253,9 +262,11 @@ fn token_can_purge_only_its_hosts_and_rules() {
         ["node", "--data", data, "--join", &join, "--listen", &traffic, "--peer-listen", &peer];
     let _node = Process::start(&node.map(str::to_owned));
     eventually(TIMEOUT, "fra1 follows", || cluster.live("fra1").then_some(()));
+
     for (id, host) in [("shop-web", SHOP), ("bank", "bank.example")] {
         cluster.ok(&["apply", "-f", &cluster.file("rule.json", &origin.rule(id, host)), "--wait"]);
     }
+
     let token = |name: &str, limits: &[&str]| {
         cluster.file(name, &cluster.ok(&[&["token", name], limits].concat()))
     };
@@ -263,6 +274,7 @@ fn token_can_purge_only_its_hosts_and_rules() {
     let purger = token("ci", &["--role", "purger", "--host", SHOP]);
     let writer = token("anna", &["--role", "writer", "--prefix", "shop-"]);
     let reader = token("bob", &["--role", "reader"]);
+
     for (file, arguments) in [
         (&purger, &["status"][..]),
         (&purger, &["purge", "--list"]),
@@ -273,6 +285,7 @@ fn token_can_purge_only_its_hosts_and_rules() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains(" may "), "{arguments:?}: {said}");
     }
+
     let at_node = format!("http://{peer}");
     let purges_only_the_shop = |cluster: &Cluster, file: &str, more: &[&str]| {
         let purged = origin.purged_by(&[ports[0]], &["shop.example/a", "bank.example/a"], || {
@@ -281,14 +294,17 @@ fn token_can_purge_only_its_hosts_and_rules() {
         });
         assert_eq!(purged, ["shop.example/a"], "{file} {more:?}");
     };
+
     for file in [&purger, &writer] {
         purges_only_the_shop(&cluster, file, &[]);
         purges_only_the_shop(&cluster, file, &["--node", &at_node]);
     }
+
     for (file, is_limited) in [(&writer, true), (&purger, false)] {
         let said = cluster.run(&["purge", "http://shop.example/a", "--token-file", file]).stderr;
         assert_eq!(String::from_utf8_lossy(&said).contains("the rules shop-* "), is_limited);
     }
+
     assert!(cluster.ok(&["purge", "--list"]).contains("anna"));
     cluster.stop_orchestrator();
     purges_only_the_shop(&cluster, &purger, &["--node", &at_node]);

@@ -181,12 +181,14 @@ fn rollout_completes_despite_node_and_orchestrator_crashes() {
         .args(["--orchestrator", &url])
         .spawn()
         .unwrap();
+
     let first = eventually(DEADLINE, "the first node has it", || new.nodes().pop_first());
     let uses_new = |at: SocketAddr| {
         let entry = http(at, "GET", "/v1/configuration/shop", None)?.json();
         entry["rollout"]["usesNew"].as_bool()
     };
-    // Without an orchestrator nothing goes on, and a node that starts anew knows what it is to do.
+
+    // Without an orchestrator the rollout stalls, and a restarted node keeps its version.
     fleet.orchestrator.take().unwrap().kill();
     for node in &mut fleet.nodes {
         node.kill();
@@ -199,6 +201,7 @@ fn rollout_completes_despite_node_and_orchestrator_crashes() {
         });
     }
     assert_eq!(new.nodes().len(), 1, "no other node has used it");
+
     fleet.start_orchestrator();
     assert_eq!(status(&fleet)[0]["state"], "running");
     assert_eq!(waiting.wait().unwrap().code(), Some(0), "it completes");
@@ -216,10 +219,12 @@ fn wiped_node_gets_correct_rollout_version_from_peer() {
     };
     let old = fleet.rules_file("old.yaml", &respond("old"));
     ok(&["apply", "-f", &old, "--wait", "--orchestrator", &url]);
+
     let new = fleet.rules_file("new.yaml", &respond("new"));
     let stages = ["--rollout", "--stages", "node", "--stage-time", "5m"];
     let apply = [&["apply", "-f", &new, "--orchestrator", &url], &stages[..]].concat();
     ok(&apply);
+
     let body = |at: SocketAddr| {
         let headers = [("host", "shop.test")];
         crate::harness::http_with(at, "GET", "/", &headers, None).map(|answer| answer.body)
@@ -227,12 +232,14 @@ fn wiped_node_gets_correct_rollout_version_from_peer() {
     let of_all = |fleet: &Fleet| -> Option<Vec<String>> {
         fleet.nodes.iter().map(|node| body(node.traffic)).collect()
     };
+
     eventually(DEADLINE, "one node has the new version", || {
         let mut bodies = of_all(&fleet)?;
         bodies.sort();
         (bodies == ["new", "old"]).then_some(())
     });
     let before = of_all(&fleet).unwrap();
+
     // Both lose their disks, and one after the other learns the rules from its peer.
     fleet.orchestrator.take().unwrap().kill();
     for (index, expected) in before.iter().enumerate() {
@@ -243,6 +250,7 @@ fn wiped_node_gets_correct_rollout_version_from_peer() {
             (body(fleet.nodes[index].traffic)? == *expected).then_some(())
         });
     }
+
     fleet.start_orchestrator();
     ok(&["rollout", "abort", "shop", "--orchestrator", &url]);
     eventually(DEADLINE, "the old version is back", || {

@@ -13,6 +13,7 @@ fn rate_limit_is_shared_across_fleet() {
                 - rateLimit: { rate: 60/h, burst: 20, scope: fleet, key: { header: x-key } }\n";
     let rules = fleet.rules_file("api.yaml", rule);
     ok(&["apply", "-f", &rules, "--wait=all", "--orchestrator", &fleet.url()]);
+
     let status = |node: usize, key: &str| {
         let headers = [("host", "api"), ("x-key", key)];
         http_with(fleet.nodes[node].traffic, "GET", "/", &headers, None).unwrap().status
@@ -27,8 +28,10 @@ fn rate_limit_is_shared_across_fleet() {
         }
         assert_eq!(status(1, "another"), 200);
     };
+
     use_up("first");
-    // The neighbours tell each other.
+
+    // Without an orchestrator, neighbours exchange usage directly.
     fleet.orchestrator.take().unwrap().kill();
     eventually(PATIENCE, "the nodes have noticed", || {
         let follows = fleet

@@ -149,6 +149,7 @@ fn invalid_certificate_upload_is_rejected_with_reason() {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let pem = std::fs::read_to_string(&good).unwrap();
     let other_key = cluster.file("other.key", &key.serialize_pem());
+
     let cases: [(&[&str], &str); 7] = [
         (&[&issue(&cluster, "old", &[NAME], [2020, 2021], &key)], "has expired"),
         (&[&issue(&cluster, "early", &[NAME], [2099, 2100], &key)], "not valid yet"),
@@ -158,11 +159,13 @@ fn invalid_certificate_upload_is_rejected_with_reason() {
         (&[&good, "--key", &other_key], "does not match the private key"),
         (&[&other_key], "contains no certificate"),
     ];
+
     for (arguments, cause) in cases {
         let output = cluster.run(&[&["certificate", "put"], arguments].concat());
         assert_eq!(output.status.code(), Some(78), "{}", text(&output));
         assert!(text(&output).contains(cause), "{}", text(&output));
     }
+
     assert!(cluster.ok(&["certificate", "put", &good]).contains("unchanged"));
 }
 

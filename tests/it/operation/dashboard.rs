@@ -30,6 +30,7 @@ fn dashboard_search_finds_rules_beyond_first_page() {
         )
     };
     apply(&fleet, &(0..450).map(rule).collect::<String>());
+
     let check = |at| {
         assert!(!all(&list(at, "")["rules"], "id").contains(&"r0449"));
         assert_eq!(all(&list(at, "list=rules&name=r0449")["rules"], "id"), ["r0449"]);
@@ -43,8 +44,10 @@ fn dashboard_search_finds_rules_beyond_first_page() {
         assert_eq!(list(at, "list=pools")["code"], "bad_query");
         assert_eq!(list(at, "sort=any&cachebuster=1")["version"], 1);
     };
+
     check(fleet.http);
     check(fleet.nodes[0].peer);
+
     fleet.orchestrator.take().unwrap().kill();
     check(fleet.nodes[0].peer);
 }
@@ -111,7 +114,9 @@ fn dashboard_lists_only_applicable_filters_in_order() {
 ",
     );
     ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
+
     let rule = |id: &str| list(fleet.http, &format!("list=rules&name={id}"))["rules"][0].take();
+
     for id in ["root", "below", "regex"] {
         assert_eq!(all(&rule(id)["protection"], "kind"), ["access", "basicAuth"], "{id}");
         assert_eq!(
@@ -120,9 +125,11 @@ fn dashboard_lists_only_applicable_filters_in_order() {
             "{id}"
         );
     }
+
     for id in ["similar", "news"] {
         assert_eq!(rule(id)["protection"], json!([]), "{id}");
     }
+
     assert_eq!(all(&rule("news")["filters"], "kind"), ["cache", "compression"]);
     assert_eq!(all(&rule("news")["filters"], "from"), ["site", "news"]);
 }
@@ -222,13 +229,16 @@ fn dashboard_rolls_back_commit_atomically() {
         let history = http_with(anna.at, "GET", &path, &[("cookie", &anna.cookie)], None).unwrap();
         format!("revisions/{}/rollback", history.json()["versions"][0]["revision"])
     };
+
     let first = commit(&["a", "c"], "good");
     let second = commit(&["a", "b"], "bad");
+
     assert!(anna.post(&first, 409).body.contains("a has changed again"));
     team.post(&second, 403);
     anna.post(&second, 200);
     assert!(["a", "c"].iter().all(|id| cluster.ok(&["get", id]).contains("good")));
     assert!(!cluster.run(&["get", "b"]).status.success());
+
     anna.post("revisions/999/rollback", 409);
     anna.post("revisions/0/rollback", 400);
 }

@@ -110,6 +110,7 @@ fn hot_restart_drops_no_connections() {
     let mut running = solo.start(2);
     solo.is_up();
     assert_eq!(solo.writes("before"), 200);
+
     let over = AtomicBool::new(false);
     let (served, failed) = (AtomicU64::new(0), AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -134,11 +135,12 @@ fn hot_restart_drops_no_connections() {
         }
         over.store(true, SeqCst);
     });
+
     assert_eq!(failed.load(SeqCst), 0, "of {}", served.load(SeqCst));
     assert!(served.load(SeqCst) > 60);
     let kept = http(solo.traffic, "GET", "/before", None).unwrap();
-    assert_eq!(kept.body, "before", "what was written by hand came along");
-    assert_eq!(solo.writes("after"), 200, "and the disk is the new one's");
+    assert_eq!(kept.body, "before", "the override survives hot restarts");
+    assert_eq!(solo.writes("after"), 200, "the new process owns the data directory");
 }
 
 #[test]
@@ -146,14 +148,17 @@ fn aborted_hot_restart_leaves_old_process_serving() {
     let solo = Solo::new();
     let running = solo.start(1);
     solo.is_up();
+
     let mut newcomer = UnixStream::connect(solo.socket()).unwrap();
     newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
     let mut word = [0; 1];
     newcomer.read_exact(&mut word).unwrap();
     assert_eq!(solo.writes("meanwhile"), 507, "the directory is lent: it happened");
     assert!(solo.answers());
+
     drop(newcomer);
     eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
+
     let mut stranger = UnixStream::connect(solo.socket()).unwrap();
     stranger.write_all(b"something else entirely\n").unwrap();
     assert_eq!(stranger.read(&mut word).unwrap_or(0), 0, "strangers are let go");
@@ -184,26 +189,30 @@ fn hot_restart_succeeds_during_graceful_shutdown() {
         let flags = ["--drain-delay", delay, "--drain-timeout", "60s"];
         let mut running = solo.start_with(&flags);
         solo.is_up();
+
         let mut client = solo.asks_for_held();
         let (mut target, _) = slow.accept().unwrap();
         target.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf").unwrap();
+
         running.signal("TERM");
         solo.is_unready();
         if delay == "0s" {
             solo.is_closed();
         }
+
         let _newcomer = solo.start_with(&flags);
         eventually(DEADLINE, "the newcomer serves", || {
             let answer = http(solo.peer, "GET", "/readyz", None)?;
             (answer.status == 200 && solo.answers()).then_some(())
         });
+
         target.write_all(b"rest").unwrap();
         let mut answer = String::new();
         client.read_to_string(&mut answer).unwrap();
         assert!(answer.ends_with("halfrest"), "{delay}: {answer}");
         assert_eq!(running.ended(Duration::from_secs(10)), Some(0), "{delay}");
         assert!(solo.answers());
-        assert_eq!(solo.writes("after"), 200, "the disk is the new one's");
+        assert_eq!(solo.writes("after"), 200, "the new process owns the data directory");
     }
 }
 
@@ -212,13 +221,16 @@ fn sigterm_does_not_abort_hot_restart_in_progress() {
     let solo = Solo::new();
     let mut running = solo.start_with(&["--drain-delay", "60s"]);
     solo.is_up();
+
     let mut newcomer = UnixStream::connect(solo.socket()).unwrap();
     newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
     let mut given = [0; 2];
     newcomer.read_exact(&mut given).unwrap();
     assert_eq!(&given, b"+.", "sockets, and that these are all");
+
     running.signal("TERM");
     solo.is_unready();
+
     newcomer.write_all(b"serving\n").unwrap();
     let mut leaving = [0; b"leaving\n".len()];
     newcomer.read_exact(&mut leaving).unwrap();
@@ -240,6 +252,7 @@ fn terminating_new_process_cancels_hot_restart() {
     std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
     let running = solo.start(1);
     solo.is_up();
+
     let mut newcomer = solo.start(1);
     let mut written = 0;
     eventually(DEADLINE, "the directory is lent: it happened", || {
@@ -247,6 +260,7 @@ fn terminating_new_process_cancels_hot_restart() {
         (solo.writes(&format!("rule-{written}")) == 507).then_some(())
     });
     assert_eq!(solo.writes("lost"), 507, "the newcomer takes nothing yet that it may not keep");
+
     newcomer.signal("TERM");
     assert_eq!(newcomer.ended(Duration::from_secs(10)), Some(0));
     eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
@@ -321,6 +335,7 @@ fn hot_restart_is_aborted_when_rules_fail_to_load() {
     let rules = std::fs::read(&file).unwrap();
     let arguments = solo.arguments(1);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+
     for (text, cause) in [(Some("id: ["), "not YAML"), (None, "No such file")] {
         match text {
             Some(text) => std::fs::write(&file, text).unwrap(),
@@ -332,6 +347,7 @@ fn hot_restart_is_aborted_when_rules_fail_to_load() {
         assert!(said.contains("rules file") && said.contains(cause), "{said}");
         assert!(solo.answers(), "the running process serves on");
     }
+
     std::fs::write(&file, rules).unwrap();
     let _next = solo.start(1);
     assert_eq!(running.ended(Duration::from_secs(30)), Some(0), "the next one takes over");
@@ -382,7 +398,7 @@ fn socket_activation_serves_queued_connections() {
     assert!(solo.answers());
 }
 
-/// A limit on the size of files is a disk that is full at that point, and can be given room.
+/// A file size limit simulates a full disk, and lifting it frees space.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn node_keeps_serving_with_full_disk_and_recovers() {
@@ -394,6 +410,7 @@ fn node_keeps_serving_with_full_disk_and_recovers() {
     let running = Process::of(command);
     solo.is_up();
     assert_eq!(solo.writes("before"), 200);
+
     let limit = |size: &str| {
         let pid = running.id().to_string();
         let words = ["--pid", &pid, &format!("--fsize={size}:unlimited")];
@@ -401,11 +418,13 @@ fn node_keeps_serving_with_full_disk_and_recovers() {
         assert!(done.success());
     };
     let status = || http(solo.peer, "GET", "/v1/status", None).map(|answer| answer.json());
+
     limit("4096");
     assert_eq!(solo.writes("refused"), 507, "what is not on the disk is not acknowledged");
     assert_eq!(status().unwrap()["diskFailing"], true);
     let metrics = http(solo.peer, "GET", "/metrics", None).unwrap().body;
     assert!(metrics.contains("tradewind_disk_failing 1"));
+
     let rules = "id: one\ndata: { respond: { body: here } }\n---\n\
                  id: two\ndata: { match: { any: [{ path: { exact: /two } }] }, \
                  respond: { body: two } }\n";
@@ -414,17 +433,20 @@ fn node_keeps_serving_with_full_disk_and_recovers() {
         http(solo.traffic, "GET", "/two", None).filter(|answer| answer.body == "two")
     });
     assert!(solo.answers());
+
     limit("unlimited");
     eventually(DEADLINE, "it heals", || (status()?["diskFailing"] == false).then_some(()));
     assert_eq!(solo.writes("after"), 200);
+
     running.kill();
     let _again = solo.start(1);
     let held = |name: &str| {
         http(solo.traffic, "GET", &format!("/{name}"), None).map(|answer| answer.body == name)
     };
     eventually(DEADLINE, "it serves again", || solo.answers().then_some(()));
-    assert_eq!((held("before"), held("after")), (Some(true), Some(true)));
-    assert_eq!(held("refused"), Some(false), "what was refused did not come back");
+    assert_eq!(held("before"), Some(true));
+    assert_eq!(held("after"), Some(true));
+    assert_eq!(held("refused"), Some(false), "the rejected write was not stored");
 }
 
 #[test]
@@ -450,7 +472,7 @@ fn graceful_shutdown_sends_connection_close_to_all_clients() {
     });
 }
 
-/// Whoever ends a node twice waits for nobody, and the access log still has all.
+/// A second signal skips the drain, but the access log is still complete.
 #[test]
 fn second_sigterm_flushes_access_log_and_exits_immediately() {
     // The first time while the node only says that it is unready, then while it drains.

@@ -166,18 +166,21 @@ fn systemd_reload_replaces_process_only_if_rules_load() {
     let serves = || http(ports[0], "GET", "/a", None).is_some_and(|answer| answer.body == "a");
     assert!(serves());
 
-    let reload = |unit: &Unit, id: &str| {
-        let status = unit.command("ExecReload=").env("MAINPID", id).status().unwrap();
-        (status.success(), serves())
-    };
+    let reload =
+        |unit: &Unit, id: &str| unit.command("ExecReload=").env("MAINPID", id).status().unwrap();
+
     // Another directory has no rules.
     unit.settings.push(("TRADEWIND_DATA".to_owned(), "state/misspelt".to_owned()));
-    assert_eq!(reload(&unit, &first_id), (false, true), "the old process goes on");
+    assert!(!reload(&unit, &first_id).success(), "the reload fails without rules");
+    assert!(serves(), "the old process keeps serving");
+
     unit.settings.pop();
-    assert_eq!(reload(&unit, &first_id), (true, true));
+    assert!(reload(&unit, &first_id).success());
+    assert!(serves(), "the new process serves the rule");
     assert_eq!(ended.join().unwrap(), Some(0));
     let second = unit.ready();
     assert_ne!(second, first_id);
+
     let end = Command::new("kill").args(["-s", "TERM", &second]).status().unwrap();
     assert!(end.success());
     eventually(DEADLINE, "the new process has ended", || {

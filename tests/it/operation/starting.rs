@@ -78,8 +78,10 @@ fn node_refuses_connections_near_file_descriptor_limit() {
     command.args(["--peer-listen", &ports[1].to_string(), "--rules"]).arg(&rules);
     command.arg("--data").arg(directory.path().join("few"));
     let _node = Process::of(command);
+
     let serves = || http(ports[0], "GET", "/", None).filter(|answer| answer.body == "here");
     eventually(DEADLINE, "it serves", serves);
+
     let crowd: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(ports[0]).unwrap()).collect();
     let told = || http(ports[1], "GET", "/metrics", None).map(|answer| answer.body);
     eventually(DEADLINE, "some are turned away, and operators are answered", || {
@@ -87,6 +89,7 @@ fn node_refuses_connections_near_file_descriptor_limit() {
         let (_, count) = count.split_once("\ntradewind_connections_refused_total ")?;
         count.lines().next()?.parse::<u64>().ok().filter(|count| *count > 100)
     });
+
     drop(crowd);
     eventually(DEADLINE, "it serves again", serves);
 }
@@ -120,6 +123,7 @@ fn idle_upstream_connections_are_closed_to_free_descriptors() {
         format!("---\nid: r{number}\ndata: {{ {data} }}\n")
     };
     let rules: String = (0..TARGETS).map(rule).collect();
+
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let file = directory.path().join("rules.yaml");
@@ -130,9 +134,11 @@ fn idle_upstream_connections_are_closed_to_free_descriptors() {
     let more = ["--traffic-threads", "1"];
     command.args(with_rules("tour", (ports[0], ports[1]), &data, &file, &more));
     let _node = Process::of(command);
+
     eventually(DEADLINE, "it serves", || {
         http(ports[0], "GET", "/", None).filter(|answer| answer.status == 404)
     });
+
     for number in 0..TARGETS {
         let host = format!("h{number}");
         let answer = harness::http_with(ports[0], "GET", "/", &[("host", &host)], None).unwrap();
@@ -157,6 +163,7 @@ fn file_descriptor_exhaustion_does_not_penalise_targets() {
         command.args(["--pid", &node.id().to_string(), &format!("--nofile={soft}:")]);
         assert!(command.status().unwrap().success());
     };
+
     let mut client = TcpStream::connect(node.traffic).unwrap();
     let mut ask = |until: &str| {
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
@@ -169,15 +176,19 @@ fn file_descriptor_exhaustion_does_not_penalise_targets() {
         }
         answer
     };
+
     assert!(ask("ok").starts_with("HTTP/1.1 200 "));
+
     limit("8");
     let refused = ask("\n");
     assert!(refused.starts_with("HTTP/1.1 503 "), "{refused}");
     assert!(refused.contains("error=http_request_denied"), "RFC 9209 2.3.14: {refused}");
+
     limit("1024");
     eventually(DEADLINE, "it serves again", || {
         http(node.traffic, "GET", "/", None).filter(|answer| answer.body == "ok")
     });
+
     let info = http(node.peer, "GET", "/v1/latency-info", None).unwrap().json();
     let targets = info["targets"].as_object().unwrap();
     assert!(targets.values().all(|target| target["err"] == 0.0), "{info}");
@@ -223,6 +234,7 @@ fn config_tolerates_whitespace_case_and_empty_values() {
     std::fs::write(at("rules.yaml"), rules).unwrap();
     std::fs::write(at("node.toml"), "\u{feff}access-log = false\nregion = \" FRA\"\n").unwrap();
     let ports = free_ports(2);
+
     let mut command = harness::binary();
     command.args(["node", "--id", "odd", "--config"]).arg(at("node.toml"));
     command.args(["--listen", &format!("localhost:{}", ports[0].port())]);
@@ -235,10 +247,12 @@ fn config_tolerates_whitespace_case_and_empty_values() {
     for limit in ["CONNECTIONS", "REQUESTS", "REQUEST_BODY"] {
         command.env(format!("TRADEWIND_MAX_{limit}"), "0");
     }
+
     let _node = Process::of(command);
     eventually(DEADLINE, "the rule is for this node", || {
         http(ports[0], "POST", "/", Some("body")).filter(|answer| answer.status == 200)
     });
+
     assert!(!at("false").exists(), "`access-log = false` names no file");
     let marked = "\u{feff}{\"data\": {\"respond\": {\"status\": 204}}}";
     let answer = http(ports[1], "POST", "/v1/configuration/two", Some(marked)).unwrap();

@@ -47,14 +47,17 @@ fn otlp_export_honours_environment_retries_and_counts_drops() {
     ];
     let flags = ["--otlp", &url, "--trace-ratio", "1"];
     let node = RulesNode::with_variables("one", &respond_rule("page"), &flags, &variables);
+
     get(&node, "/page?hidden");
     export(&collector, 503);
     let sent = export(&collector, 200);
+
     let basic = "authorization: Basic YW5uYTp0b3BAc2VjcmV0";
     for part in [basic, "x-key: a b", "our-edge", "payments", "/page", "url.scheme", "server.port"]
     {
         assert!(sent.contains(part) && !sent.contains("hidden"), "{part} in {sent}");
     }
+
     get(&node, "/page");
     export(&collector, 401);
     node.process.logs("it responded 401");

@@ -31,12 +31,14 @@ fn check_blames_commit_for_failing_health_check() {
         json!({ "targets": targets, "health": health, "timeouts": { "request": "50ms" } }),
         &["--wait=all"],
     );
+
     let problem = eventually(DEADLINE, "the reason", || {
         visit(&fleet);
         problems(&fleet, "rule_fails")
             .pop()
             .filter(|it| it.to_string().contains("no response within 200ms"))
     });
+
     assert_eq!(problem["command"], "tradewind rule rollback shop --to 1", "{problem}");
     command(&fleet, &["rule", "rollback", "shop", "--to", "1"]);
     eventually(DEADLINE, "it is gone", || {
@@ -70,6 +72,7 @@ fn rollout_pauses_once_when_all_clients_are_denied() {
     let mut data = json!({ "respond": { "status": 200 } });
     write(&fleet, data.clone(), &["--wait=all"]);
     visit(&fleet);
+
     data["filters"] = json!([{ "access": { "allow": [{ "clientAddress": ["127.9.0.0/16"] }] } }]);
     write(&fleet, data, &["--rollout", "--stages", "node", "--stage-time", "5s"]);
     let shows = |words: &str| {
@@ -78,6 +81,7 @@ fn rollout_pauses_once_when_all_clients_are_denied() {
             command(&fleet, &["rule", "history", "shop"]).contains(words).then_some(())
         })
     };
+
     shows("paused");
     assert!(command(&fleet, &["rollout", "status"]).contains("requests were refused"));
     command(&fleet, &["rollout", "resume", "shop"]);

@@ -99,14 +99,17 @@ fn unhealthy_target_gets_no_traffic_until_it_recovers() {
          health: {{ active: {{ path: /healthz, interval: 2s, timeout: 2s }} }}\n",
         one.address, other.address
     ));
+
     let status = || node.status("/");
     let told = |target: &Target, well| {
         node.tells(&format!("http://{}", target.address), "/healthz", well);
     };
+
     eventually(PATIENCE, "both are asked", || {
         (one.probes.load(SeqCst) > 0 && other.probes.load(SeqCst) > 0).then_some(())
     });
     assert_eq!(status(), Some(200));
+
     one.is(false);
     told(&one, false);
     let before = one.requests.load(SeqCst);
@@ -114,9 +117,11 @@ fn unhealthy_target_gets_no_traffic_until_it_recovers() {
         assert_eq!(status(), Some(200));
     }
     assert_eq!(one.requests.load(SeqCst), before, "left alone");
+
     other.is(false);
     told(&other, false);
     assert_eq!(status(), Some(503), "all are down: no target is tried in vain");
+
     one.is(true);
     told(&one, true);
     assert_eq!(status(), Some(200), "found again");
@@ -133,6 +138,7 @@ fn grpc_health_check_follows_service_status() {
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
     let server = tonic::transport::Server::builder().add_service(service);
     runtime.spawn(server.serve_with_incoming(incoming));
+
     let rule = |id: &str, check: &str| {
         format!(
             "id: {id}\ndata:\n  match: {{ any: [{{ path: {{ prefix: /{id} }} }}] }}\n  \
@@ -143,11 +149,13 @@ fn grpc_health_check_follows_service_status() {
     let cart = rule("cart", "{ service: shop.v1.Cart }");
     let node = Node::start(&(cart + &rule("none", "{ service: shop.v1.None }")));
     let target = format!("h2c://{address}");
+
     node.tells(&target, "grpc:shop.v1.Cart", true);
     node.tells(&target, "grpc:shop.v1.None", false);
     assert_eq!(node.status("/none"), Some(503), "nobody knows this service");
-    // What the server makes of a GET is its business, but it was asked.
+    // Any status but 503 shows that the request reached the server.
     assert_ne!(node.status("/cart"), Some(503));
+
     is("shop.v1.Cart", ServingStatus::NotServing);
     node.tells(&target, "grpc:shop.v1.Cart", false);
     assert_eq!(node.status("/cart"), Some(503));
@@ -169,7 +177,7 @@ fn tcp_health_check_fails_when_connection_is_refused() {
     assert_eq!(node.status("/"), Some(503));
 }
 
-/// A node that starts, or takes over, has looked before it sends anybody anywhere.
+/// A node checks its targets before it forwards the first request.
 #[test]
 fn startup_waits_briefly_for_first_health_checks() {
     let (well, ill) = (Target::start(), Target::start());
@@ -182,12 +190,14 @@ fn startup_waits_briefly_for_first_health_checks() {
             ill.address, well.address
         )
     };
+
     let node = Node::start(&rule("1s"));
     let answers = || eventually(PATIENCE, "the node serves", || node.status("/"));
     for _ in 0..10 {
         assert_eq!(answers(), 200);
     }
     assert_eq!((well.requests.load(SeqCst), ill.requests.load(SeqCst)), (10, 0));
+
     drop(node);
     let begun = Instant::now();
     let hasty = Node::start(&rule("30s"));

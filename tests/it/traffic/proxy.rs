@@ -118,14 +118,17 @@ fn status(answer: &str) -> u16 {
 fn proxy_strips_hop_by_hop_headers_and_adds_via() {
     let origin = Origin::start(hello);
     let proxy = Proxy::to(origin.address, "");
+
     let answer = proxy.get(
         "/a?b=c",
         "x-keep: 1\r\nx-drop: 1\r\nconnection: x-drop\r\nte: gzip\r\n\
         forwarded: for=6.6.6.6\r\nx-forwarded-for: 6.6.6.6\r\nupgrade: h2c\r\n",
     );
+
     assert_eq!(status(&answer), 200, "{answer}");
     assert!(answer.ends_with("hello"));
     assert!(field(&answer, "x-hop").is_none() && field(&answer, "server").is_some(), "{answer}");
+
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /a?b=c HTTP/1.1\r\n"), "{head}");
     assert_eq!(field(&head, "host"), Some("shop"));
@@ -209,16 +212,19 @@ fn absolute_uri_overrides_host_header() {
          targets: [{{ url: \"http://{}\" }}]\n",
         origin.address
     ));
+
     let absolute =
         "GET http://right.example/x HTTP/1.1\r\nhost: wrong.example\r\nconnection: close\r\n\r\n";
     assert_eq!(status(&proxy.raw(absolute)), 200);
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /x HTTP/1.1") && field(&head, "host") == Some("right.example"));
+
     let plain = "GET /x HTTP/1.1\r\nhost: WRONG.example\r\nconnection: close\r\n\r\n";
     let answer = proxy.raw(plain);
     assert_eq!(status(&answer), 404);
     let said = field(&answer, "proxy-status").unwrap();
     assert_eq!(said, "tradewind-edge; error=destination_not_found");
+
     let port = "GET /x HTTP/1.1\r\nhost: Right.Example.:81\r\nconnection: close\r\n\r\n";
     assert_eq!(status(&proxy.raw(port)), 200, "ports and a final dot do not matter");
 }
@@ -305,6 +311,7 @@ fn rules_can_rewrite_redirect_and_respond() {
          respond: {{ status: 418, headers: [{{ name: x-a, value: b }}], body: short }}\n",
         origin.address
     ));
+
     let answer = proxy.get("/api/x?q=1", "x-secret: 1\r\n");
     assert_eq!(field(&answer, "x-out"), Some("y"));
     assert!(field(&answer, "server").is_none());
@@ -314,9 +321,11 @@ fn rules_can_rewrite_redirect_and_respond() {
     assert_eq!(field(&head, "x-edge"), Some("t"));
     assert!(field(&head, "x-secret").is_none());
     assert_eq!(status(&proxy.get("/apix", "")), 404, "prefixes are whole segments");
+
     let moved = proxy.get("/old?a=b", "");
     assert_eq!(status(&moved), 301);
     assert_eq!(field(&moved, "location"), Some("https://new.example/old?a=b"));
+
     let fixed = proxy.get("/fixed", "");
     assert_eq!((status(&fixed), field(&fixed, "x-a")), (418, Some("b")));
     assert!(fixed.ends_with("short"));
@@ -334,12 +343,14 @@ fn request_and_response_bodies_stream_concurrently() {
         let _ = stream.write_all(b"0\r\n\r\n");
         false
     }
+
     let origin = Origin::start(echo);
     let proxy = Proxy::to(origin.address, "");
     let mut client = TcpStream::connect(proxy.0.traffic).unwrap();
     client.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
+
     let mut seen = String::new();
     let mut space = [0u8; 1024];
     while !seen.contains("first") {
@@ -347,6 +358,7 @@ fn request_and_response_bodies_stream_concurrently() {
         assert!(some > 0, "the response flows before the request has ended: {seen}");
         seen.push_str(&String::from_utf8_lossy(&space[..some]));
     }
+
     client.write_all(b"4\r\npong\r\n0\r\n\r\n").unwrap();
     while !seen.contains("pong") {
         let some = client.read(&mut space).unwrap();
@@ -362,6 +374,7 @@ fn node_works_over_ipv6() {
         crate::harness::skip("this machine has no ::1");
         return;
     };
+
     let origin = Origin::of(listener, hello);
     let [traffic, peer] = [free(), free()].map(|bound| bound.unwrap().local_addr().unwrap());
     let directory = tempfile::tempdir().unwrap();
@@ -371,9 +384,11 @@ fn node_works_over_ipv6() {
         .unwrap();
     let data = directory.path().join("data");
     let _node = Process::start(&with_rules("six", (traffic, peer), &data, &file, &[]));
+
     eventually(DEADLINE, "it serves", || {
         http(traffic, "GET", "/", None).filter(|answer| answer.body == "hello")
     });
+
     let (_, head) = origin.next();
     assert_eq!(field(&head, "host"), Some(traffic.to_string().as_str()), "{head}");
     assert_eq!(field(&head, "x-forwarded-for"), Some("::1"), "{head}");

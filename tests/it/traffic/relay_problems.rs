@@ -234,8 +234,12 @@ fn is_in_own_network(test: &str) -> bool {
         return false;
     }
     let program = std::env::current_exe().unwrap();
-    let output =
-        unshare().arg(program).args(["--exact", test]).env(VARIABLE, "1").output().unwrap();
+    let output = unshare()
+        .arg(program)
+        .args(["--include-ignored", "--exact", test])
+        .env(VARIABLE, "1")
+        .output()
+        .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains("ok. 1 passed"), "{printed}");
     false

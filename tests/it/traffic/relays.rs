@@ -60,12 +60,14 @@ fn node_uses_discovered_relay_until_revoked() {
     let file = cluster.home.path().join("shop.yaml");
     std::fs::write(&file, rule).unwrap();
     cluster.ok(&["apply", "-f", file.to_str().unwrap()]);
+
     let ask = |at| http_with(at, "GET", "/", &[("host", "shop.test")], None);
     for at in [near, far] {
         eventually(PATIENCE, "the target answers", || {
             ask(at).filter(|answer| answer.status == 200 && answer.body == "here")
         });
     }
+
     let asked = served.load(Relaxed);
     let explained = cluster.ok(&["explain", "http://shop.test/", "--node", "fra1"]);
     assert!(explained.contains("over 1 relay "), "{explained}");

@@ -143,6 +143,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
     });
     let node = RulesNode::serving("fra1", &rule(settings, &targets), PATIENCE);
     let get = || http(node.traffic, "GET", "/", None).unwrap();
+
     // Four clients send requests while something else happens.
     let under_load = |event: &mut dyn FnMut()| {
         let is_over = AtomicBool::new(false);
@@ -160,6 +161,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
             is_over.store(true, SeqCst);
         });
     };
+
     under_load(&mut || {
         eventually(PATIENCE, "the primaries serve", || {
             (primaries.iter().map(Target::requests).sum::<usize>() > 100).then_some(())
@@ -168,6 +170,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
         primaries.iter_mut().for_each(Target::kill);
         eventually(PATIENCE, "the standby serves", || (standby.requests() > 100).then_some(()));
     });
+
     assert!(explain(node.peer, &[]).contains("priority 1, step 1"));
     let before: usize = primaries.iter().map(Target::requests).sum();
     primaries.iter_mut().for_each(Target::start);
@@ -176,6 +179,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
         let requests: usize = primaries.iter().map(Target::requests).sum();
         (requests > before + 50).then_some(())
     });
+
     let at_standby = standby.requests();
     assert!((0..100).all(|_| get().status == 200));
     assert_eq!(standby.requests(), at_standby);
@@ -198,10 +202,12 @@ fn excluded_region_never_receives_connections() {
         "retry": { "attempts": 5 },
         "health": { "active": { "path": "/healthz", "interval": "1s" } },
     });
+
     let rules = rule(settings, &targets);
     let start =
         |region: &str| RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
     let nodes = ["fra", "ams"].map(start);
+
     for delay_ms in [2, 20] {
         allowed.iter().for_each(|target| target.state.delay_ms.store(delay_ms, SeqCst));
         for (node, own) in nodes.iter().zip(&allowed) {
@@ -211,11 +217,13 @@ fn excluded_region_never_receives_connections() {
             }
         }
     }
+
     let explained = explain(nodes[0].peer, &[]);
     assert!(
         explained.contains(&format!("{} is left out: balance.regions", iad.address)),
         "{explained}"
     );
+
     allowed[0].kill();
     assert_eq!(http(nodes[0].traffic, "GET", "/", None).unwrap().status, 200, "from ams");
     allowed[1].kill();
@@ -225,7 +233,9 @@ fn excluded_region_never_receives_connections() {
         });
         assert!(refused.body.contains("in the regions that this node may use"), "{refused:?}");
     }
+
     assert_eq!(iad.state.connections.load(SeqCst), 0);
+
     let elsewhere = start("sin");
     let response = http(elsewhere.traffic, "GET", "/", None).unwrap();
     assert_eq!(response.body, iad.address.port().to_string(), "the target works");

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn http2_frames_and_headers_round_trip() {
+    fn http2_frames_round_trip() {
         let bytes = [
             frame(HEADERS, END_HEADERS, 1, &[0x20, 0x88]),
             frame(DATA, END_STREAM, 1, b"ok"),
@@ -201,14 +201,23 @@ mod tests {
             frame(HEADERS, END_HEADERS | END_STREAM, 5, b"\x08\x03421"),
         ]
         .concat();
+
         let frames = read(&bytes);
         let statuses: Vec<_> = frames.iter().map(Frame::status).collect();
         assert_eq!(statuses, [Some(200), None, Some(502), Some(421)]);
         assert_eq!(ended(&bytes), 3);
         assert_eq!(read(&bytes[..10]).len(), 0);
+    }
+
+    #[test]
+    fn hpack_integer_uses_continuation_bytes() {
         let mut long = Vec::new();
         integer(0, 7, 300, &mut long);
         assert_eq!(long, [0x7f, 0xad, 0x01]);
+    }
+
+    #[test]
+    fn hpack_literal_headers_round_trip() {
         let value = "v".repeat(300);
         let fields = block(&[("a", "b"), ("", &value)]);
         let read = [[&b"a"[..], b"b"], [b"", value.as_bytes()]];

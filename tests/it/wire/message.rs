@@ -249,6 +249,7 @@ mod tests {
         let message = request(bytes).unwrap().unwrap();
         assert_eq!((message.method(), message.target(), message.length), ("POST", "/x", 50));
         assert_eq!((&message.body[..], message.framing), (&b"hi"[..], Framing::Length(2)));
+
         let bytes = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
                       A\r\n0123456789\r\n0\r\nx: y\r\n\r\n";
         let message = response(bytes, false, false).unwrap().unwrap();

@@ -65,13 +65,16 @@ fn nightly_nginx_passes_most_conformance_cases() {
         crate::harness::skip_without("nginx", "nginx-light");
         return;
     };
+
     let version = proxies::nginx_version(&path);
     // nginx does not speak HTTP/2 to origins, and has no extended CONNECT.
     let knows = |case: &Case| !case.http2_origin && !case.extended;
     let cases: Vec<Case> = chosen(cases::all()).into_iter().filter(knows).collect();
+
     let listeners = proxies::listeners(&cases);
     let proxy = proxies::nginx(&path, &cases, &listeners);
     let outcomes = run::all(&cases, listeners, proxy.entrance);
+
     let mut failures = Vec::new();
     let (mut musts, mut passed) = (0, 0);
     for (case, outcome) in cases.iter().zip(&outcomes) {
@@ -89,6 +92,7 @@ fn nightly_nginx_passes_most_conformance_cases() {
             eprintln!("{}", told(case, &why, outcome));
         }
     }
+
     println!("nginx {version} passes {passed} of {musts} MUSTs; it does not pass:");
     println!("{}", failures.join("\n"));
     if std::env::var_os("WIRE_CASE").is_some() {

@@ -26,6 +26,7 @@ fn valid_credentials_are_accepted_during_hot_restarts() {
     let credentials = [("/staff", basic("anna", "secret")), ("/api", issuer.bearer(&claims()))];
     let (passed, refused) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let is_over = AtomicBool::new(false);
+
     std::thread::scope(|scope| {
         for (path, authorization) in &credentials {
             scope.spawn(|| {
@@ -55,6 +56,7 @@ fn valid_credentials_are_accepted_during_hot_restarts() {
         is_over.store(true, SeqCst);
         result.unwrap();
     });
+
     assert_eq!(*refused.lock().unwrap(), []);
 }
 
@@ -63,6 +65,7 @@ fn unresponsive_jwt_issuer_does_not_affect_other_rules() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Restarted::new(&format!("http://{}/keys", silent.local_addr().unwrap()));
     let _running = node.start();
+
     assert_eq!(status(node.traffic, "/staff", &basic("anna", "secret")), Some(200));
     let token = Issuer::with_key("issuer.pem").bearer(&claims());
     assert_eq!(status(node.traffic, "/api", &token), Some(503));

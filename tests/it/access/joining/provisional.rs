@@ -189,6 +189,7 @@ fn join_token_is_not_sent_to_untrusted_seed() {
     let token = group_token(&cluster, &[]);
     let for_one_node = cluster.ok(&["join-token", "--id", "fra1"]);
     cluster.stop_orchestrator();
+
     let plain = TcpListener::bind("127.0.0.1:0").unwrap();
     let first = Node::start(&cluster, "first", &token, &["--seed", &member.url()]);
     let named = Node::start(&cluster, "named", &for_one_node, &["--seed", &member.url()]);
@@ -203,11 +204,13 @@ fn join_token_is_not_sent_to_untrusted_seed() {
             }
         }
     });
+
     first.provisional();
     for url in &urls[..2] {
         second.is_unready(&format!("seed {url}: it has no certificate of this fleet"));
     }
     second.is_unready(&format!("seed {}: the server has no TLS", urls[2]));
+
     assert!(!second.data.exists() && !foreign.log().contains("provisionally"));
     assert_eq!(get(first.peer, &token, SEED_PATHS[3]).0, 503, "a provisional node is no seed");
     named.is_unready("Connection refused");
@@ -227,6 +230,7 @@ fn group_token_grants_access_only_to_seed_endpoints() {
         (operator(&cluster), 401),
         (token[..token.len() - 2].to_owned(), 401),
     ];
+
     for path in SEED_PATHS {
         assert_eq!(get(seed.peer, &token, path).0, 200, "{path}");
         for (token, status) in &refused {
@@ -237,9 +241,11 @@ fn group_token_grants_access_only_to_seed_endpoints() {
             http_with(seed.peer, "GET", path, &[("authorization", &authorization)], None);
         assert_eq!(in_clear_text.unwrap().status, 401, "{path}");
     }
+
     for path in ["/v1/seed/ledger", "/v1/seed/ledger?since=1", "/v1/seed/overrides?after=%"] {
         assert_eq!(get(seed.peer, &token, path).0, 400, "{path}");
     }
+
     for (method, path, cells) in crate::access::rights::table() {
         let is_at_node =
             crate::access::rights::ports(&cluster, seed.peer, &path).contains(&seed.peer);
@@ -249,6 +255,7 @@ fn group_token_grants_access_only_to_seed_endpoints() {
             assert_eq!(status, 401, "{method} {path}");
         }
     }
+
     assert_eq!(seed.log().matches("wants to join provisionally").count(), 1, "once a minute");
 }
 
@@ -306,14 +313,17 @@ fn seed_accepts_token_issued_before_key_rotation() {
     let mut cluster = Cluster::start();
     let seed = seed(&cluster, "seed");
     let token = group_token(&cluster, &[]);
+
     rotate_key(&mut cluster);
     cluster.ok(&["apply", "-f", &cluster.file("rule.json", &rule("rotated"))]);
     seed.serves("rotated");
     seed.logs("renewed the certificate of this node");
+
     cluster.stop_orchestrator();
     let node = Node::start(&cluster, "new", &token, &["--seed", &seed.url()]);
     let name = node.provisional();
     node.serves("rotated");
+
     cluster.start_orchestrator();
     assert_eq!(node.member(), name);
 }
