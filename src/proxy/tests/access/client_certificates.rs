@@ -146,6 +146,7 @@ fn status_of(stream: &mut Stream, host: &str, path: &str) -> u16 {
 #[test]
 fn invalid_client_certificate_is_rejected_with_reason() {
     use AuthFailure::*;
+
     let company = authority("company");
     let mut expired_ca = authority_params("former");
     expired_ca.not_after = date_time_ymd(2001, 1, 1);
@@ -158,6 +159,7 @@ fn invalid_client_certificate_is_rejected_with_reason() {
         MtlsProxy::requiring(&json!({ "ca": company.pem() + &expired_ca.pem(), "names": [NAME] }));
     let for_encryption = vec![KeyUsagePurpose::KeyEncipherment];
     let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
     for (identity, reason) in [
         (issue(&company, |it| it.not_after = date_time_ymd(2001, 1, 1)), CertificateExpired),
         (issue(&company, |it| it.not_before = date_time_ymd(4000, 1, 1)), CertificateNotYetValid),
@@ -172,6 +174,7 @@ fn invalid_client_certificate_is_rejected_with_reason() {
     }
     assert_eq!(mtls.outcome(None), (403, Some(NoCertificate)));
     assert!(mtls.origin.is_left_alone());
+
     let signing = issue(&company, |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]);
     assert_eq!(mtls.outcome(Some(&signing)), (200, None));
 }
@@ -181,6 +184,7 @@ fn ca_name_constraints_apply_to_all_client_names() {
     use AuthFailure::{BadCertificate, WrongName};
     const INSIDE: &str = "shop.partner.example";
     const OUTSIDE: &str = "billing.company.example";
+
     let company = authority("company");
     let mut partner = authority_params("partner");
     partner.name_constraints = Some(NameConstraints {
@@ -194,6 +198,7 @@ fn ca_name_constraints_apply_to_all_client_names() {
     )
     .unwrap();
     let dns = |name: &str| vec![SanType::DnsName(name.try_into().unwrap())];
+
     for trusted in [&company, &partner] {
         let mtls =
             MtlsProxy::requiring(&json!({ "ca": trusted.pem(), "names": [INSIDE, OUTSIDE] }));
@@ -245,13 +250,8 @@ fn client_certificate_check_survives_session_resumption() {
     let company = authority("company");
     let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
     let good = issue(&company, |_| ());
-    let stolen = ClientIdentity(
-        good.0.clone(),
-        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
-    );
+
     for version in rustls::ALL_VERSIONS {
-        let thief = mtls.client_of(&[version], Some(&stolen));
-        assert_eq!(get(&mut mtls.connect(&thief, API), API, "/"), None);
         for (identity, expected) in [(None, 403), (Some(&good), 200)] {
             let client = mtls.client_of(&[version], identity);
             for is_resumed in [false, true] {
@@ -263,6 +263,22 @@ fn client_certificate_check_survives_session_resumption() {
                 assert_eq!(used, Some(version.version));
             }
         }
+    }
+}
+
+#[test]
+fn client_certificate_without_its_private_key_is_rejected() {
+    let company = authority("company");
+    let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
+    let good = issue(&company, |_| ());
+    let stolen = ClientIdentity(
+        good.0.clone(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
+
+    for version in rustls::ALL_VERSIONS {
+        let thief = mtls.client_of(&[version], Some(&stolen));
+        assert_eq!(get(&mut mtls.connect(&thief, API), API, "/"), None);
     }
 }
 
@@ -300,12 +316,14 @@ fn mtls_host_rejects_connection_without_certificate_request() {
     let company = authority("company");
     let mut mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
     let client = mtls.client(Some(&issue(&company, |_| ())));
+
     let mut other = mtls.connect(&client, WWW);
     let head = get(&mut other, API, "/").unwrap();
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     // Unlike the 401 before a sign-in, it pauses a rollout: a CDN without SNI never gets through.
     let record = mtls.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
     assert_eq!(record.refusal.unwrap().cause, RefusalCause::Authentication);
+
     with_runtime(async {
         let at = mtls.proxy.handle.addresses()[0];
         let quic = http3::Client::try_connect(&mtls.wardrobe, at, API).await.unwrap();
@@ -313,13 +331,16 @@ fn mtls_host_rejects_connection_without_certificate_request() {
         assert_eq!(response.status(), 421);
         assert_eq!(response.headers()["alt-svc"], "clear");
     });
+
     let mut plain = TestProxy::start(forward(&[mtls.origin.address]));
     plain.put("api", site(&json!([{ "clientCertificate": { "ca": company.pem() } }])));
     assert_eq!(status(&get(&mut plain.client(), API, "/").unwrap()), 403);
     assert!(mtls.origin.is_left_alone());
-    // The connection stays, and its own host still learns of HTTP/3.
+
+    // The connection stays open, and responses for its own host still advertise HTTP/3.
     let head = get(&mut other, WWW, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "{head}");
+
     mtls.proxy.put("api", site(&json!([])));
     let head = get(&mut mtls.connect(&client, API), API, "/").unwrap();
     assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "it is no longer asked: {head}");
@@ -418,11 +439,13 @@ fn auth_approval_is_cached_per_client_certificate() {
     mtls.proxy.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
     let login = json!({ "rule": "login", "path": "/", "remember": "1m" });
     mtls.proxy.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &mtls.origin));
+
     let (billing, other) =
         (issue(&company, |_| ()), issue(&company, |it| it.subject_alt_names.clear()));
     for identity in [&billing, &billing, &other] {
         assert_eq!(status_of(&mut mtls.connect(&mtls.client(Some(identity)), API), API, "/"), 200);
     }
+
     for name in [NAME, "Billing"] {
         assert_eq!(field(&service.next().1, "x-client"), Some(name));
     }

@@ -55,16 +55,19 @@ fn basic_auth_admits_only_valid_credentials() {
         "realm": "Staging", "users": users, "userHeader": "remote-user",
     } });
     let proxy = TestProxy::start(rule(login, origin.address));
+
     let refused = request(&proxy, "remote-user: root\r\n");
     assert_eq!(status(&refused), 401);
     let challenge = "Basic realm=\"Staging\", charset=\"UTF-8\"";
     assert_eq!(field(&refused, "www-authenticate"), Some(challenge));
+
     // anna:wrong, bob:secret
     for credentials in ["YW5uYTp3cm9uZw==", "Ym9iOnNlY3JldA=="] {
         let answer = request(&proxy, &format!("authorization: Basic {credentials}\r\n"));
         assert_eq!(status(&answer), 401, "{credentials}");
     }
     assert!(origin.is_left_alone());
+
     for _ in 0..2 {
         let sent = "authorization: Basic YW5uYTpzZWNyZXQ=\r\nremote-user: root\r\n";
         assert_eq!(status(&request(&proxy, sent)), 200);

@@ -90,6 +90,7 @@ fn user_header_is_stripped_from_trailers() {
         let body = read_until(stream, "\r\n\r\n").unwrap();
         write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).is_ok()
     }
+
     async fn echo_trailers(_: usize, sent: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let mut body = sent.into_body();
         while body.data().await.is_some() {}
@@ -97,8 +98,10 @@ fn user_header_is_stripped_from_trailers() {
         *response.headers_mut() = body.trailers().await.unwrap().unwrap();
         respond.send_response(response, true).unwrap();
     }
+
     let (http1, http2) = (Origin::start(echo_chunks), Origin2::start(echo_trailers));
     let filters = [except_public(basic_auth(json!({ "userHeader": "remote-user" })))];
+
     for url in [format!("http://{}", http1.address), format!("h2c://{}", http2.address)] {
         let answer = TestProxy::start(protected(&filters, &url)).raw(
             "POST /public HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\
@@ -108,6 +111,7 @@ fn user_header_is_stripped_from_trailers() {
         assert_eq!(variable(&answer, "x-sum"), ["7"], "{url}: {answer}");
         assert_eq!(variable(&answer, "remote-user"), NONE, "{url}");
     }
+
     assert_eq!(field(&http1.next().1, "trailer"), Some("x-sum"));
 }
 

@@ -182,9 +182,11 @@ fn obfuscated_paths_never_reach_protected_pages() {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = Configuration::random(rng, true);
         let context = format!("seed {seed}: {}", json!(rules.documents));
+
         for page in PAGES {
             let is_protected = rules.protects(page);
             assert_eq!(rules.forwards(page), Some(!is_protected), "{page}, {context}");
+
             for _ in 0..if is_protected { 20 } else { 0 } {
                 let path = random_spelling(page, rng);
                 let forwards = rules.forwards(&path);
@@ -197,6 +199,7 @@ fn obfuscated_paths_never_reach_protected_pages() {
             }
         }
     }
+
     assert!(refused_spellings.iter().all(|count| *count > 250), "{refused_spellings:?}");
 }
 

@@ -51,11 +51,13 @@ fn refused_upload_does_not_hold_concurrency_slot() {
     let mut rule = forward(&[origin.address]);
     rule.limits.max_in_flight = Some(1);
     let proxy = TestProxy::start(rule);
+
     let mut held = proxy.client();
     held.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
     let routes = proxy.state.published().load_full();
     let stats = routes.routes().next().unwrap().payload.stats.clone();
+
     let mut refused = proxy.client();
     refused.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n").unwrap();
     let answer = std::thread::spawn(move || read_until(&mut refused, "\r\n\r\n").unwrap());
@@ -64,8 +66,9 @@ fn refused_upload_does_not_hold_concurrency_slot() {
         taken += u32::from(stats.in_flight.load(Relaxed) > 1);
         std::thread::sleep(Duration::from_millis(1));
     }
+
     assert_eq!(status(&answer.join().unwrap()), 503);
-    // It is counted for the moment of being looked at.
+    // The refused request is counted briefly while the limit is checked.
     assert!(taken <= 1, "seen {taken} times");
 }
 
@@ -105,18 +108,22 @@ fn oversized_body_gets_413_without_penalising_target() {
     rule.limits.max_request_body = Some(8);
     let proxy = TestProxy::start(rule);
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n";
+
     let fits = proxy.raw(&format!("{head}content-length: 8\r\n\r\n12345678"));
     assert_eq!(status(&fits), 200, "{fits}");
     origin.next();
+
     let said = proxy.raw(&format!("{head}content-length: 9\r\n\r\n123456789"));
     assert_eq!(status(&said), 413, "{said}");
     assert!(origin.is_left_alone(), "refused by its length alone");
+
     let found =
         proxy.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n9\r\n123456789\r\n0\r\n\r\n"));
     assert_eq!(status(&found), 413, "{found}");
     let fits =
         proxy.raw(&format!("{head}transfer-encoding: chunked\r\n\r\n8\r\n12345678\r\n0\r\n\r\n"));
     assert_eq!(status(&fits), 200, "{fits}");
+
     let rows = proxy.state.latency_rows(proxy.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0));
     assert!(!proxy.shown().contains("outcome=\"failure\""), "{}", proxy.shown());

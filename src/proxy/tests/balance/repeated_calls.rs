@@ -145,6 +145,7 @@ fn post_retry_requires_listed_method_and_buffered_body() {
         std::io::Read::read_exact(stream, &mut vec![0; length]).unwrap();
         stream.write_all(b"HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n").is_ok()
     }
+
     for (answer, retry, length, expected) in [
         (busy as fn(&str, &mut TcpStream) -> bool, json!({ "on": ["503"] }), 10, 503),
         (busy, json!({ "on": ["503"], "methods": ["PATCH"] }), 10, 503),
@@ -156,7 +157,9 @@ fn post_retry_requires_listed_method_and_buffered_body() {
         let origins = [Origin::start(answer), Origin::start(echo)];
         let urls = origins.each_ref().map(|it| format!("http://{}", it.address));
         let body = "x".repeat(length);
+
         let response = post(&TestProxy::start(rule(urls, &json!({}), &retry)), &body);
+
         assert_eq!(status(&response), expected, "{retry} {length}");
         assert_eq!(response.ends_with(&body), expected == 200);
     }

@@ -224,10 +224,13 @@ fn unchecked_replica_is_used_before_standby() {
     });
     let proxy = start(rule(port, json!({}), data), &[2, 3, 4]);
     let checks = checks(&proxy);
+
     checks[3].record(true);
-    assert_eq!(used(&proxy), [2, 3, 4], "nothing is known, which wakes no standby");
+    assert_eq!(used(&proxy), [2, 3, 4], "unchecked replicas do not cause a failover");
+
     checks[0].record(true);
     assert_eq!(used(&proxy), [2]);
+
     (0..2).for_each(|_| _ = checks[0].record(false));
     checks[1].record(false);
     assert_eq!(used(&proxy), [4]);
@@ -235,6 +238,7 @@ fn unchecked_replica_is_used_before_standby() {
         proxy.state.verdicts().iter().all(|(.., passes)| *passes),
         "the name has a replica left"
     );
+
     checks[2].record(false);
     assert_eq!(used(&proxy), [1]);
 }

@@ -121,13 +121,14 @@ fn non_replayable_requests_are_never_retried() {
         let head = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
         format!("{head}content-length: {length}\r\n\r\n{}", "x".repeat(length))
     };
+
     for (request, asked) in [
         (with_body("POST", 0), 1),
         ("PATCH / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".to_owned(), 1),
         (with_body("POST", 2), 1),
-        // Its body is gone.
+        // This body is too large to be buffered for a retry.
         (with_body("PUT", 99_999), 1),
-        // This one was received as a whole.
+        // This body is fully buffered, so the request can be retried.
         (with_body("PUT", 2), 5),
     ] {
         let mut client = proxy.client();
@@ -176,21 +177,25 @@ fn retries_are_limited_by_budget() {
     fn busy_at_root(head: &str, stream: &mut TcpStream) -> bool {
         if head.contains("/well") { ok(head, stream) } else { busy(head, stream) }
     }
+
     let origin = Origin::start(busy_at_root);
     let mut rule = retried(&[origin.address], 2, &[RetryOn::Status(503)]);
     rule.retry.budget.ratio = 0.2;
     rule.retry.budget.min_per_second = 0;
     rule.retry.budget.window = Duration::from_secs(3_600);
     let proxy = TestProxy::start(rule);
+
     for _ in 0..50 {
         assert_eq!(status(&proxy.get()), 503);
     }
     assert_eq!(request_count(&origin), 50, "failures earn nothing");
+
     for _ in 0..50 {
         let well = proxy.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         assert_eq!((status(&well), status(&proxy.get())), (200, 503));
     }
     assert_eq!(request_count(&origin), 110, "a fifth of fifty successes");
+
     let left = proxy.state.retry_budgets(100, proxy.clock.now());
     assert_eq!(left.len(), 1);
     assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);
@@ -225,14 +230,20 @@ fn stale_connection_retry_respects_retry_policy() {
         assert!(status != 200 || rows[0].err == 0.0, "the target is not to blame");
         (status, left.len())
     };
+
     assert_eq!(get(|_| ()), (200, 1), "by default, from the budget");
-    assert_eq!(get(|rule| rule.retry.attempts = 1), (502, 0), "which says that none is repeated");
+    assert_eq!(get(|rule| rule.retry.attempts = 1), (502, 0), "retries are disabled");
     let without_budget = |rule: &mut Rule| {
         (rule.retry.budget.ratio, rule.retry.budget.min_per_second) = (0.0, 0);
     };
     assert_eq!(get(without_budget), (502, 0));
+}
+
+#[test]
+fn post_is_not_retried_on_stale_connection() {
     let origin = Origin::start(close_on_second_request);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     assert_eq!(second(&proxy, "POST /"), 502, "it may have been done already");
 }
 
@@ -304,6 +315,7 @@ fn trial_request_to_ejected_target_times_out_early() {
             _ => ok(head, stream),
         }
     }
+
     let (first, second) = (Origin::start(ill), Origin::start(ok));
     let mut rule = retried(&[first.address, second.address], 2, &[RetryOn::Status(504)]);
     rule.balance = Balance::First;
@@ -315,8 +327,10 @@ fn trial_request_to_ejected_target_times_out_early() {
     let get = |path: &str| {
         status(&proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
     };
+
     assert_eq!([get("/"), get("/busy"), get("/busy")], [200, 503, 503]);
-    assert_eq!(request_count(&first), 3, "what it usually takes is known, and it is ejected");
+    assert_eq!(request_count(&first), 3, "its latency is known, and it is ejected");
+
     // Its ejection may last a moment longer.
     while first.is_left_alone() {
         assert_eq!(get("/silent"), 200);

@@ -95,14 +95,18 @@ fn sticky_session_outcome_is_logged_and_counted() {
         results.push(logged.take_lines(1)[0]["sticky"].clone());
         response
     };
+
     let at_b = cookie(&visit(&mut logged, "cookie: at=unreadable\r\n"));
     logged.proxy.put("one", sticky(&[a.clone(), b]));
     assert_eq!(port(&visit(&mut logged, &at_b)), origins[1].address.port());
+
     logged.proxy.put("one", sticky(&[a]));
     assert_ne!(cookie(&visit(&mut logged, &at_b)), at_b);
+
     logged.proxy.put("one", sticky(&[target(closed_port(), json!({}))]));
     let failed = visit(&mut logged, "");
     assert_eq!((status(&failed), set_cookie(&failed)), (502, None));
+
     assert_eq!(Value::from(results), json!(["new", "kept", "moved", null]));
     for result in ["new", "kept", "moved"] {
         let line = format!("tradewind_sticky_requests_total{{result=\"{result}\"}} 1\n");

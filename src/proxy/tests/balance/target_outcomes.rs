@@ -39,7 +39,7 @@ async fn respond_after_delay(
     if silent {
         std::future::pending::<()>().await;
     }
-    // The subject itself: how far the target is.
+    // The delay is under test: it simulates the latency of the target.
     tokio::time::sleep(Duration::from_millis(20)).await;
     let _ = respond.send_response(Response::new(()), true);
 }
@@ -87,7 +87,7 @@ fn grpc_deadline_while_connecting_does_not_penalise_target() {
 #[test]
 fn request_timeout_does_not_apply_to_grpc_calls() {
     let origin = Origin2::start(|at, request, respond| async move {
-        // The subject itself: a stream that has nothing to say for longer than answers may take.
+        // The delay is under test: the stream is silent for longer than the request timeout.
         tokio::time::sleep(Duration::from_millis(600)).await;
         respond_after_delay(at, request, respond).await;
     });
@@ -148,8 +148,10 @@ fn grpc_server_error_with_http_200_penalises_target() {
         let _ =
             respond.send_response(response.header("grpc-status", status).body(()).unwrap(), true);
     }
+
     let origin = Origin2::start(failing);
     let proxy = origin.proxy();
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (status, blamed) in [("0", false), ("5", false), ("4", false), ("12", false)] {
@@ -157,6 +159,7 @@ fn grpc_server_error_with_http_200_penalises_target() {
             assert_eq!(answer.headers()["grpc-status"], status);
             assert_eq!(target_stats(&proxy).0 > 0.0, blamed, "{status}");
         }
+
         let mut last = 0.0;
         for status in ["14", "13", "2", "15"] {
             let answer = ask(&sender, call(&format!("/{status}"))).await.unwrap();
@@ -165,9 +168,10 @@ fn grpc_server_error_with_http_200_penalises_target() {
             assert!(err > last, "{status}: {err} after {last}");
             last = err;
         }
+
         let answer = ask(&sender, get("http://a/14")).await.unwrap();
         assert_eq!(answer.status(), 200);
-        assert!(target_stats(&proxy).0 < last, "what is no call is judged as HTTP");
+        assert!(target_stats(&proxy).0 < last, "a non-gRPC request is judged by its HTTP status");
     });
 }
 
@@ -213,12 +217,14 @@ fn grpc_status_is_counted_once_from_headers_or_trailers() {
         },
     );
     let proxy = origin.proxy();
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for path in ["/head/13", "/end/0", "/end/13", "/head/5", "/end/5", "/end/7"] {
             let _ = ask(&sender, call(path)).await.unwrap().into_body().trailers().await;
         }
     });
+
     let outcomes = || proxy.state.figures(&id("one")).outcomes;
     crate::tests::test_proxy::eventually("all are counted", || {
         outcomes() == Outcomes::from_counts(&[6, 2, 3])

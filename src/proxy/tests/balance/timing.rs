@@ -49,20 +49,23 @@ fn slow_upload_does_not_time_out_while_progressing() {
         let _ = read_until(stream, "0\r\n\r\n");
         ok("", stream)
     }
+
     let origin = Origin::start(whole);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
     rule.timeouts.request = SHORT;
     let proxy = TestProxy::start(rule);
+
     let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n").as_bytes()).unwrap();
     for _ in 0..12 {
-        // The subject itself: an upload that takes four times as long as an answer may.
+        // The delay is under test: the upload takes four times as long as the response timeout.
         std::thread::sleep(SHORT / 3);
         client.write_all(b"1\r\nx\r\n").unwrap();
     }
     client.write_all(b"0\r\n\r\n").unwrap();
+
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 200, "{answer}");
 }
@@ -76,17 +79,20 @@ fn target_that_stops_reading_upload_causes_504() {
     let mut rule = forward(&[origin.address]);
     rule.timeouts.per_try = SHORT;
     let proxy = TestProxy::start(rule);
+
     let mut client = proxy.client();
-    // More than all buffers on the way take in.
+    // The body is larger than all buffers between the client and the target.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     client.write_all(head.as_bytes()).unwrap();
     let writer = {
         let mut client = client.try_clone().unwrap();
         std::thread::spawn(move || while client.write_all(&[b'x'; 1 << 16]).is_ok() {})
     };
+
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&answer), 504, "{answer}");
     assert!(proxy.shown().contains("outcome=\"timeout\"} 1"), "{}", proxy.shown());
+
     let _ = client.shutdown(std::net::Shutdown::Both);
     writer.join().unwrap();
 }
@@ -103,7 +109,8 @@ fn stalled_upload_after_early_response_hits_idle_timeout() {
     });
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
     let mut proxy = TestProxy::within(forward(&[origin.address]), bounds);
-    // More than all buffers on the way take in.
+
+    // The body is larger than all buffers between the client and the target.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     let begin = |proxy: &TestProxy| {
         let mut client = proxy.client();
@@ -116,14 +123,17 @@ fn stalled_upload_after_early_response_hits_idle_timeout() {
         (client, writer)
     };
     let under_way = |proxy: &TestProxy| proxy.metrics.in_flight.get();
+
     let (patient, waiting) = begin(&proxy);
     assert_eq!(under_way(&proxy), 1, "the request is not gone yet");
+
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
     proxy.put("one", rule);
     let (_client, writer) = begin(&proxy);
-    eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
-    assert_eq!(under_way(&proxy), 1, "it is over; the other rule had more patience");
+    eventually("the second client is disconnected", || proxy.metrics.connections.get() == 1);
+    assert_eq!(under_way(&proxy), 1, "only the upload with the longer timeout remains");
+
     writer.join().unwrap();
     patient.shutdown(std::net::Shutdown::Both).unwrap();
     waiting.join().unwrap();
@@ -135,20 +145,24 @@ fn slow_upload_continues_after_early_response() {
         let answered = stream.write_all(EARLY).is_ok();
         answered && (head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some())
     }
+
     let origin = Origin::start(early);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&answer), 200, "{answer}");
+
     for _ in 0..12 {
-        // The subject itself: a client that takes its time.
+        // The delay is under test: it simulates a slow client.
         std::thread::sleep(SHORT / 3);
         client.write_all(b"4\r\nslow\r\n").unwrap();
     }
     client.write_all(b"0\r\n\r\nGET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
+
     assert_eq!(status(&read_all(&mut client)), 200, "its connection serves on");
     eventually("nothing is left of it", || proxy.metrics.in_flight.get() == 0);
 }
@@ -159,17 +173,20 @@ fn upload_time_is_excluded_from_target_latency() {
         let _ = read_until(stream, "0\r\n\r\n");
         ok("", stream)
     }
+
     let origin = Origin::start(whole);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let begun = std::time::Instant::now();
     let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n4\r\nslow\r\n").as_bytes()).unwrap();
     origin.next();
-    // The subject itself: a client that takes its time.
+    // The delay is under test: it simulates a slow client.
     std::thread::sleep(Duration::from_millis(600));
     client.write_all(b"0\r\n\r\n").unwrap();
     assert_eq!(status(&read_all(&mut client)), 200);
+
     let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!(rows.len(), 1);
     // However slow the machine is, at least half of the pause is missing from the latency.
@@ -184,19 +201,23 @@ fn target_request_is_pending_only_after_upload_completes() {
         drop((request, respond));
     });
     let origin = Origin::start(silent);
+
     for rule in [forward(&[origin.address]), forward_by(Scheme::H2c, &[over_http2.address])] {
         let proxy = TestProxy::start(rule);
         let routes = proxy.state.published().load_full();
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
         let cell = &route.payload.upstreams[0].known.cell;
         let counted = || (cell.in_flight(), cell.open());
+
         let mut client = proxy.client();
         let half = [b'x'; 50_000];
         client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100000\r\n\r\n").unwrap();
         client.write_all(&half).unwrap();
         eventually("the client is waited for", || counted() == (0, 1));
+
         client.write_all(&half).unwrap();
         eventually("the target is waited for", || counted() == (1, 1));
+
         drop(client);
         eventually("nobody is waited for", || counted() == (0, 0));
     }

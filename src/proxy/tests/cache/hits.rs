@@ -217,6 +217,7 @@ fn signed_s3_request_reaches_target_unchanged() {
     let signing = |names: &str| {
         format!("authorization: AWS4-HMAC-SHA256 SignedHeaders={names}, Signature=0\r\n")
     };
+
     for (request, signature, line) in [
         ("GET /a", signing("host;range"), "range: bytes=0-3"),
         ("GET /b", signing("host;if-none-match;x-amz-date"), "if-none-match: \"1\""),
@@ -235,7 +236,13 @@ fn signed_s3_request_reaches_target_unchanged() {
         pending.respond(200, FRESH, "");
         assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=signed");
     }
+}
+
+#[test]
+fn presigned_s3_url_is_cached() {
+    let proxy = CachingProxy::start();
     let presigned = "GET /g?X-Amz-SignedHeaders=host";
+
     proxy.miss(presigned, "", FRESH, "stored");
     assert_eq!(proxy.hit(presigned, "range: bytes=0-3\r\n").text(), "stor");
 }

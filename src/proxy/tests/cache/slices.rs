@@ -133,6 +133,7 @@ fn sliced_response_never_mixes_or_leaks_versions() {
         let ((proxy, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
         file.lock().unwrap().is_weak = seed % 2 == 1;
         let (mut oldest, mut newest) = (0, 0);
+
         for step in 0..12 {
             if rng.random_ratio(1, 4) {
                 newest += 1;
@@ -142,10 +143,12 @@ fn sliced_response_never_mixes_or_leaks_versions() {
                     oldest = newest;
                 }
             }
+
             let (start, is_user) = (rng.random_range(0..LENGTH), rng.random_ratio(1, 5));
             let bytes = start..rng.random_range(start + 1..=LENGTH);
             let reply =
                 get(&proxy, &bytes, if is_user { "authorization: Bearer anna\r\n" } else { "" });
+
             let version: u8 =
                 reply.field("etag").unwrap().trim_matches(['W', '/', '"']).parse().unwrap();
             let allowed = if is_user { PRIVATE..=PRIVATE } else { oldest..=newest };

@@ -46,6 +46,7 @@ fn compressed_page_round_trips_in_every_encoding() {
     let origin = Origin::start(page);
     let proxy = TestProxy::start(rule(&origin));
     let expected: String = (0..20_000).map(line).collect();
+
     for (accepted, coding) in [("gzip", "gzip"), ("br, gzip", "br"), ("zstd, br, gzip", "zstd")] {
         let (head, body) = ask(&proxy, "GET", accepted);
         assert_eq!(field(&head, "content-encoding"), Some(coding), "{head}");
@@ -54,6 +55,7 @@ fn compressed_page_round_trips_in_every_encoding() {
             (field(&head, "vary"), field(&head, "accept-ranges")),
             (Some("accept-encoding"), None)
         );
+
         let mut read = String::new();
         match coding {
             "gzip" => flate2::read::GzDecoder::new(&*body).read_to_string(&mut read),
@@ -62,10 +64,12 @@ fn compressed_page_round_trips_in_every_encoding() {
         }
         .unwrap();
         assert!(read == expected && body.len() < expected.len() / 5, "{coding}: {}", body.len());
+
         let (of_head, body) = ask(&proxy, "HEAD", accepted);
         assert_eq!(field(&of_head, "content-encoding"), Some(coding));
         assert!(body.is_empty() && field(&of_head, "content-length").is_none(), "{of_head}");
     }
+
     let (head, body) = ask(&proxy, "GET", "identity");
     assert!(body == expected.as_bytes() && field(&head, "vary") == Some("accept-encoding"));
 }
@@ -197,6 +201,7 @@ fn not_modified_response_keeps_etag_and_vary() {
     let origin = Origin::start(documents);
     let proxy = TestProxy::start(rule(&origin));
     let date = "if-modified-since: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
+
     for (path, accepted, is_by_date) in [
         ("/text", GZIP, false),
         ("/text", "accept-encoding: gzip, br\r\n", false),
@@ -210,7 +215,9 @@ fn not_modified_response_keeps_etag_and_vary() {
         let whole = request(&proxy, &format!("GET {path}"), accepted);
         let by_tag = format!("if-none-match: {}\r\n", field(&whole, "etag").unwrap());
         let condition = if is_by_date { date } else { &by_tag };
+
         let confirmed = request(&proxy, &format!("GET {path}"), &format!("{accepted}{condition}"));
+
         assert_eq!(status(&confirmed), 304, "{path} {accepted}");
         for name in ["etag", "vary"] {
             assert_eq!(

@@ -235,7 +235,7 @@ fn effective_config_reproduces_timeouts_retries_and_limits() {
         let mut shown_limits = Vec::new();
         for setting in combined(&levels) {
             match setting.name.as_str() {
-                // It changes the default timeouts.
+                // These filters change the default timeouts.
                 "filters"
                     if ["passthrough", "tcp"].iter().any(|it| setting.value[it].is_object()) =>
                 {
@@ -246,8 +246,10 @@ fn effective_config_reproduces_timeouts_retries_and_limits() {
                 path => flat = with_field(flat, path, setting.value),
             }
         }
+
         let shown = policy_at_a_node(&[level(0, &flat).unwrap()]);
         let run = policy_at_a_node(&levels);
+
         let limits =
             run.limits.max_in_flight.iter().chain(run.site_limits.iter().map(|it| &it.most));
         assert_eq!(shown_limits, Vec::from_iter(limits.copied()), "seed {seed}");

@@ -238,9 +238,10 @@ fn random_request(rng: &mut ChaCha8Rng) -> TestRequest<'static> {
 #[ignore = "slow"]
 fn explain_predicts_response_for_random_rules() {
     let mut harness = ExplainHarness::start();
-    // The loader ends each load at once and without content, as for a file that does not exist.
+    // Each load finishes immediately and without content, as if the file did not exist.
     let mut sources = harness.proxy.state.auth_sources().subscribe();
     let mut seen = BTreeSet::new();
+
     for seed in 0..120 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = random_rules(rng);
@@ -251,11 +252,13 @@ fn explain_predicts_response_for_random_rules() {
                 NewSource::Keys(_, publisher) => publisher.confirm(),
             }
         }
+
         let context = format!("seed {seed}: {}", json!(rules));
         for _ in 0..25 {
             seen.insert(harness.compare(random_request(rng), &context));
         }
     }
+
     let all = "access authentication close invalid maintenance none preflight rateLimit redirect \
                respond rewrite targets";
     assert_eq!(seen, all.split(' ').collect());
@@ -294,6 +297,7 @@ fn explain_attributes_each_step_to_rule_or_site() {
         ("office", site(&["a.shop"], &[header("secret"), password])),
         ("shop", json!({ "filters": [rewrite, header("secret")], "limits": { "maxInFlight": 5 } })),
     ]);
+
     let steps = |input| -> Vec<String> {
         let steps = harness.explain(input, None).trace.steps.into_iter();
         let applying = steps.filter(|step| step.result != StepResult::Skipped);
@@ -301,6 +305,7 @@ fn explain_attributes_each_step_to_rule_or_site() {
             .map(|step| format!("{} {}: {}", step.phase, step.from.unwrap().id, step.text))
             .collect()
     };
+
     let expected = [
         "match shop: version 1 takes the request",
         "access wide: lets the request in: it matches nothing in `deny`",
@@ -315,6 +320,7 @@ fn explain_attributes_each_step_to_rule_or_site() {
     let with_password = TestRequest { path: "/admin", headers: ANNA, ..PLAIN };
     assert_eq!(steps(with_password), expected);
     assert!(steps(PLAIN).iter().all(|step| !step.contains("basicAuth")));
+
     let summary = harness.explain(with_password, None).summary();
     assert_eq!(summary, "if the password is right: the request goes to a target");
     let refused = "401 Unauthorized: needs a password: `basicAuth` of the site `office`";
@@ -332,6 +338,7 @@ fn explain_mentions_path_interpretation_only_when_relevant() {
         vec![("shop", json!({ "filters": [conditional] }))],
         vec![("shop", json!({})), ("admin", admin)],
     ];
+
     for rules in rules {
         harness.set_rules(&rules);
         for path in ["/admin", "//admin", "/admin;x", "/ADMIN", "/a/..;/admin"] {
@@ -341,6 +348,7 @@ fn explain_mentions_path_interpretation_only_when_relevant() {
             assert_eq!(named, path != "/admin", "{path}: {:?}", explained.trace.steps);
         }
     }
+
     harness.set_rules(&[(
         "shop",
         json!({ "filters": [{ "access": { "allow": below("/public") } }] }),
@@ -387,11 +395,27 @@ fn explain_reports_request_body_limit() {
     let mut harness = ExplainHarness::start();
     harness.set_rules(&[("shop", json!({ "limits": { "maxRequestBody": "4B" } }))]);
     let post = |headers| TestRequest { method: "POST", headers, ..PLAIN };
+
     assert_eq!(harness.compare(post("content-length: 5\r\n"), "too large"), "limits");
     assert!(harness.explain(post("content-length: 4\r\n"), None).verdict.status.is_none());
+}
+
+#[test]
+fn explain_predicts_local_response_at_zero_max_forwards() {
+    let mut harness = ExplainHarness::start();
+    harness.set_rules(&[("shop", json!({}))]);
     let last_hop = TestRequest { method: "OPTIONS", headers: "max-forwards: 0\r\n", ..PLAIN };
+
     assert_eq!(harness.compare(last_hop, "the last hop"), "respond");
+}
+
+#[test]
+fn explain_predicts_https_redirect() {
+    let mut harness = ExplainHarness::start();
+    harness.set_rules(&[("shop", json!({}))]);
+
     let redirected = harness.explain(PLAIN, Some(8443));
+
     assert_eq!(redirected.verdict.location.as_deref(), Some("https://a.shop:8443/"));
     assert_eq!(redirected.rule.unwrap().as_str(), "shop");
 }

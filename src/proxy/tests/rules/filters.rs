@@ -191,6 +191,7 @@ fn conditional_filter_applies_only_to_matching_requests() {
         { "redirect": { "path": "/new" }, "when": below("/old") },
     ]);
     let proxy = TestProxy::start(rule(filters, origin.address));
+
     for (path, age, seen) in
         [("/a", 1, "GET /a "), ("/img/a", 9, "GET /img/a "), ("/app/x", 1, "GET /index.html ")]
     {
@@ -198,10 +199,12 @@ fn conditional_filter_applies_only_to_matching_requests() {
         assert_eq!(field(&answer, "cache-control"), Some(&*format!("max-age={age}")), "{answer}");
         assert_eq!(field(&answer, "x-content-type-options"), Some("nosniff"), "{answer}");
         assert_eq!(field(&answer, "strict-transport-security"), None, "in clear text");
+
         let (_, head) = origin.next();
         assert!(head.starts_with(seen), "{head}");
         assert_eq!(field(&head, "x-img").is_some(), path.starts_with("/img"), "{head}");
     }
+
     let answer = request(&proxy, "GET /old/x", "");
     assert_eq!(field(&answer, "location"), Some("http://shop/new"), "{answer}");
 }
@@ -212,6 +215,7 @@ fn location_rewrite_skips_urls_owned_by_other_rules() {
         let to = field(head, "x-to").unwrap();
         write!(stream, "HTTP/1.1 302 Found\r\nlocation: {to}\r\ncontent-length: 0\r\n\r\n").is_ok()
     });
+
     let at = |condition: Value, mut data: Value| {
         data["match"] = json!({ "hosts": ["shop"] });
         data["match"]["any"] = Value::Array(vec![condition]);
@@ -222,9 +226,11 @@ fn location_rewrite_skips_urls_owned_by_other_rules() {
         "targets": [{ "url": format!("http://{}", origin.address) }],
     });
     let page = |path: Value| at(json!({ "path": path }), json!({ "respond": {} }));
+
     let mut proxy = TestProxy::start(at(json!({ "path": { "prefix": "/wiki" } }), wiki));
     proxy.put("sso", page(json!({ "prefix": "/sso" })));
     proxy.put("exit", page(json!({ "exact": "/exit" })));
+
     for catch_all in [json!({ "prefix": "/" }), json!({ "regex": "/.+" })] {
         proxy.put("rest", page(catch_all));
         for (sent, expected) in [

@@ -102,6 +102,7 @@ fn readiness_probe_skips_all_filters_except_access() {
         TestProxy::start(rule(&json!({ "match": hosts, "respond": { "status": 404 } })));
     proxy.put("ready", ready(&[]));
     assert_eq!(check(&proxy), (200, "ready".into()), "before a rule for the exact host");
+
     let cached = json!({ "set": [{ "name": "cache-control", "value": "max-age=60" }] });
     for filter in [
         json!({ "redirect": { "scheme": "https" } }),
@@ -116,11 +117,14 @@ fn readiness_probe_skips_all_filters_except_access() {
             assert_eq!(seen, (200, Some("no-store")), "{filter}");
         }
     }
+
     proxy.put("closed", rule(&json!({ "match": hosts, "maintenance": {} })));
     assert_eq!((check(&proxy).0, status(&get(&proxy, "shop.example", "/"))), (200, 503));
+
     let deny = json!({ "access": { "deny": [{ "clientAddress": ["127.0.0.0/8"] }] } });
     proxy.put("site", rule(&json!({ "match": hosts, "site": {}, "filters": [deny] })));
     assert_eq!(check(&proxy).0, 403);
+
     remove(&mut proxy, "ready");
     assert_eq!(check(&proxy).0, 503, "maintenance takes the path again");
 }
@@ -164,6 +168,7 @@ fn readiness_follows_health_checks_of_listed_rules() {
     let routes = proxy.state.published().load_full();
     let upstreams = &routes.route(&RuleId::parse("shop").unwrap()).unwrap().payload.upstreams;
     let mut watch = ReadinessWatch::default();
+
     for (second, healthy, word) in [
         (0, [true, true, true], "ready"),
         (10, [false, true, true], "ready"),
@@ -182,9 +187,11 @@ fn readiness_follows_health_checks_of_listed_rules() {
             check.record(healthy);
         }
         update(&proxy, &mut watch, Moment::START + Duration::from_secs(second));
+
         assert_eq!(check(&proxy).1, word, "after {second} s");
     }
     assert_eq!(routes.readiness.draining_since(), None, "only a drain ends connections");
+
     remove(&mut proxy, "shop");
     update(&proxy, &mut watch, Moment::START + Duration::from_secs(56));
     assert_eq!(check(&proxy).0, 200, "a deleted rule fails nothing");
@@ -196,6 +203,7 @@ fn pending_health_check_fails_readiness_only_at_startup() {
         let target = json!({ "url": format!("http://{}", closed_port()) });
         rule(&json!({ "targets": [target], "health": { "active": { "tcp": true } } }))
     };
+
     for (has_started, word) in [(true, "no_target"), (false, "ready")] {
         let (mut proxy, mut watch) =
             (TestProxy::start(ready(&["shop", "blog"])), Default::default());
@@ -204,9 +212,11 @@ fn pending_health_check_fails_readiness_only_at_startup() {
         if has_started {
             routes.readiness.set_starting();
         }
+
         assert_eq!(check(&proxy).1, word, "before the first update");
         update(&proxy, &mut watch, Moment::START);
         assert_eq!(check(&proxy).1, word);
+
         let shop = routes.route(&RuleId::parse("shop").unwrap()).unwrap();
         shop.payload.upstreams[0].check.as_ref().unwrap().record(true);
         proxy.put("blog", checked());
@@ -280,9 +290,11 @@ fn end_stream(origin: &Origin) {
 fn drain_sends_http2_goaway_and_finishes_open_stream() {
     let origin = Origin::start(streaming::<0>);
     let mut proxy = TestProxy::within(forward(&[origin.address]), immediate_drain());
+
     with_runtime(async {
         let sender = http2::connect(&proxy, &h2::client::Builder::new()).await;
         let stream = http2::ask(&sender, http2::get("http://a/stream")).await.unwrap();
+
         drain_node(&mut proxy, true);
         let until_refused = async {
             loop {
@@ -295,7 +307,9 @@ fn drain_sends_http2_goaway_and_finishes_open_stream() {
             }
         };
         let error = tokio::time::timeout(PATIENCE, until_refused).await.unwrap();
+
         assert!(error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR), "{error}");
+
         end_stream(&origin);
         assert_eq!(http2::whole(stream.into_body()).await.unwrap().0, "ok");
     });
@@ -305,9 +319,11 @@ fn drain_sends_http2_goaway_and_finishes_open_stream() {
 fn drain_sends_http3_goaway_and_finishes_open_stream() {
     let (origin, wardrobe) = (Origin::start(streaming::<1>), Wardrobe::new());
     let mut proxy = http3::bed_within(&origin, &wardrobe, 1, immediate_drain());
+
     with_runtime(async {
         let client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let stream = client.ask(http3::get("https://shop.example/stream"), b"");
+
         let drain = async {
             while origin.soon().is_err() {
                 tokio::task::yield_now().await;
@@ -322,6 +338,7 @@ fn drain_sends_http3_goaway_and_finishes_open_stream() {
             assert!(matches!(error, h3::error::StreamError::RemoteClosing { .. }), "{error}");
             end_stream(&origin);
         };
+
         let (streamed, ()) = tokio::join!(stream, drain);
         assert_eq!(streamed.unwrap().1, b"ok");
         tokio::time::timeout(PATIENCE, client.connection.closed()).await.unwrap();

@@ -37,7 +37,7 @@ fn location_for(proxy: &TestProxy, url: &str) -> Option<String> {
 #[test]
 fn redirect_drops_port_when_scheme_or_host_changes() {
     for (redirect, url, location) in [
-        // What the rule says, unless it is the scheme's own.
+        // The configured port is used, and omitted if it is the default for the scheme.
         (json!({ "port": 8443 }), "https://shop/x", "https://shop:8443/x"),
         (json!({ "port": 80 }), "http://shop:8080/x", "http://shop/x"),
         (json!({ "scheme": "https", "port": 443 }), "http://shop/x", "https://shop/x"),
@@ -46,12 +46,12 @@ fn redirect_drops_port_when_scheme_or_host_changes() {
         (json!({ "host": "new:81", "port": 82 }), "http://shop/x", "http://new:82/x"),
         (json!({ "host": "new", "keepPort": true }), "http://shop:81/x", "http://new:81/x"),
         (json!({ "host": "new", "keepPort": true }), "https://shop/x", "https://new/x"),
-        // None with another scheme or host.
+        // The port is dropped if the scheme or the host changes.
         (json!({ "scheme": "https" }), "http://shop:8080/x", "https://shop/x"),
         (json!({ "scheme": "https", "host": "new" }), "https://shop:8443/x", "https://new/x"),
         (json!({ "host": "new" }), "http://shop:8080/x", "http://new/x"),
         (json!({ "host": "[::1]" }), "http://[::2]:81/x", "http://[::1]/x"),
-        // That of the request.
+        // Otherwise, the port of the request is kept.
         (json!({ "path": "/y" }), "https://shop:8443/x", "https://shop:8443/y"),
         (json!({ "scheme": "http", "path": "/y" }), "http://shop:8080/x", "http://shop:8080/y"),
     ] {
@@ -88,13 +88,16 @@ fn redirect_to_same_url_is_skipped() {
     for url in ["https://shop/cart?x", "https://SHOP:443/cart", "https://shop./"] {
         assert_eq!(location_for(&https, url), None, "{url}");
     }
+
     let other_port = proxy(&json!({ "redirect": { "scheme": "https", "port": 8443 } }));
     assert!(location_for(&other_port, "https://shop/").is_some());
     assert_eq!(location_for(&other_port, "https://shop:8443/"), None);
     assert_eq!(location_for(&https, "https://shop:8443/cart"), None, "wherever https is served");
+
     let canonical = proxy(&json!({ "redirect": { "host": "www.shop" } }));
     assert!(location_for(&canonical, "http://shop/x").is_some());
     assert_eq!(location_for(&canonical, "http://WWW.shop/x"), None);
+
     let one_page = proxy(&json!({ "redirect": { "path": "/caf%c3%a9|~" } }));
     assert_eq!(
         location_for(&one_page, "http://shop/").as_deref(),
@@ -103,9 +106,11 @@ fn redirect_to_same_url_is_skipped() {
     for path in ["/caf%C3%A9%7c%7E", "/caf%c3%a9|~", "/./caf%C3%A9%7C~?x=y"] {
         assert_eq!(location_for(&one_page, &format!("http://shop{path}")), None, "{path}");
     }
+
     let no_query = proxy(&json!({ "redirect": { "path": "/new?" } }));
     assert!(location_for(&no_query, "http://shop/new?x").is_some());
     assert_eq!(location_for(&no_query, "http://shop/new"), None);
+
     let nowhere = proxy(&json!({ "redirect": { "status": 301 } }));
     assert_eq!(location_for(&nowhere, "http://shop/x?y"), None);
 }

@@ -45,6 +45,7 @@ fn site_access_filter_runs_before_routing() {
     put(&mut proxy, "all", &json!({ "site": {}, "filters": [deny] }));
     let moved = json!({ "match": { "hosts": ["b.x"] }, "redirect": { "host": "a.x" } });
     put(&mut proxy, "moved", &moved);
+
     for (host, path, expected) in [
         ("a.x", "/", 200),
         ("a.x", "/.git/config", 403),
@@ -55,6 +56,7 @@ fn site_access_filter_runs_before_routing() {
     ] {
         assert_eq!(status(&get(&proxy, host, path)), expected, "{host}{path}");
     }
+
     let closed = json!({ "match": { "hosts": ["a.x"] }, "maintenance": {} });
     put(&mut proxy, "closed", &closed);
     assert_eq!(status(&get(&proxy, "a.x", "/.git")), 503, "maintenance comes first");
@@ -69,20 +71,23 @@ fn nested_sites_merge_headers_and_access_rules() {
         "targets": [{ "url": format!("http://{}", origin.address) }],
     });
     let mut proxy = TestProxy::start(rule(&data));
+
     let filters =
         |level: &str| json!([set("x-rule", level), set("x-site", level), set(level, "1")]);
     let named = |level: &str| {
-        // One filter of a kind, as a rule may have.
+        // Merge the edits, because a rule may have only one filter of each kind.
         let all = filters(level);
         let edits = all.as_array().unwrap().iter();
         let edits: Vec<Value> = edits.map(|it| it["responseHeaders"]["set"][0].clone()).collect();
         let deny = json!({ "access": { "deny": [{ "path": { "exact": format!("/{level}") } }] } });
         json!({ "filters": [{ "responseHeaders": { "set": edits } }, deny] })
     };
+
     put(&mut proxy, "exact", &site(&["a.b.x"], &named("exact")));
     put(&mut proxy, "wild", &site(&["*.x"], &named("wild")));
     put(&mut proxy, "all", &json!({ "site": {}, "filters": named("all")["filters"] }));
     put(&mut proxy, "other", &site(&["*.c.x"], &named("other")));
+
     let answer = get(&proxy, "a.b.x", "/");
     let found = ["x-rule", "x-site", "exact", "wild", "all", "other"].map(|it| field(&answer, it));
     let one = Some("1");
@@ -90,6 +95,7 @@ fn nested_sites_merge_headers_and_access_rules() {
     for (path, expected) in [("/exact", 403), ("/wild", 403), ("/all", 403), ("/other", 200)] {
         assert_eq!(status(&get(&proxy, "a.b.x", path)), expected, "{path}");
     }
+
     // The proxy's own errors have the headers of sites, and none of the rule's.
     data["targets"][0]["url"] = json!(format!("http://{}", closed_port()));
     put(&mut proxy, "one", &data);
@@ -128,7 +134,9 @@ fn rules_share_site_limit_but_override_its_timeout() {
     put(&mut proxy, "two", &rule_of("b.x", json!({})));
     let settings = json!({ "limits": { "maxInFlight": 1 }, "timeouts": { "request": "100ms" } });
     put(&mut proxy, "all", &site(&["*.x"], &settings));
+
     assert_eq!(status(&get(&proxy, "b.x", "/")), 504, "after the time of the site");
+
     let mut waiting = proxy.client();
     std::io::Write::write_all(&mut waiting, b"GET / HTTP/1.1\r\nhost: a.x\r\n\r\n").unwrap();
     let id = RuleId::parse("all").unwrap();
@@ -137,6 +145,7 @@ fn rules_share_site_limit_but_override_its_timeout() {
     eventually("the request is on its way", || in_flight.load(Relaxed) == 1);
     let answer = get(&proxy, "b.x", "/");
     assert_eq!(status(&answer), 503, "one for both rules: {answer}");
+
     drop(waiting);
     eventually("its place is free", || in_flight.load(Relaxed) == 0);
 }

@@ -28,7 +28,9 @@ fn target_gets_its_group_headers_even_after_retry() {
         ],
     })));
     proxy.put("next", rule(&json!({ "pool": { "name": "next" }, "targets": [url(&pooled)] })));
+
     (0..20).for_each(|_| assert_eq!(status(&proxy.get()), 200));
+
     for (origin, expected) in [(stable, Some("any")), (canary, Some("canary")), (pooled, None)] {
         for (_, head) in std::iter::successors(Some(origin.next()), |_| origin.soon().ok()) {
             assert_eq!(field(&head, "x-track"), expected);

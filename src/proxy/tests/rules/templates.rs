@@ -157,12 +157,14 @@ fn capture_groups_are_scoped_to_their_filter() {
         when(rewrite("/api/{part}"), &["/v1/(?<part>[^/]*)/.*", "/v2/[^/]*/(?<part>.*)"]),
         when(setting("requestHeaders", "{part}"), &["/(?<part>v[0-9])/.*"]),
     ]);
+
     for (path, sent, made) in
         [("/v1/a/b", "/api/a", Some("v1")), ("/v2/a/b", "/api/b", Some("v2")), ("/c", "/c", None)]
     {
         let head = proxy.forwarded(&format!("GET {path}"), "");
         assert_eq!((path_of(&head), field(&head, "x-made")), (sent, made), "{head}");
     }
+
     let of_other = [when(rewrite("/"), &["/(?<part>.*)"]), setting("requestHeaders", "{part}")];
     let in_one_alternative = [when(rewrite("/{part}"), &["/a/(?<part>.*)", "/b"])];
     for filters in [&of_other[..], &in_one_alternative] {

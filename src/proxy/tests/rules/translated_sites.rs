@@ -146,6 +146,7 @@ fn translated_kubernetes_ingress_routes_correctly() {
             ("OPTIONS https://shop.example.com/api/orders", preflight, 204, ""),
         ],
     );
+
     let page = "origin: https://frontend.example.com\r\n";
     let (answer, ..) = ask(&proxy, &origin, "GET https://shop.example.com/api/a", page);
     let allowed = field(&answer, "access-control-allow-origin");

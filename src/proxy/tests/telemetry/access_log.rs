@@ -64,8 +64,10 @@ fn access_log_records_rule_target_and_timing() {
     let logged = Logged::start(forward(&[origin.address]));
     let request = "GET /a/b?secret=1 HTTP/1.1\r\nhost: shop.example\r\nx-request-id: id-7\r\n\
                    connection: close\r\n\r\n";
+
     let answer = logged.proxy.raw(request);
     let line = &logged.lines(1)[0];
+
     for (name, value) in [
         ("method", "GET"),
         ("path", "/a/b"),
@@ -78,6 +80,7 @@ fn access_log_records_rule_target_and_timing() {
     ] {
         assert_eq!(line[name], value, "{line}");
     }
+
     let body = answer.split("\r\n\r\n").nth(1).unwrap();
     assert_eq!((&line["status"], &line["attempts"]), (&200.into(), &1.into()), "{line}");
     assert_eq!(line["bytes"], body.len(), "{line}");
@@ -113,11 +116,13 @@ fn access_log_distinguishes_failed_unmatched_and_local_responses() {
     let mut rule = forward(&[nobody]);
     rule.balance = Balance::RoundRobin;
     let mut logged = Logged::start(rule.clone());
+
     logged.proxy.get();
     let line = &logged.lines(1)[0];
     assert_eq!((&line["status"], &line["attempts"]), (&502.into(), &2.into()), "{line}");
     assert_eq!(line["target"], format!("http://{nobody}"));
     assert!(line["request_id"].as_str().is_some_and(|id| id.len() == 32), "{line}");
+
     rule.hosts = vec![tradewind_model::rule::HostPattern::Exact("b".to_string())];
     rule.action = Action::Respond(tradewind_model::rule::Respond {
         status: 200,
@@ -127,6 +132,7 @@ fn access_log_distinguishes_failed_unmatched_and_local_responses() {
     logged.proxy.put("one", rule);
     logged.proxy.get();
     logged.proxy.raw("GET / HTTP/1.1\r\nhost: b\r\nconnection: close\r\n\r\n");
+
     let lines = logged.lines(3);
     assert_eq!((&lines[1]["status"], &lines[1]["rule"]), (&404.into(), &Value::Null));
     assert_eq!((&lines[2]["status"], &lines[2]["bytes"]), (&200.into(), &5.into()));
@@ -255,11 +261,13 @@ fn access_log_records_grpc_status() {
         let trailers = [(HeaderName::from_static("grpc-status"), HeaderValue::from(15))];
         body.send_trailers(HeaderMap::from_iter(trailers)).unwrap();
     }
+
     let origin = Origin2::start(data_loss);
     for (target, status, error) in
         [(origin.address, 15, None), (closed_port(), 14, Some("connection_refused"))]
     {
         let logged = Logged::start(forward_by(Scheme::H2c, &[target]));
+
         with_runtime(async {
             let call =
                 Request::post("http://a/shop/save").header("content-type", "application/grpc");
@@ -267,6 +275,7 @@ fn access_log_records_grpc_status() {
             let response = ask(&client, call.body(()).unwrap()).await.unwrap();
             whole(response.into_body()).await.unwrap();
         });
+
         let line = &logged.lines(1)[0];
         assert!(line["grpc_status"] == status && line["error"].as_str() == error, "{line}");
     }

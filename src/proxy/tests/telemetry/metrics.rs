@@ -127,6 +127,7 @@ fn imported_latencies_are_averaged_per_rule() {
     let mut other = forward(&[at(2), at(3)]);
     other.hosts = vec![HostPattern::Exact("b".to_string())];
     proxy.put("two", other);
+
     let now = proxy.clock.now();
     let prior = |svc_ms| Prior { net_ms: 1.0, svc_ms, err: 0.0, age: Duration::ZERO };
     let told = proxy
@@ -137,8 +138,10 @@ fn imported_latencies_are_averaged_per_rule() {
         .zip([800.0, 40.0, 20.0].map(prior));
     let told: BTreeMap<_, _> = told.collect();
     assert_eq!(told.len(), 3);
+
     assert_eq!(proxy.state.import(&told, now), 3);
     assert!(proxy.state.unknown_targets(now).is_empty());
+
     let routes = proxy.state.published().load_full();
     let typical = |id: &str| {
         let route = routes.route(&RuleId::parse(id).unwrap()).unwrap();

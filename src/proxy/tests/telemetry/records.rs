@@ -76,6 +76,7 @@ fn request(host: &str) -> String {
 fn each_http1_request_is_recorded_once() {
     let origin = Origin::start(ok);
     let proxy = proxy(&origin);
+
     for (host, status, attempts, outcome, sent) in [
         ("local", 200, 0, Local, 5),
         ("moved", 308, 0, Local, 0),
@@ -87,12 +88,14 @@ fn each_http1_request_is_recorded_once() {
         assert_eq!((record.sent, record.protocol), (sent, Version::HTTP_11), "{host}");
         assert_eq!(record.rule_version.map(|version| version.get()), Some(1), "{host}");
     }
+
     proxy.raw(&request("down"));
     ended(&proxy, "no target", 502, 2, Failed);
     proxy.raw(&request("a/b"));
     ended(&proxy, "refused before routing", 400, 0, Failed);
     proxy.raw("GET / HTTP/1.1\r\nhost : a\r\n\r\n");
     ended(&proxy, "not parsed", 400, 0, Failed);
+
     let post = "POST / HTTP/1.1\r\nhost: local\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
     proxy.raw(post);
     assert_eq!(ended(&proxy, "a body that no target gets", 200, 0, Local).received, 0);

@@ -44,6 +44,7 @@ fn handshake_advertises_host_cas_up_to_size_limit() {
             assert_eq!(status_of(&mut mtls.connect(&client, API), API, "/"), 403);
             resolver.0.lock().unwrap().take()
         };
+
         assert_eq!(advertised_after_adding(WWW, &b.pem()), Some(vec![name(&a)]));
         assert_eq!(advertised_after_adding(API, &a.pem()), None, "with the same names, it resumes");
         let listed = pem(&issue(&b, |_| ()).0[0]);
@@ -51,6 +52,7 @@ fn handshake_advertises_host_cas_up_to_size_limit() {
             advertised_after_adding("*.shop.example", &listed),
             Some(vec![name(&a), name(&b)])
         );
+
         for (length, count) in [(15_000, 2), (16_000, 0)] {
             let long = authority_params(&"c".repeat(length));
             let long = long
@@ -58,6 +60,7 @@ fn handshake_advertises_host_cas_up_to_size_limit() {
                 .unwrap();
             assert_eq!(advertised_after_adding(API, &long.pem()).unwrap().len(), count);
         }
+
         assert_eq!(advertised_after_adding(WWW, &b.pem()), Some(vec![name(&a)]));
     }
 }

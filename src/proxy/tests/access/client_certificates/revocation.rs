@@ -53,15 +53,18 @@ fn revoking_certificate_closes_only_its_websockets() {
         assert_eq!(status(&read_until(&mut stream, "\r\n\r\n").unwrap()), 101);
         stream
     });
+
     let answers =
         |stream: &mut Stream| stream.write_all(b"!").is_ok() && read_until(stream, "!").is_some();
     let closed = json!({ "access": { "deny": [{ "path": { "prefix": "/" } }] } });
+
     for (serial, mut stolen) in [("2", first), ("3", second)] {
         assert!(answers(&mut stolen));
         mtls.proxy.put("api", site(&json!([filter(&[serial]), closed])));
         eventually("the WebSocket ends", || !answers(&mut stolen));
         assert!(answers(&mut kept), "other filters do not apply to open tunnels");
     }
+
     assert!(mtls.proxy.shown().contains("tradewind_terminations_total{reason=\"revoked\"} 2"));
 }
 
@@ -71,10 +74,12 @@ fn removing_ca_resets_only_protected_http2_streams() {
         let when = json!([{ "path": { "prefix": "/orders" } }]);
         json!([{ "clientCertificate": { "ca": ca.pem() }, "when": when }])
     };
+
     let company = authority("company");
     let mut mtls = MtlsProxy::start(&filters(&company), Origin::start(endless));
     let mut config = (*mtls.client(Some(&issue(&company, |_| ())))).clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
+
     with_runtime(async {
         let socket =
             tokio::net::TcpStream::connect(mtls.proxy.handle.addresses()[0]).await.unwrap();
@@ -88,9 +93,12 @@ fn removing_ca_resets_only_protected_http2_streams() {
             upload.send_data("first".into(), false).unwrap();
             (response.await.unwrap().into_body(), upload)
         };
+
         let (mut public, mut upload) = open("/news").await;
         let (protected, _upload) = open("/orders").await;
+
         mtls.proxy.put("api", site(&filters(&authority("next"))));
+
         assert!(timeout(PATIENCE, http2::whole(protected)).await.unwrap().unwrap_err().is_reset());
         upload.send_data("!".into(), false).unwrap();
         while !timeout(PATIENCE, public.data()).await.unwrap().unwrap().unwrap().contains(&b'!') {}

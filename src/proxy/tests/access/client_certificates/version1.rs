@@ -20,6 +20,7 @@ fn version1(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Clie
 #[test]
 fn x509_v1_certificates_are_validated_like_v3() {
     use AuthFailure::*;
+
     let company = authority("company");
     let below = |params| {
         Authority::signed_by(
@@ -29,6 +30,7 @@ fn x509_v1_certificates_are_validated_like_v3() {
         )
         .unwrap()
     };
+
     let mut partner = authority_params("partner");
     partner.name_constraints = Some(NameConstraints {
         permitted_subtrees: vec![GeneralSubtree::DnsName("partner.example".to_owned())],
@@ -38,6 +40,7 @@ fn x509_v1_certificates_are_validated_like_v3() {
     let of_partner =
         |name| version1(&partner, |it| it.distinguished_name.push(DnType::CommonName, name));
     let mtls = MtlsProxy::requiring(&json!({ "ca": company.pem() }));
+
     for (identity, refusal) in [
         (version1(&company, |_| ()), None),
         (of_partner(NAME), None),
