@@ -130,7 +130,7 @@ impl Drop for Process {
         if std::thread::panicking() {
             let mut said = String::new();
             let read = self.log.rewind().and_then(|()| self.log.read_to_string(&mut said));
-            let from = said.lines().count().saturating_sub(LAST_WORDS);
+            let from = said.lines().count().saturating_sub(LOG_TAIL_LINES);
             let last: Vec<&str> = said.lines().skip(from).collect();
             println!("process {}: {ended:?}, {read:?}:\n{}", self.id(), last.join("\n"));
         }
@@ -216,7 +216,7 @@ fn port_probe_detects_listener_without_blocking_bind() {
 }
 
 /// Lines of a process's log that are shown when its test fails.
-const LAST_WORDS: usize = 20;
+const LOG_TAIL_LINES: usize = 20;
 
 /// Polls until a claim is true; says what it was when it never is.
 pub fn eventually<T>(most: Duration, what: &str, mut claim: impl FnMut() -> Option<T>) -> T {
@@ -245,13 +245,13 @@ impl Drop for Running {
 
 /// An answer over HTTP.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub head: String,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body)
             .unwrap_or_else(|error| panic!("not JSON ({error}): {}", self.body))
@@ -259,7 +259,7 @@ impl Answer {
 }
 
 /// One exchange on a connection of its own; none when nobody is there.
-pub fn http(at: SocketAddr, method: &str, path: &str, body: Option<&str>) -> Option<Answer> {
+pub fn http(at: SocketAddr, method: &str, path: &str, body: Option<&str>) -> Option<HttpResponse> {
     http_with(at, method, path, &[], body)
 }
 
@@ -270,7 +270,7 @@ pub fn http_with(
     path: &str,
     headers: &[(&str, &str)],
     body: Option<&str>,
-) -> Option<Answer> {
+) -> Option<HttpResponse> {
     let mut request = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\n");
     if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
         request.push_str(&format!("host: {at}\r\n"));
@@ -291,10 +291,10 @@ pub fn http_with(
     stream.write_all(request.as_bytes()).ok()?;
     // A server may answer, and close, before it has read all of a large body.
     let _ = stream.write_all(body.unwrap_or_default().as_bytes());
-    read_answer(stream)
+    read_response(stream)
 }
 
-pub fn read_answer(stream: TcpStream) -> Option<Answer> {
+pub fn read_response(stream: TcpStream) -> Option<HttpResponse> {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
     loop {
@@ -310,7 +310,7 @@ pub fn read_answer(stream: TcpStream) -> Option<Answer> {
     let _ = reader.read_to_end(&mut raw);
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
     let body = if chunked { unchunk(&raw) } else { raw };
-    Some(Answer { status, head, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(HttpResponse { status, head, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 fn unchunk(mut raw: &[u8]) -> Vec<u8> {

@@ -16,7 +16,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Process, eventually, free_ports, http, http_with, with_rules};
+use crate::harness::{HttpResponse, Process, eventually, free_ports, http, http_with, with_rules};
 use crate::target::{response, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -204,7 +204,7 @@ fn assert_only_valid_tokens_pass(node: &Node, issuer: &Issuer) {
     }
 }
 
-fn assert_challenge(response: &Answer, challenge: &str, case: &str) {
+fn assert_challenge(response: &HttpResponse, challenge: &str, case: &str) {
     assert_eq!(response.status, 401, "{case}");
     assert_eq!(header_values(&response.head, "www-authenticate"), [challenge], "{case}");
 }
@@ -240,7 +240,7 @@ impl Node {
         Node { traffic: ports[0], process, directory }
     }
 
-    fn get(&self, headers: &[(&str, &str)]) -> Answer {
+    fn get(&self, headers: &[(&str, &str)]) -> HttpResponse {
         http_with(self.traffic, "GET", "/", headers, None).expect("the node responds")
     }
 

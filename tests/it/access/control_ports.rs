@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use crate::harness::{DEADLINE, Fleet, eventually, http, read_answer};
+use crate::harness::{DEADLINE, Fleet, eventually, http, read_response};
 
 fn status(at: SocketAddr, line: &str) -> u16 {
     let mut stream = TcpStream::connect(at).unwrap();
     write!(stream, "{line}\r\nconnection: close\r\n\r\n").unwrap();
-    read_answer(stream).unwrap().status
+    read_response(stream).unwrap().status
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::access::identity::{Cluster, rule};
-use crate::harness::{Answer, Process, eventually, http, http_with, respond_rule};
+use crate::harness::{HttpResponse, Process, eventually, http, http_with, respond_rule};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -69,12 +69,18 @@ fn refusal(cluster: &Cluster, directory: &str, token: &str) -> String {
 }
 
 /// The response to an operator's write at a node.
-fn write_at(cluster: &Cluster, node: SocketAddr, id: &str) -> Answer {
+fn write_at(cluster: &Cluster, node: SocketAddr, id: &str) -> HttpResponse {
     call(cluster, node, "POST", &format!("/v1/configuration/{id}"), Some(&respond_rule(id)))
 }
 
 /// The response to an operator's request at the peer port of a node.
-fn call(cluster: &Cluster, at: SocketAddr, method: &str, path: &str, body: Option<&str>) -> Answer {
+fn call(
+    cluster: &Cluster,
+    at: SocketAddr,
+    method: &str,
+    path: &str,
+    body: Option<&str>,
+) -> HttpResponse {
     let operator = cluster.home.path().join("orchestrator").join("operator.token");
     let operator = format!("Bearer {}", std::fs::read_to_string(operator).unwrap());
     let headers = [("authorization", &*operator), ("content-type", "application/json")];

@@ -7,17 +7,17 @@ use crate::access::identity::Cluster;
 use crate::harness::{DEADLINE, eventually, free_ports, http_with};
 
 /// A token, and the cluster that it is for.
-pub struct Holder<'c> {
+pub struct TokenHolder<'c> {
     cluster: &'c Cluster,
     token: String,
     file: String,
 }
 
-impl Holder<'_> {
+impl TokenHolder<'_> {
     /// An operator with these limits.
-    pub fn new<'c>(cluster: &'c Cluster, name: &str, limits: &[&str]) -> Holder<'c> {
+    pub fn new<'c>(cluster: &'c Cluster, name: &str, limits: &[&str]) -> TokenHolder<'c> {
         let token = cluster.ok(&[&["token", name, "--role", "operator"], limits].concat());
-        Holder { cluster, file: cluster.file(name, &token), token }
+        TokenHolder { cluster, file: cluster.file(name, &token), token }
     }
 
     pub fn may(&self, arguments: &[&str]) {
@@ -59,7 +59,7 @@ fn scoped_operator_cannot_manage_certificates_of_other_hosts() {
     cluster.run(&[&["certificate", "add", "--timeout", "0s"], &foreign[..]].concat());
 
     for (name, limits) in [("a", ["--host", "*.shop.example"]), ("b", ["--prefix", "shop-"])] {
-        let shop = Holder::new(&cluster, name, &limits);
+        let shop = TokenHolder::new(&cluster, name, &limits);
         let cause = "manage certificates";
         for name in foreign {
             shop.may_not(&["certificate", "remove", name], cause);
@@ -95,8 +95,8 @@ fn scoped_token_cannot_modify_other_hosts_or_rules() {
     for host in ["bank.example", "eu.shop.example"] {
         cluster.ok(&["apply", "-f", &rule(&cluster, "shop-old", host, "a"), "--wait"]);
     }
-    let by_prefix = Holder::new(&cluster, "a", &["--prefix", "shop-"]);
-    let by_host = Holder::new(&cluster, "b", &["--host", "*.shop.example"]);
+    let by_prefix = TokenHolder::new(&cluster, "a", &["--prefix", "shop-"]);
+    let by_host = TokenHolder::new(&cluster, "b", &["--host", "*.shop.example"]);
     let node = format!("http://{peer}");
 
     let own = rule(&cluster, "shop-eu", "eu.shop.example", "a");
@@ -134,7 +134,7 @@ fn scoped_token_cannot_modify_other_hosts_or_rules() {
     by_prefix.may(&for_pipeline("ci"));
     by_host.may_not(&for_pipeline("ci"), "choose another name, such as b-ci");
     by_host.may(&for_pipeline("b-ci"));
-    let bank = Holder::new(&cluster, "c", &["--host", "bank.example"]);
+    let bank = TokenHolder::new(&cluster, "c", &["--host", "bank.example"]);
     bank.may(&["rollout", "abort", "bank"]);
     bank.may(&["rule", "restore", "bank"]);
 }
@@ -142,7 +142,7 @@ fn scoped_token_cannot_modify_other_hosts_or_rules() {
 #[test]
 fn token_name_local_is_reserved() {
     let cluster = Cluster::start();
-    let anna = Holder::new(&cluster, "anna", &[]);
+    let anna = TokenHolder::new(&cluster, "anna", &[]);
     anna.may_not(&["token", "local"], "choose another name");
     anna.may(&["token", "local-ci"]);
     anna.may(&["revoke", "local"]);

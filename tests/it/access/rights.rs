@@ -48,7 +48,7 @@ pub struct Client {
 }
 
 /// What a port said to a request.
-struct Said {
+struct ResponseHead {
     status: StatusCode,
     headers: HeaderMap,
 }
@@ -59,7 +59,7 @@ impl Client {
             .with_safe_default_protocol_versions()
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anybody));
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate));
         let mut config = match membership {
             None => config.with_no_client_auth(),
             Some(path) => {
@@ -94,11 +94,11 @@ impl Client {
         let request = request.header("te", "trailers").body(Full::new(body)).unwrap();
         let what = format!("{} {}", request.method(), request.uri());
         self.sender.ready().await.unwrap();
-        let answer = tokio::time::timeout(PATIENCE, self.sender.send_request(request)).await;
+        let answer = tokio::time::timeout(TIMEOUT, self.sender.send_request(request)).await;
         answer.unwrap_or_else(|_| panic!("{what} was not answered")).unwrap()
     }
 
-    async fn ask(&mut self, at: SocketAddr, method: &str, path: &str) -> Said {
+    async fn ask(&mut self, at: SocketAddr, method: &str, path: &str) -> ResponseHead {
         let is_grpc = path.starts_with("/tradewind.") || path.starts_with("/grpc.");
         let uri = format!("https://{at}{}", path.replace("{}", "other"));
         let mut request = Request::builder().method(method).uri(uri);
@@ -114,11 +114,11 @@ impl Client {
             request = request.header("content-type", kind);
         }
         let (head, _) = self.send(request, body).await.into_parts();
-        Said { status: head.status, headers: head.headers }
+        ResponseHead { status: head.status, headers: head.headers }
     }
 }
 
-impl Said {
+impl ResponseHead {
     /// Whether the credential was not enough.
     fn is_refusal(&self) -> bool {
         let grpc = self.headers.get("grpc-status").map(|status| status.as_bytes());
@@ -215,9 +215,9 @@ fn every_endpoint_enforces_documented_permissions() {
 
 /// Who serves is not the question here.
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyCertificate;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -254,4 +254,4 @@ impl ServerCertVerifier for Anybody {
 
 /// For the host of the limited operator.
 const RULE: &str = r#"{"data":{"match":{"hosts":["a.test"]},"respond":{}}}"#;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,11 +13,11 @@ use crate::harness::{
 };
 
 /// A person with a home of their own.
-pub struct Person(pub tempfile::TempDir);
+pub struct CliUser(pub tempfile::TempDir);
 
-impl Person {
-    pub fn new() -> Person {
-        Person(tempfile::tempdir().unwrap())
+impl CliUser {
+    pub fn new() -> CliUser {
+        CliUser(tempfile::tempdir().unwrap())
     }
 
     pub fn command(&self, words: &[&str]) -> Command {
@@ -46,7 +46,7 @@ pub fn all(output: &Output) -> String {
 #[test]
 #[ignore = "slow"]
 fn explicit_orchestrator_takes_precedence_over_saved_login() {
-    let (own, other, anna) = (Cluster::start(), Fleet::start(1), Person::new());
+    let (own, other, anna) = (Cluster::start(), Fleet::start(1), CliUser::new());
     let token = own.ok(&["token", "anna", "--role", "writer"]);
     let (url, node) = (other.url(), format!("http://{}", other.nodes[0].peer));
     let file = other.rules_file("one.yaml", &rule("one"));
@@ -93,7 +93,7 @@ fn read(path: &Path) -> String {
 
 #[test]
 fn legacy_login_file_is_still_accepted() {
-    let (own, anna) = (Cluster::start(), Person::new());
+    let (own, anna) = (Cluster::start(), CliUser::new());
     let token = own.ok(&["token", "anna"]);
     let directory = anna.0.path().join(".config/tradewind");
     std::fs::create_dir_all(&directory).unwrap();
@@ -223,7 +223,7 @@ fn tap_streams_requests_with_secrets_redacted() {
 
 #[test]
 fn validate_accepts_file_as_argument_flag_or_variable() {
-    let anna = Person::new();
+    let anna = CliUser::new();
     std::fs::write(anna.0.path().join("one.yaml"), rule("one")).unwrap();
     for words in [&["validate", "one.yaml"][..], &["validate", "-f", "one.yaml"]] {
         assert!(anna.ok(words).contains("1 rule is valid"), "{words:?}");
@@ -234,7 +234,7 @@ fn validate_accepts_file_as_argument_flag_or_variable() {
 
 #[test]
 fn login_with_shared_token_works_for_orchestrator_and_nodes() {
-    let (anna, mut fleet) = (Person::new(), Fleet::prepare(1, None));
+    let (anna, mut fleet) = (CliUser::new(), Fleet::prepare(1, None));
     let token = "0123456789abcdef0123456789abcdef";
     let file = anna.0.path().join("token").display().to_string();
     std::fs::write(&file, token).unwrap();
@@ -269,7 +269,7 @@ fn login_with_shared_token_works_for_orchestrator_and_nodes() {
 
 #[test]
 fn commands_read_rules_from_multiple_paths() {
-    let (anna, fleet) = (Person::new(), Fleet::start(1));
+    let (anna, fleet) = (CliUser::new(), Fleet::start(1));
     let [a, b] = ["a", "b"].map(|id| fleet.rules_file(&format!("{id}.json"), &rule(id)));
     let (notes, url) = (fleet.rules_file("notes.yaml", "# none yet\n"), fleet.url());
     assert_eq!(anna.ok(&["validate", &a, &b, &notes, &a]).trim(), "2 rules are valid");

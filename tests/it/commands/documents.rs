@@ -24,7 +24,8 @@ fn largest_documents_stay_within_memory_limit() {
     let path = "/v1/configuration?dry_run=true";
     let post = |body: &str| http(peer, "POST", path, Some(body)).unwrap();
     // A limit on a whole document has no pointer.
-    let place = |answer: &crate::harness::Answer| answer.json()["errors"][0]["pointer"].clone();
+    let place =
+        |answer: &crate::harness::HttpResponse| answer.json()["errors"][0]["pointer"].clone();
 
     // As many values as a document may have, in rules with as many as one may have.
     let most = post(&rules(15, 500_000));

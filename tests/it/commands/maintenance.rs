@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Answer, DEADLINE, Fleet, eventually, http_with, ok, run};
+use crate::harness::{DEADLINE, Fleet, HttpResponse, eventually, http_with, ok, run};
 
 const RULES: &str = "id: api
 data:
@@ -26,7 +26,7 @@ fn maintenance_mode_overrides_all_rules_for_host() {
     };
     with(&["apply", "-f", &fleet.rules_file("rules.yaml", RULES), "--wait=all"]);
     let node = &fleet.nodes[0];
-    let get = |host: &str, path: &str| -> Answer {
+    let get = |host: &str, path: &str| -> HttpResponse {
         http_with(node.traffic, "GET", path, &[("host", host)], None).expect("an answer")
     };
     let bodies = || {

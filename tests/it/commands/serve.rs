@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::access::identity::rule;
-use crate::commands::clusters::{Person, all};
+use crate::commands::clusters::{CliUser, all};
 use crate::fleet::certificates::authority::Authority;
 use crate::fleet::certificates::{Pebble, connect};
 use crate::harness::{Process, eventually, free_ports, http, http_with};
@@ -16,7 +16,7 @@ const HOST: &str = "shop.example.com";
 
 /// A user's machine with an application.
 struct Machine {
-    user: Person,
+    user: CliUser,
     http: SocketAddr,
     https: SocketAddr,
     /// The gRPC port, the orchestrator's HTTP port, and the peer port.
@@ -27,7 +27,7 @@ struct Machine {
 
 impl Machine {
     fn new() -> Machine {
-        let (ports, user) = (free_ports(6), Person::new());
+        let (ports, user) = (free_ports(6), CliUser::new());
         let application = ports[2].to_string();
         let process = Process::of(user.command(&["demo", "target", "--listen", &application]));
         eventually(WAIT, "the application listens", || TcpStream::connect(ports[2]).ok());

@@ -24,7 +24,7 @@ fn orchestrator(directory: &Path, ports: &[SocketAddr]) -> (Process, String) {
 
 /// Passes everything on to `to`, except the answer to a request that contains `word`: it breaks that
 /// connection and takes no more.
-fn losing_answers(to: SocketAddr, word: &'static str) -> (String, Arc<AtomicBool>) {
+fn start_lossy_proxy(to: SocketAddr, word: &'static str) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, lost) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
     let has_lost: Arc<AtomicBool> = Arc::clone(&lost);
@@ -94,7 +94,7 @@ fn write_is_applied_once_when_response_is_lost() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let (_orchestrator, url) = orchestrator(directory.path(), &ports);
-    let (losing, lost) = losing_answers(ports[0], "lost-answer");
+    let (losing, lost) = start_lossy_proxy(ports[0], "lost-answer");
     let file = directory.path().join("rule.yaml").display().to_string();
     let rule = "id: lost-answer\ndata: {match: {hosts: [a.example]}, respond: {status: 200}}\n";
     std::fs::write(&file, rule).unwrap();

@@ -4,8 +4,8 @@
 #[path = "../../../src/orchestrator/certificates/tests/authority.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "the orchestrator's own tests use the rest")]
 pub mod authority;
-mod beside_uploads;
 mod dns_challenge;
+mod with_uploads;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -253,7 +253,7 @@ fn check_reports_ca_outage_once_for_all_names() {
     authority.state().is_down = true;
     assert!(!fleet.run(&["certificate", "add", "a.example.com", "b.example.com"]).status.success());
     let parts = ["for 2 names (a.example.com, b.example.com)", "authority cannot be used"];
-    let problem = on_call.until_named("certificate_missing", &parts);
+    let problem = on_call.wait_for_problem("certificate_missing", &parts);
     assert!(problem.next().starts_with("check that the CA of --acme is up"), "{problem:?}");
 
     authority.state().is_down = false;
@@ -261,7 +261,7 @@ fn check_reports_ca_outage_once_for_all_names() {
     for problem in on_call.problems() {
         on_call.run_next_step(&problem);
     }
-    on_call.until_well();
+    on_call.wait_until_healthy();
 }
 
 #[test]

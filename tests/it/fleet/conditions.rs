@@ -1,6 +1,6 @@
 //! Conditions and Idempotency-Keys of writes at a node hold, or the write is refused.
 
-use crate::harness::{Answer, DEADLINE, RulesNode, http_with, respond_rule};
+use crate::harness::{DEADLINE, HttpResponse, RulesNode, http_with, respond_rule};
 
 const RULES: &str = "id: file\ndata: { respond: {} }\n";
 
@@ -14,12 +14,12 @@ fn send(
     (method, path): (&str, &str),
     header: (&str, &str),
     body: Option<&str>,
-) -> Answer {
+) -> HttpResponse {
     let path = format!("/v1/configuration{path}");
     http_with(node.peer, method, &path, &[header], body).unwrap()
 }
 
-fn etag(answer: &Answer) -> String {
+fn etag(answer: &HttpResponse) -> String {
     let line = answer.head.lines().find_map(|line| line.strip_prefix("etag: "));
     line.unwrap_or_else(|| panic!("no tag: {answer:?}")).to_owned()
 }

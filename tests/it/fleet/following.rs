@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use crate::harness::{DEADLINE, Process, binary, eventually, free_ports, http, isolated, run};
 
 /// A process whose log is in a file.
-struct Logged {
+struct LoggedProcess {
     log: PathBuf,
     _process: Process,
 }
 
-impl Logged {
-    fn start(directory: &Path, name: &str, arguments: &[&str]) -> Logged {
+impl LoggedProcess {
+    fn start(directory: &Path, name: &str, arguments: &[&str]) -> LoggedProcess {
         let log = directory.join(format!("{name}.log"));
         let mut command = isolated("sh");
         command.args(["-c", "exec \"$@\" 2>\"$LOG\"", "sh"]).env("LOG", &log);
         command.arg(binary().get_program()).args(arguments);
-        Logged { log, _process: Process::of(command) }
+        LoggedProcess { log, _process: Process::of(command) }
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -33,20 +33,30 @@ impl Logged {
     }
 }
 
-fn orchestrator(directory: &Path, (grpc, web): (SocketAddr, SocketAddr), more: &[&str]) -> Logged {
+fn orchestrator(
+    directory: &Path,
+    (grpc, web): (SocketAddr, SocketAddr),
+    more: &[&str],
+) -> LoggedProcess {
     let (grpc, web) = (grpc.to_string(), web.to_string());
     let data = directory.join("orchestrator").display().to_string();
     let first = ["orchestrator", "--grpc-listen", &grpc, "--http-listen", &web, "--data", &data];
-    Logged::start(directory, "orchestrator", &[&first[..], more].concat())
+    LoggedProcess::start(directory, "orchestrator", &[&first[..], more].concat())
 }
 
 /// A node with traffic at `ports[0]` and its peer port at `ports[1]`.
-fn node(directory: &Path, name: &str, url: &str, ports: &[SocketAddr], more: &[&str]) -> Logged {
+fn node(
+    directory: &Path,
+    name: &str,
+    url: &str,
+    ports: &[SocketAddr],
+    more: &[&str],
+) -> LoggedProcess {
     let (traffic, peer) = (ports[0].to_string(), ports[1].to_string());
     let data = directory.join(name).display().to_string();
     let first = ["node", "--id", name, "--listen", &traffic, "--peer-listen", &peer];
     let last = ["--data", &data, "--orchestrator", url, "--traffic-threads", "1"];
-    Logged::start(directory, name, &[&first[..], &last, more].concat())
+    LoggedProcess::start(directory, name, &[&first[..], &last, more].concat())
 }
 
 fn token(directory: &Path, name: &str) -> String {
@@ -88,7 +98,7 @@ fn node_logs_why_orchestrator_connection_fails() {
         ("closed", &closed_url, &with_token, "check that the orchestrator runs"),
     ];
 
-    let nodes: Vec<(Logged, &str)> = cases
+    let nodes: Vec<(LoggedProcess, &str)> = cases
         .into_iter()
         .zip(ports[3..].chunks(2))
         .map(|((name, url, more, cause), ports)| (node(at, name, url, ports, more), cause))

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::access::identity::Cluster;
-use crate::access::limited_tokens::Holder;
-use crate::harness::{Answer, Process, RulesNode, eventually, free_ports, http_with, ok};
+use crate::access::limited_tokens::TokenHolder;
+use crate::harness::{HttpResponse, Process, RulesNode, eventually, free_ports, http_with, ok};
 use crate::traffic::relays::target;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ fn route(id: &str) -> Value {
     json!({ "id": id, "data": data })
 }
 
-fn await_status(at: SocketAddr, status: u16) -> Answer {
+fn await_status(at: SocketAddr, status: u16) -> HttpResponse {
     eventually(TIMEOUT, &format!("the node answers {status}"), || {
         http_with(at, "GET", "/", &[("host", "shop.test")], None).filter(|it| it.status == status)
     })
@@ -159,8 +159,8 @@ fn scoped_token_can_use_only_granted_pools() {
     let limits: [&[&str]; 3] =
         [&["--prefix", "shop-"], &["--host", "shop.test"], &["--prefix", "shop-", "--host", "*"]];
     for limits in limits {
-        let without = Holder::new(&cluster, "a", limits);
-        let with = Holder::new(&cluster, "b", &[limits, &["--pool", "prod/*"]].concat());
+        let without = TokenHolder::new(&cluster, "a", limits);
+        let with = TokenHolder::new(&cluster, "b", &[limits, &["--pool", "prod/*"]].concat());
         for place in [&[][..], &["--node", &node.peer_url]] {
             for file in [&adding, &using] {
                 without.may_not(&[&["apply", "-f", file], place].concat(), "--pool prod/shop");

@@ -67,7 +67,7 @@ impl Origin {
 }
 
 /// Requests a URL without scheme, such as `shop.example/a`.
-fn get(node: SocketAddr, url: &str) -> Option<crate::harness::Answer> {
+fn get(node: SocketAddr, url: &str) -> Option<crate::harness::HttpResponse> {
     let (host, path) = url.split_at(url.find('/').unwrap());
     http_with(node, "GET", path, &[("host", host)], None)
 }

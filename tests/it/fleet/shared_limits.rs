@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::harness::{Fleet, eventually, http, http_with, ok};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn rate_limit_is_shared_across_fleet() {
@@ -22,7 +22,7 @@ fn rate_limit_is_shared_across_fleet() {
         let passed = (0..30).filter(|_| status(0, key) == 200).count();
         assert_eq!(passed, 20);
         for node in [1, 2] {
-            eventually(PATIENCE, "the others have heard of it", || {
+            eventually(TIMEOUT, "the others have heard of it", || {
                 (status(node, key) == 429).then_some(())
             });
         }
@@ -33,7 +33,7 @@ fn rate_limit_is_shared_across_fleet() {
 
     // Without an orchestrator, neighbours exchange usage directly.
     fleet.orchestrator.take().unwrap().kill();
-    eventually(PATIENCE, "the nodes have noticed", || {
+    eventually(TIMEOUT, "the nodes have noticed", || {
         let follows = fleet
             .nodes
             .iter()
@@ -68,12 +68,12 @@ fn restarted_and_new_nodes_restore_rate_limit_usage() {
     assert_eq!(fleet.nodes[0].process.take().unwrap().terminate(), Some(0));
     fleet.nodes[0].start();
     for host in ["node", "fleet"] {
-        assert_eq!(eventually(PATIENCE, "the node serves", || status(first, host)), 429, "{host}");
+        assert_eq!(eventually(TIMEOUT, "the node serves", || status(first, host)), 429, "{host}");
     }
 
     std::fs::remove_dir_all(&fleet.nodes[1].data).unwrap();
     fleet.nodes[1].start();
-    eventually(PATIENCE, "the new node has copied the levels of its neighbour", || {
+    eventually(TIMEOUT, "the new node has copied the levels of its neighbour", || {
         let levels = http(fleet.nodes[1].peer, "GET", "/v1/usage", None)?.body;
         // Without a bucket, the response is shorter than a bucket's id.
         (levels.chars().count() > 16 && status(second, "node") == Some(200)).then_some(())

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use serde_json::{Value, json};
 
 use crate::access::identity::Cluster;
-use crate::harness::{Answer, DEADLINE, Fleet, eventually, http, http_with, ok};
+use crate::harness::{DEADLINE, Fleet, HttpResponse, eventually, http, http_with, ok};
 
 fn list(at: SocketAddr, query: &str) -> Value {
     http(at, "GET", &format!("/v1/fleet?{query}"), None).unwrap().json()
@@ -150,7 +150,7 @@ impl Browser {
         Browser { at: cluster.http, cookie, origin: format!("http://{}", cluster.http) }
     }
 
-    fn post(&self, path: &str, status: u16) -> Answer {
+    fn post(&self, path: &str, status: u16) -> HttpResponse {
         let body = (path == "purge").then_some(r#"{ "urls": ["http://shop.example/"] }"#);
         let headers = [("cookie", &*self.cookie), ("origin", &self.origin)];
         let answer = http_with(self.at, "POST", &format!("/v1/{path}"), &headers, body).unwrap();

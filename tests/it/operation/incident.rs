@@ -37,7 +37,7 @@ impl<F: Fn(&[&str]) -> Output> OnCall<F> {
     }
 
     /// Waits for a problem of this kind whose text contains all of these parts.
-    pub fn until_named(&self, kind: &str, parts: &[&str]) -> Problem {
+    pub fn wait_for_problem(&self, kind: &str, parts: &[&str]) -> Problem {
         let is_wanted = |problem: &Problem| {
             problem.kind == kind && parts.iter().all(|part| problem.text.contains(part))
         };
@@ -45,7 +45,7 @@ impl<F: Fn(&[&str]) -> Output> OnCall<F> {
     }
 
     /// Waits until there is no error and no warning.
-    pub fn until_well(&self) {
+    pub fn wait_until_healthy(&self) {
         self.until("no problem", |problems| problems.is_empty().then_some(()));
     }
 

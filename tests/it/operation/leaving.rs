@@ -15,19 +15,19 @@ use crate::harness::{
 };
 
 /// A node with a rules file that answers `/` by itself.
-struct Solo {
+struct StandaloneNode {
     directory: tempfile::TempDir,
     traffic: SocketAddr,
     peer: SocketAddr,
 }
 
-impl Solo {
-    fn new() -> Solo {
+impl StandaloneNode {
+    fn new() -> StandaloneNode {
         let directory = tempfile::tempdir().unwrap();
         let rules = "id: one\ndata: { respond: { body: here } }\n";
         std::fs::write(directory.path().join("rules.yaml"), rules).unwrap();
         let ports = free_ports(2);
-        Solo { directory, traffic: ports[0], peer: ports[1] }
+        StandaloneNode { directory, traffic: ports[0], peer: ports[1] }
     }
 
     fn socket(&self) -> PathBuf {
@@ -58,7 +58,7 @@ impl Solo {
     }
 
     /// The target of `/held`, which is this test.
-    fn held(&self) -> TcpListener {
+    fn start_held_target(&self) -> TcpListener {
         let target = TcpListener::bind("127.0.0.1:0").unwrap();
         let rules = format!(
             "id: one\ndata: {{ respond: {{ body: here }} }}\n---\nid: held\ndata: {{ match: {{ \
@@ -69,35 +69,35 @@ impl Solo {
         target
     }
 
-    fn asks_for_held(&self) -> TcpStream {
+    fn send_held_request(&self) -> TcpStream {
         let mut client = TcpStream::connect(self.traffic).unwrap();
         client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         client.write_all(b"GET /held HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
         client
     }
 
-    fn answers(&self) -> bool {
+    fn is_serving(&self) -> bool {
         http(self.traffic, "GET", "/", None).is_some_and(|answer| answer.body == "here")
     }
 
-    fn is_up(&self) {
-        eventually(DEADLINE, "the node serves", || self.answers().then_some(()));
+    fn wait_until_up(&self) {
+        eventually(DEADLINE, "the node serves", || self.is_serving().then_some(()));
         eventually(DEADLINE, "it can hand over", || self.socket().exists().then_some(()));
     }
 
-    fn is_unready(&self) {
+    fn wait_until_unready(&self) {
         eventually(DEADLINE, "it is unready", || {
             let answer = http(self.peer, "GET", "/readyz", None)?;
             (answer.status == 503).then_some(())
         });
     }
 
-    fn is_closed(&self) {
+    fn wait_until_closed(&self) {
         eventually(DEADLINE, "it takes no connections", || TcpStream::connect(self.traffic).err());
     }
 
     /// An override by hand, which needs the disk.
-    fn writes(&self, name: &str) -> u16 {
+    fn write_rule(&self, name: &str) -> u16 {
         let path = format!("/v1/configuration/{name}");
         http(self.peer, "POST", &path, Some(&respond_rule(name))).map_or(0, |answer| answer.status)
     }
@@ -106,10 +106,10 @@ impl Solo {
 #[test]
 #[ignore = "slow"]
 fn hot_restart_drops_no_connections() {
-    let solo = Solo::new();
-    let mut running = solo.start(2);
-    solo.is_up();
-    assert_eq!(solo.writes("before"), 200);
+    let node = StandaloneNode::new();
+    let mut running = node.start(2);
+    node.wait_until_up();
+    assert_eq!(node.write_rule("before"), 200);
 
     let over = AtomicBool::new(false);
     let (served, failed) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -117,7 +117,7 @@ fn hot_restart_drops_no_connections() {
         for _ in 0..4 {
             scope.spawn(|| {
                 while !over.load(SeqCst) {
-                    let count = if solo.answers() { &served } else { &failed };
+                    let count = if node.is_serving() { &served } else { &failed };
                     count.fetch_add(1, SeqCst);
                     std::thread::sleep(PACE);
                 }
@@ -126,7 +126,7 @@ fn hot_restart_drops_no_connections() {
         // More threads than sockets, then fewer.
         for threads in [3, 1, 2] {
             let at = served.load(SeqCst);
-            let next = solo.start(threads);
+            let next = node.start(threads);
             assert_eq!(running.ended(Duration::from_secs(30)), Some(0), "the one before leaves");
             running = next;
             eventually(DEADLINE, "requests go on", || {
@@ -138,43 +138,45 @@ fn hot_restart_drops_no_connections() {
 
     assert_eq!(failed.load(SeqCst), 0, "of {}", served.load(SeqCst));
     assert!(served.load(SeqCst) > 60);
-    let kept = http(solo.traffic, "GET", "/before", None).unwrap();
+    let kept = http(node.traffic, "GET", "/before", None).unwrap();
     assert_eq!(kept.body, "before", "the override survives hot restarts");
-    assert_eq!(solo.writes("after"), 200, "the new process owns the data directory");
+    assert_eq!(node.write_rule("after"), 200, "the new process owns the data directory");
 }
 
 #[test]
 fn aborted_hot_restart_leaves_old_process_serving() {
-    let solo = Solo::new();
-    let running = solo.start(1);
-    solo.is_up();
+    let node = StandaloneNode::new();
+    let running = node.start(1);
+    node.wait_until_up();
 
-    let mut newcomer = UnixStream::connect(solo.socket()).unwrap();
+    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
     newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
     let mut word = [0; 1];
     newcomer.read_exact(&mut word).unwrap();
-    assert_eq!(solo.writes("meanwhile"), 507, "the directory is lent: it happened");
-    assert!(solo.answers());
+    assert_eq!(node.write_rule("meanwhile"), 507, "the directory is lent: it happened");
+    assert!(node.is_serving());
 
     drop(newcomer);
-    eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
+    eventually(DEADLINE, "the disk is taken back", || {
+        (node.write_rule("later") == 200).then_some(())
+    });
 
-    let mut stranger = UnixStream::connect(solo.socket()).unwrap();
+    let mut stranger = UnixStream::connect(node.socket()).unwrap();
     stranger.write_all(b"something else entirely\n").unwrap();
     assert_eq!(stranger.read(&mut word).unwrap_or(0), 0, "strangers are let go");
-    assert!(solo.answers());
+    assert!(node.is_serving());
     assert_eq!(running.terminate(), Some(0));
 }
 
 #[test]
 fn node_shuts_down_despite_stalled_hot_restart() {
-    let solo = Solo::new();
-    let mut running = solo.start(1);
-    solo.is_up();
-    let mut newcomer = UnixStream::connect(solo.socket()).unwrap();
+    let node = StandaloneNode::new();
+    let mut running = node.start(1);
+    node.wait_until_up();
+    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
     newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
     newcomer.read_exact(&mut [0; 1]).unwrap();
-    assert_eq!(solo.writes("meanwhile"), 507, "the directory is lent: it happened");
+    assert_eq!(node.write_rule("meanwhile"), 507, "the directory is lent: it happened");
     running.signal("TERM");
     assert_eq!(running.ended(Duration::from_secs(5)), Some(0));
     drop(newcomer);
@@ -184,26 +186,26 @@ fn node_shuts_down_despite_stalled_hot_restart() {
 fn hot_restart_succeeds_during_graceful_shutdown() {
     // The first time while the node only says that it is unready, then while it drains.
     for delay in ["60s", "0s"] {
-        let solo = Solo::new();
-        let slow = solo.held();
+        let node = StandaloneNode::new();
+        let slow = node.start_held_target();
         let flags = ["--drain-delay", delay, "--drain-timeout", "60s"];
-        let mut running = solo.start_with(&flags);
-        solo.is_up();
+        let mut running = node.start_with(&flags);
+        node.wait_until_up();
 
-        let mut client = solo.asks_for_held();
+        let mut client = node.send_held_request();
         let (mut target, _) = slow.accept().unwrap();
         target.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf").unwrap();
 
         running.signal("TERM");
-        solo.is_unready();
+        node.wait_until_unready();
         if delay == "0s" {
-            solo.is_closed();
+            node.wait_until_closed();
         }
 
-        let _newcomer = solo.start_with(&flags);
+        let _newcomer = node.start_with(&flags);
         eventually(DEADLINE, "the newcomer serves", || {
-            let answer = http(solo.peer, "GET", "/readyz", None)?;
-            (answer.status == 200 && solo.answers()).then_some(())
+            let answer = http(node.peer, "GET", "/readyz", None)?;
+            (answer.status == 200 && node.is_serving()).then_some(())
         });
 
         target.write_all(b"rest").unwrap();
@@ -211,25 +213,25 @@ fn hot_restart_succeeds_during_graceful_shutdown() {
         client.read_to_string(&mut answer).unwrap();
         assert!(answer.ends_with("halfrest"), "{delay}: {answer}");
         assert_eq!(running.ended(Duration::from_secs(10)), Some(0), "{delay}");
-        assert!(solo.answers());
-        assert_eq!(solo.writes("after"), 200, "the new process owns the data directory");
+        assert!(node.is_serving());
+        assert_eq!(node.write_rule("after"), 200, "the new process owns the data directory");
     }
 }
 
 #[test]
 fn sigterm_does_not_abort_hot_restart_in_progress() {
-    let solo = Solo::new();
-    let mut running = solo.start_with(&["--drain-delay", "60s"]);
-    solo.is_up();
+    let node = StandaloneNode::new();
+    let mut running = node.start_with(&["--drain-delay", "60s"]);
+    node.wait_until_up();
 
-    let mut newcomer = UnixStream::connect(solo.socket()).unwrap();
+    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
     newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
     let mut given = [0; 2];
     newcomer.read_exact(&mut given).unwrap();
     assert_eq!(&given, b"+.", "sockets, and that these are all");
 
     running.signal("TERM");
-    solo.is_unready();
+    node.wait_until_unready();
 
     newcomer.write_all(b"serving\n").unwrap();
     let mut leaving = [0; b"leaving\n".len()];
@@ -240,7 +242,7 @@ fn sigterm_does_not_abort_hot_restart_in_progress() {
 
 #[test]
 fn terminating_new_process_cancels_hot_restart() {
-    let solo = Solo::new();
+    let node = StandaloneNode::new();
     // What it waits for at its start.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let rules = format!(
@@ -249,31 +251,33 @@ fn terminating_new_process_cancels_hot_restart() {
          active: {{ path: /, interval: 30s, timeout: 20s }} }} }}\n",
         silent.local_addr().unwrap()
     );
-    std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
-    let running = solo.start(1);
-    solo.is_up();
+    std::fs::write(node.directory.path().join("rules.yaml"), rules).unwrap();
+    let running = node.start(1);
+    node.wait_until_up();
 
-    let mut newcomer = solo.start(1);
+    let mut newcomer = node.start(1);
     let mut written = 0;
     eventually(DEADLINE, "the directory is lent: it happened", || {
         written += 1;
-        (solo.writes(&format!("rule-{written}")) == 507).then_some(())
+        (node.write_rule(&format!("rule-{written}")) == 507).then_some(())
     });
-    assert_eq!(solo.writes("lost"), 507, "the newcomer takes nothing yet that it may not keep");
+    assert_eq!(node.write_rule("lost"), 507, "the newcomer takes nothing yet that it may not keep");
 
     newcomer.signal("TERM");
     assert_eq!(newcomer.ended(Duration::from_secs(10)), Some(0));
-    eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
-    assert!(solo.answers());
+    eventually(DEADLINE, "the disk is taken back", || {
+        (node.write_rule("later") == 200).then_some(())
+    });
+    assert!(node.is_serving());
     assert_eq!(running.terminate(), Some(0));
 }
 
 /// Starts a node that takes over from this test, which has nothing to give; it serves then, and
 /// waits for the word that the process before leaves.
-fn takes_over(solo: &Solo) -> (Process, UnixListener, UnixStream) {
-    let door = UnixListener::bind(solo.socket()).unwrap();
-    let newcomer = solo.start_with(&[]);
-    let (mut stream, _) = door.accept().unwrap();
+fn start_takeover(node: &StandaloneNode) -> (Process, UnixListener, UnixStream) {
+    let listener = UnixListener::bind(node.socket()).unwrap();
+    let newcomer = node.start_with(&[]);
+    let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut greeting = [0; b"tradewind hand-over 1\n".len()];
     stream.read_exact(&mut greeting).unwrap();
@@ -281,59 +285,59 @@ fn takes_over(solo: &Solo) -> (Process, UnixListener, UnixStream) {
     let mut serving = [0; b"serving\n".len()];
     stream.read_exact(&mut serving).unwrap();
     assert_eq!(&serving, b"serving\n");
-    (newcomer, door, stream)
+    (newcomer, listener, stream)
 }
 
 #[test]
 fn new_process_survives_crash_of_old_during_hot_restart() {
-    let solo = Solo::new();
-    let (newcomer, door, stream) = takes_over(&solo);
-    drop((door, stream));
-    eventually(DEADLINE, "the newcomer can hand over", || UnixStream::connect(solo.socket()).ok());
-    assert!(solo.answers());
+    let node = StandaloneNode::new();
+    let (newcomer, listener, stream) = start_takeover(&node);
+    drop((listener, stream));
+    eventually(DEADLINE, "the newcomer can hand over", || UnixStream::connect(node.socket()).ok());
+    assert!(node.is_serving());
     assert_eq!(newcomer.terminate(), Some(0));
 }
 
 #[test]
 fn new_process_exits_when_old_one_aborts_hot_restart() {
-    let solo = Solo::new();
-    let slow = solo.held();
-    let (mut newcomer, _door, stream) = takes_over(&solo);
-    let mut client = solo.asks_for_held();
+    let node = StandaloneNode::new();
+    let slow = node.start_held_target();
+    let (mut newcomer, _listener, stream) = start_takeover(&node);
+    let mut client = node.send_held_request();
     let (mut target, _) = slow.accept().unwrap();
     drop(stream);
-    solo.is_closed();
+    node.wait_until_closed();
     target.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nlast").unwrap();
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert!(answer.ends_with("last"), "{answer}");
     assert_eq!(newcomer.ended(Duration::from_secs(20)), Some(1));
-    let text = std::fs::read_to_string(solo.log()).unwrap();
+    let text = std::fs::read_to_string(node.log()).unwrap();
     assert!(text.contains("\"path\":\"/held\""), "what it served stands in its log: {text}");
 }
 
 #[test]
 fn unusable_restart_socket_is_fatal_only_on_cold_start() {
-    let solo = Solo::new();
-    let (newcomer, _door, mut stream) = takes_over(&solo);
-    std::fs::remove_file(solo.socket()).unwrap();
-    std::fs::write(solo.socket(), "in the way").unwrap();
+    let node = StandaloneNode::new();
+    let (newcomer, _listener, mut stream) = start_takeover(&node);
+    std::fs::remove_file(node.socket()).unwrap();
+    std::fs::write(node.socket(), "in the way").unwrap();
     stream.write_all(b"leaving\n").unwrap();
-    assert!(solo.answers());
+    assert!(node.is_serving());
     assert_eq!(newcomer.terminate(), Some(0), "it served until it was told to end");
-    let mut first = solo.start(1);
+    let mut first = node.start(1);
     let refused = first.ended(Duration::from_secs(20));
     assert_eq!(refused, Some(78), "where nobody is replaced the flag is wrong");
 }
 
 #[test]
 fn hot_restart_is_aborted_when_rules_fail_to_load() {
-    let solo = Solo::new();
-    let mut running = solo.start(1);
-    solo.is_up();
-    let file = solo.directory.path().join("rules.yaml");
+    let node = StandaloneNode::new();
+    let mut running = node.start(1);
+    node.wait_until_up();
+    let file = node.directory.path().join("rules.yaml");
     let rules = std::fs::read(&file).unwrap();
-    let arguments = solo.arguments(1);
+    let arguments = node.arguments(1);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
 
     for (text, cause) in [(Some("id: ["), "not YAML"), (None, "No such file")] {
@@ -345,71 +349,71 @@ fn hot_restart_is_aborted_when_rules_fail_to_load() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(78), "{said}");
         assert!(said.contains("rules file") && said.contains(cause), "{said}");
-        assert!(solo.answers(), "the running process serves on");
+        assert!(node.is_serving(), "the running process serves on");
     }
 
     std::fs::write(&file, rules).unwrap();
-    let _next = solo.start(1);
+    let _next = node.start(1);
     assert_eq!(running.ended(Duration::from_secs(30)), Some(0), "the next one takes over");
-    assert!(solo.answers());
+    assert!(node.is_serving());
 }
 
 #[test]
 fn invalid_hot_restart_socket_path_fails_at_startup() {
-    let solo = Solo::new();
-    let socket = solo.socket().display().to_string();
-    let wrong = solo.directory.path().join("missing/hand-over").display().to_string();
-    let arguments = solo.arguments(1);
+    let node = StandaloneNode::new();
+    let socket = node.socket().display().to_string();
+    let wrong = node.directory.path().join("missing/hand-over").display().to_string();
+    let arguments = node.arguments(1);
     let words = arguments.iter().map(|word| if *word == socket { &wrong } else { word });
     let output = run(&words.map(String::as_str).collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(78), "{said}");
     assert!(said.contains("cannot listen on the socket of --hand-over"), "{said}");
-    assert!(!solo.directory.path().join("data").exists(), "nothing was begun: {said}");
+    assert!(!node.directory.path().join("data").exists(), "nothing was begun: {said}");
 }
 
 #[test]
 fn node_starts_despite_stale_hot_restart_socket() {
-    let solo = Solo::new();
-    let running = solo.start(1);
-    solo.is_up();
+    let node = StandaloneNode::new();
+    let running = node.start(1);
+    node.wait_until_up();
     running.kill();
-    assert!(solo.socket().exists());
-    let _again = solo.start(1);
-    eventually(DEADLINE, "the node serves", || solo.answers().then_some(()));
+    assert!(node.socket().exists());
+    let _again = node.start(1);
+    eventually(DEADLINE, "the node serves", || node.is_serving().then_some(()));
 }
 
 #[test]
 fn socket_activation_serves_queued_connections() {
-    let solo = Solo::new();
-    let held = TcpListener::bind(solo.traffic).unwrap();
+    let node = StandaloneNode::new();
+    let held = TcpListener::bind(node.traffic).unwrap();
     // Nobody accepts yet; the connection waits.
-    let mut early = TcpStream::connect(solo.traffic).unwrap();
+    let mut early = TcpStream::connect(node.traffic).unwrap();
     early.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
     let mut command = isolated("sh");
     let script = "exec 3<&0 0</dev/null; LISTEN_FDS=1 LISTEN_PID=$$ exec \"$0\" \"$@\"";
-    command.arg("-c").arg(script).arg(binary().get_program()).args(solo.arguments(2));
+    command.arg("-c").arg(script).arg(binary().get_program()).args(node.arguments(2));
     command.stdin(Stdio::from(std::os::fd::OwnedFd::from(held)));
     let _node = Process::of(command);
     let mut answer = String::new();
     early.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     early.read_to_string(&mut answer).unwrap();
     assert!(answer.ends_with("here"), "{answer}");
-    assert!(solo.answers());
+    assert!(node.is_serving());
 }
 
 /// A file size limit simulates a full disk, and lifting it frees space.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn node_keeps_serving_with_full_disk_and_recovers() {
-    let solo = Solo::new();
+    let node = StandaloneNode::new();
     let mut command = isolated("sh");
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
-    command.arg("-c").arg(script).arg(binary().get_program()).args(solo.arguments(1));
+    command.arg("-c").arg(script).arg(binary().get_program()).args(node.arguments(1));
     command.stdin(Stdio::null());
     let running = Process::of(command);
-    solo.is_up();
-    assert_eq!(solo.writes("before"), 200);
+    node.wait_until_up();
+    assert_eq!(node.write_rule("before"), 200);
 
     let limit = |size: &str| {
         let pid = running.id().to_string();
@@ -417,33 +421,33 @@ fn node_keeps_serving_with_full_disk_and_recovers() {
         let done = std::process::Command::new("prlimit").args(words).status().unwrap();
         assert!(done.success());
     };
-    let status = || http(solo.peer, "GET", "/v1/status", None).map(|answer| answer.json());
+    let status = || http(node.peer, "GET", "/v1/status", None).map(|answer| answer.json());
 
     limit("4096");
-    assert_eq!(solo.writes("refused"), 507, "what is not on the disk is not acknowledged");
+    assert_eq!(node.write_rule("refused"), 507, "what is not on the disk is not acknowledged");
     assert_eq!(status().unwrap()["diskFailing"], true);
-    let metrics = http(solo.peer, "GET", "/metrics", None).unwrap().body;
+    let metrics = http(node.peer, "GET", "/metrics", None).unwrap().body;
     assert!(metrics.contains("tradewind_disk_failing 1"));
 
     let rules = "id: one\ndata: { respond: { body: here } }\n---\n\
                  id: two\ndata: { match: { any: [{ path: { exact: /two } }] }, \
                  respond: { body: two } }\n";
-    std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
+    std::fs::write(node.directory.path().join("rules.yaml"), rules).unwrap();
     eventually(DEADLINE, "rules go on changing", || {
-        http(solo.traffic, "GET", "/two", None).filter(|answer| answer.body == "two")
+        http(node.traffic, "GET", "/two", None).filter(|answer| answer.body == "two")
     });
-    assert!(solo.answers());
+    assert!(node.is_serving());
 
     limit("unlimited");
     eventually(DEADLINE, "it heals", || (status()?["diskFailing"] == false).then_some(()));
-    assert_eq!(solo.writes("after"), 200);
+    assert_eq!(node.write_rule("after"), 200);
 
     running.kill();
-    let _again = solo.start(1);
+    let _again = node.start(1);
     let held = |name: &str| {
-        http(solo.traffic, "GET", &format!("/{name}"), None).map(|answer| answer.body == name)
+        http(node.traffic, "GET", &format!("/{name}"), None).map(|answer| answer.body == name)
     };
-    eventually(DEADLINE, "it serves again", || solo.answers().then_some(()));
+    eventually(DEADLINE, "it serves again", || node.is_serving().then_some(()));
     assert_eq!(held("before"), Some(true));
     assert_eq!(held("after"), Some(true));
     assert_eq!(held("refused"), Some(false), "the rejected write was not stored");
@@ -451,20 +455,20 @@ fn node_keeps_serving_with_full_disk_and_recovers() {
 
 #[test]
 fn graceful_shutdown_sends_connection_close_to_all_clients() {
-    let solo = Solo::new();
-    let running = solo.start(1);
-    solo.is_up();
+    let node = StandaloneNode::new();
+    let running = node.start(1);
+    node.wait_until_up();
     let served = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let clients: Vec<_> =
-            (0..8).map(|_| scope.spawn(|| until_closed(&solo, &served))).collect();
+            (0..8).map(|_| scope.spawn(|| until_closed(&node, &served))).collect();
         eventually(DEADLINE, "all are served", || (served.load(SeqCst) > 200).then_some(()));
         let code = scope.spawn(|| running.terminate());
         eventually(DEADLINE, "it is unready before it closes", || {
-            let answer = http(solo.peer, "GET", "/readyz", None)?;
+            let answer = http(node.peer, "GET", "/readyz", None)?;
             (answer.status == 503).then_some(())
         });
-        assert!(solo.answers(), "unready, and still there for those who have not seen it");
+        assert!(node.is_serving(), "unready, and still there for those who have not seen it");
         for client in clients {
             client.join().unwrap();
         }
@@ -477,19 +481,19 @@ fn graceful_shutdown_sends_connection_close_to_all_clients() {
 fn second_sigterm_flushes_access_log_and_exits_immediately() {
     // The first time while the node only says that it is unready, then while it drains.
     for delay in ["60s", "0s"] {
-        let solo = Solo::new();
-        let silent = solo.held();
-        let mut running = solo.start_with(&["--drain-delay", delay, "--drain-timeout", "60s"]);
-        solo.is_up();
-        let _held = solo.asks_for_held();
+        let node = StandaloneNode::new();
+        let silent = node.start_held_target();
+        let mut running = node.start_with(&["--drain-delay", delay, "--drain-timeout", "60s"]);
+        node.wait_until_up();
+        let _held = node.send_held_request();
         let _asked = silent.accept().unwrap();
         running.signal("TERM");
-        solo.is_unready();
-        let last = http(solo.traffic, "GET", "/last", None).is_some();
+        node.wait_until_unready();
+        let last = http(node.traffic, "GET", "/last", None).is_some();
         assert!(last || delay == "0s", "served while it is only unready");
         running.signal("TERM");
         assert_eq!(running.ended(Duration::from_secs(10)), Some(0));
-        let text = std::fs::read_to_string(solo.log()).unwrap();
+        let text = std::fs::read_to_string(node.log()).unwrap();
         assert!(text.contains("\"path\":\"/held\""), "{delay}: {text}");
         assert!(text.contains("\"path\":\"/last\"") || !last, "{delay}: {text}");
         assert!(text.ends_with("}\n"), "{delay}: {text}");
@@ -497,8 +501,8 @@ fn second_sigterm_flushes_access_log_and_exits_immediately() {
 }
 
 /// Requests on one connection until an answer says that it closes. None may fail.
-fn until_closed(solo: &Solo, served: &AtomicU64) {
-    let mut stream = TcpStream::connect(solo.traffic).unwrap();
+fn until_closed(node: &StandaloneNode, served: &AtomicU64) {
+    let mut stream = TcpStream::connect(node.traffic).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
@@ -526,17 +530,17 @@ const PACE: Duration = Duration::from_millis(2);
 
 #[test]
 fn hot_restart_refuses_binary_that_cannot_enforce_protection() {
-    let solo = Solo::new();
+    let node = StandaloneNode::new();
     let rules = "id: one\ndata: { respond: { body: here }, filters: [{ access: { deny: [{ path: \
                  { prefix: /admin } }] } }] }\n";
-    std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
-    let mut running = solo.start(1);
-    solo.is_up();
-    let mut earlier_release = UnixStream::connect(solo.socket()).unwrap();
+    std::fs::write(node.directory.path().join("rules.yaml"), rules).unwrap();
+    let mut running = node.start(1);
+    node.wait_until_up();
+    let mut earlier_release = UnixStream::connect(node.socket()).unwrap();
     earlier_release.write_all(b"tradewind hand-over 1\n").unwrap();
     assert_eq!(earlier_release.read(&mut [0]).unwrap(), 0, "it gets no socket");
     running.logs("cannot enforce the protection of rule one");
-    assert!(solo.answers());
-    let _same_release = solo.start(1);
+    assert!(node.is_serving());
+    let _same_release = node.start(1);
     assert_eq!(running.ended(DEADLINE), Some(0));
 }

@@ -64,9 +64,9 @@ fn exported_metrics_match_documentation() {
     );
     let rules = fleet.rules_file("rules.yaml", &rules);
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
-    fleet.all_forward(PATIENCE);
+    fleet.all_forward(TIMEOUT);
     for name in in_tables.iter().filter(|name| !RARE.contains(name)) {
-        eventually(PATIENCE, &format!("there is a sample of {name}"), || {
+        eventually(TIMEOUT, &format!("there is a sample of {name}"), || {
             // Until the target is ejected. Repeats are counted for ten seconds.
             http(fleet.nodes[0].traffic, "GET", "/dead", None)?;
             // A node refuses this method.
@@ -86,7 +86,7 @@ fn fleet_api_reports_certificates_and_tls_state() {
         |id| format!("id: {id}\ndata: {{ match: {{ hosts: [{id}.example] }}, respond: {{}} }}\n");
     let rules = fleet.rules_file("rules.yaml", &[rule("a"), rule("b")].join("---\n"));
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
-    let document = eventually(PATIENCE, "the document has the file", || {
+    let document = eventually(TIMEOUT, "the document has the file", || {
         let document = http(fleet.http, "GET", "/v1/fleet", None)?.json();
         (document["certificatesTotal"] == 1 && document["rulesTotal"] == 2).then_some(document)
     });
@@ -142,4 +142,4 @@ fn family(name: &str) -> &str {
     endings.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);

@@ -77,11 +77,11 @@ fn check_warns_on_planned_restart_but_fails_on_crash() {
             .status
             .success()
     );
-    assert_eq!(on_call.until_named("target_out_of_service", &[]).severity, "warning");
+    assert_eq!(on_call.wait_for_problem("target_out_of_service", &[]).severity, "warning");
     status.store(200, SeqCst);
-    on_call.until_well();
+    on_call.wait_until_healthy();
     status.store(500, SeqCst);
-    on_call.until_named("target_unreachable", &["status 500"]);
+    on_call.wait_for_problem("target_unreachable", &["status 500"]);
 }
 
 #[test]
@@ -103,8 +103,8 @@ fn check_reports_replica_only_while_primary_is_missing() {
     let on_call =
         OnCall(|arguments: &[&str]| run(&[arguments, &["--orchestrator", &fleet.url()]].concat()));
     assert!(on_call.0(&["apply", "-f", &file]).status.success());
-    on_call.until_named("target_unreachable", &["status 500"]);
+    on_call.wait_for_problem("target_unreachable", &["status 500"]);
 
     status.store(200, SeqCst);
-    on_call.until_well();
+    on_call.wait_until_healthy();
 }

@@ -13,17 +13,17 @@ use crate::harness::{Fleet, Running, binary, eventually, http, http_with, ok, ru
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fleet with the rule `shop`, whose clients come through a load balancer on loopback.
-struct Shop {
+struct ShopFleet {
     fleet: Fleet,
     visits: AtomicU16,
 }
 
-impl Shop {
-    fn start(filters: &str) -> Shop {
+impl ShopFleet {
+    fn start(filters: &str) -> ShopFleet {
         let mut fleet = Fleet::prepare(1, None);
         fleet.start_orchestrator();
         fleet.nodes[0].start();
-        let shop = Shop { fleet, visits: AtomicU16::new(0) };
+        let shop = ShopFleet { fleet, visits: AtomicU16::new(0) };
         shop.apply(&shop.rule("shop.example", filters));
         shop.wait_until_served();
         // On a busy machine, their summary could otherwise arrive long after the next commit.
@@ -98,10 +98,10 @@ impl Shop {
     fn undo(&self, problem: &Value, expected_command: &str) {
         assert_eq!(problem["command"], expected_command, "{problem}");
         self.run_command(problem);
-        self.wait_until_well();
+        self.wait_until_healthy();
     }
 
-    fn wait_until_well(&self) {
+    fn wait_until_healthy(&self) {
         self.wait_until_served();
         eventually(TIMEOUT, "check passes", || {
             assert_eq!(self.visit(), [200; 10]);
@@ -119,7 +119,7 @@ fn office_site() -> String {
 #[test]
 #[ignore = "slow"]
 fn check_blames_site_for_refusals_even_after_restart() {
-    let mut shop = Shop::start("");
+    let mut shop = ShopFleet::start("");
     shop.apply(&office_site());
     shop.apply("id: blog\ndata: { match: { hosts: [blog.example] }, respond: {} }\n");
     let problem = shop.problem("refusals_rose");
@@ -161,7 +161,7 @@ fn check_blames_site_for_refusals_even_after_restart() {
 #[test]
 #[ignore = "slow"]
 fn suggested_rollback_restores_moved_or_deleted_rule() {
-    let shop = Shop::start("");
+    let shop = ShopFleet::start("");
     shop.apply(&shop.rule("shpo.example", ""));
     let problem = shop.problem("refusals_rose");
     assert_eq!(shop.visit(), [404; 10]);
@@ -176,7 +176,7 @@ fn suggested_rollback_restores_moved_or_deleted_rule() {
 #[test]
 #[ignore = "slow"]
 fn suggested_rollback_restores_protection_moved_to_site() {
-    let shop = Shop::start("{ access: { deny: [{ path: { prefix: /admin } }] } }");
+    let shop = ShopFleet::start("{ access: { deny: [{ path: { prefix: /admin } }] } }");
     shop.apply(&[shop.rule("shop.example", ""), office_site()].join("---\n"));
     shop.undo(&shop.problem("refusals_rose"), "tradewind rollback 2 --yes");
     assert!(shop.tradewind(&["get", "shop"]).contains("/admin"));
@@ -185,7 +185,7 @@ fn suggested_rollback_restores_protection_moved_to_site() {
 #[test]
 #[ignore = "slow"]
 fn suggested_rollback_removes_overly_strict_rate_limit() {
-    let shop = Shop::start("");
+    let shop = ShopFleet::start("");
     shop.apply(&shop.rule("shop.example", "{ rateLimit: { rate: 1/min } }"));
     let problem = shop.problem("refusals_rose");
     assert!(shop.visit().contains(&429));
@@ -196,7 +196,7 @@ fn suggested_rollback_removes_overly_strict_rate_limit() {
 #[test]
 #[ignore = "slow"]
 fn check_suggests_trusted_proxies_when_clients_share_rate_limit() {
-    let mut shop = Shop::start("{ rateLimit: { rate: 100/h, burst: 100 } }");
+    let mut shop = ShopFleet::start("{ rateLimit: { rate: 100/h, burst: 100 } }");
     shop.fleet.orchestrator.take().unwrap().kill();
     let node = format!("http://{}", shop.fleet.nodes[0].peer);
     let said = eventually(TIMEOUT, "the node reports the limit", || {
@@ -217,7 +217,7 @@ fn check_suggests_trusted_proxies_when_clients_share_rate_limit() {
 
 #[test]
 fn tap_filters_by_client_and_shows_refusal_cause() {
-    let shop = Shop::start("");
+    let shop = ShopFleet::start("");
     shop.apply(&office_site());
     let wrong = run(&["tap", "--client", "10.0.0"]);
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("expected an address or a network"));

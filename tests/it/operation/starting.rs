@@ -95,7 +95,7 @@ fn node_refuses_connections_near_file_descriptor_limit() {
 }
 
 /// Keeps each connection.
-fn patient_origin() -> u16 {
+fn keep_alive_origin() -> u16 {
     let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -114,7 +114,7 @@ fn patient_origin() -> u16 {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn idle_upstream_connections_are_closed_to_free_descriptors() {
     const TARGETS: usize = 300;
-    let port = patient_origin();
+    let port = keep_alive_origin();
     let rule = |number: usize| {
         let address = format!("127.0.{}.{}", 1 + number / 200, 1 + number % 200);
         let data = format!(
@@ -148,7 +148,7 @@ fn idle_upstream_connections_are_closed_to_free_descriptors() {
 }
 
 /// Answers each connection once.
-fn brief_origin() -> SocketAddr {
+fn closing_origin() -> SocketAddr {
     serve(|_| response(200, &[], "ok"))
 }
 
@@ -156,7 +156,7 @@ fn brief_origin() -> SocketAddr {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn file_descriptor_exhaustion_does_not_penalise_targets() {
     let rules =
-        format!("id: one\ndata: {{ targets: [{{ url: \"http://{}\" }}] }}\n", brief_origin());
+        format!("id: one\ndata: {{ targets: [{{ url: \"http://{}\" }}] }}\n", closing_origin());
     let node = RulesNode::serving("dry", &rules, DEADLINE);
     let limit = |soft: &str| {
         let mut command = isolated("prlimit");

@@ -55,11 +55,11 @@ impl Target {
         target
     }
 
-    fn is_silent(&self) {
+    fn stop_responding(&self) {
         self.silent.store(true, SeqCst);
     }
 
-    fn is(&self, well: bool) {
+    fn set_healthy(&self, well: bool) {
         self.well.store(well, SeqCst);
     }
 }
@@ -77,12 +77,12 @@ impl Node {
     }
 
     /// Waits until the metrics say how a target is.
-    fn tells(&self, target: &str, check: &str, well: bool) {
+    fn wait_for_health(&self, target: &str, check: &str, well: bool) {
         let line = format!(
             "tradewind_target_healthy{{target=\"{target}\",check=\"{check}\"}} {}",
             u8::from(well)
         );
-        eventually(PATIENCE, &line, || {
+        eventually(TIMEOUT, &line, || {
             let metrics = http(self.0.peer, "GET", "/metrics", None)?.body;
             metrics.contains(&line).then_some(())
         });
@@ -101,29 +101,29 @@ fn unhealthy_target_gets_no_traffic_until_it_recovers() {
     ));
 
     let status = || node.status("/");
-    let told = |target: &Target, well| {
-        node.tells(&format!("http://{}", target.address), "/healthz", well);
+    let wait_for_health = |target: &Target, well| {
+        node.wait_for_health(&format!("http://{}", target.address), "/healthz", well);
     };
 
-    eventually(PATIENCE, "both are asked", || {
+    eventually(TIMEOUT, "both are asked", || {
         (one.probes.load(SeqCst) > 0 && other.probes.load(SeqCst) > 0).then_some(())
     });
     assert_eq!(status(), Some(200));
 
-    one.is(false);
-    told(&one, false);
+    one.set_healthy(false);
+    wait_for_health(&one, false);
     let before = one.requests.load(SeqCst);
     for _ in 0..20 {
         assert_eq!(status(), Some(200));
     }
     assert_eq!(one.requests.load(SeqCst), before, "left alone");
 
-    other.is(false);
-    told(&other, false);
+    other.set_healthy(false);
+    wait_for_health(&other, false);
     assert_eq!(status(), Some(503), "all are down: no target is tried in vain");
 
-    one.is(true);
-    told(&one, true);
+    one.set_healthy(true);
+    wait_for_health(&one, true);
     assert_eq!(status(), Some(200), "found again");
 }
 
@@ -150,17 +150,17 @@ fn grpc_health_check_follows_service_status() {
     let node = Node::start(&(cart + &rule("none", "{ service: shop.v1.None }")));
     let target = format!("h2c://{address}");
 
-    node.tells(&target, "grpc:shop.v1.Cart", true);
-    node.tells(&target, "grpc:shop.v1.None", false);
+    node.wait_for_health(&target, "grpc:shop.v1.Cart", true);
+    node.wait_for_health(&target, "grpc:shop.v1.None", false);
     assert_eq!(node.status("/none"), Some(503), "nobody knows this service");
     // Any status but 503 shows that the request reached the server.
     assert_ne!(node.status("/cart"), Some(503));
 
     is("shop.v1.Cart", ServingStatus::NotServing);
-    node.tells(&target, "grpc:shop.v1.Cart", false);
+    node.wait_for_health(&target, "grpc:shop.v1.Cart", false);
     assert_eq!(node.status("/cart"), Some(503));
     is("shop.v1.Cart", ServingStatus::Serving);
-    node.tells(&target, "grpc:shop.v1.Cart", true);
+    node.wait_for_health(&target, "grpc:shop.v1.Cart", true);
 }
 
 #[test]
@@ -171,9 +171,9 @@ fn tcp_health_check_fails_when_connection_is_refused() {
         "id: one\ndata:\n  targets: [{{ url: \"{target}\" }}]\n  \
          health: {{ active: {{ tcp: true, interval: 1s, timeout: 1s }} }}\n"
     ));
-    node.tells(&target, "tcp", true);
+    node.wait_for_health(&target, "tcp", true);
     drop(listener);
-    node.tells(&target, "tcp", false);
+    node.wait_for_health(&target, "tcp", false);
     assert_eq!(node.status("/"), Some(503));
 }
 
@@ -181,7 +181,7 @@ fn tcp_health_check_fails_when_connection_is_refused() {
 #[test]
 fn startup_waits_briefly_for_first_health_checks() {
     let (well, ill) = (Target::start(), Target::start());
-    ill.is_silent();
+    ill.stop_responding();
     let rule = |timeout: &str| {
         format!(
             "id: one\ndata:\n  targets: [{{ url: \"http://{}\" }}, {{ url: \"http://{}\" }}]\n  \
@@ -192,7 +192,7 @@ fn startup_waits_briefly_for_first_health_checks() {
     };
 
     let node = Node::start(&rule("1s"));
-    let answers = || eventually(PATIENCE, "the node serves", || node.status("/"));
+    let answers = || eventually(TIMEOUT, "the node serves", || node.status("/"));
     for _ in 0..10 {
         assert_eq!(answers(), 200);
     }
@@ -201,8 +201,8 @@ fn startup_waits_briefly_for_first_health_checks() {
     drop(node);
     let begun = Instant::now();
     let hasty = Node::start(&rule("30s"));
-    eventually(PATIENCE, "the node serves", || hasty.status("/"));
+    eventually(TIMEOUT, "the node serves", || hasty.status("/"));
     assert!(begun.elapsed() < Duration::from_secs(20), "not for as long as a probe may take");
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);

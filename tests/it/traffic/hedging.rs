@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, DEADLINE, RulesNode, eventually, http, ok, read_answer};
+use crate::harness::{DEADLINE, HttpResponse, RulesNode, eventually, http, ok, read_response};
 
 /// A node that has seen enough responses, and has saved for one copy at least.
-struct Hedged {
+struct HedgingNode {
     node: RulesNode,
     attempts: Receiver<Attempt>,
     log: tempfile::NamedTempFile,
@@ -22,9 +22,9 @@ struct Attempt {
     stream: TcpStream,
 }
 
-impl Hedged {
+impl HedgingNode {
     /// The site turns hedging on for a rule with these settings.
-    fn start(mut data: Value) -> Hedged {
+    fn start(mut data: Value) -> HedgingNode {
         let (tx, attempts) = channel();
         data["targets"] = json!([target(tx.clone()), target(tx)]);
         data["balance"]["policy"] = json!("round_robin");
@@ -33,7 +33,7 @@ impl Hedged {
         let log = tempfile::NamedTempFile::new().unwrap();
         let flags = ["--access-log", log.path().to_str().unwrap()];
         let node = RulesNode::serving_with("n1", &rules, &flags, DEADLINE);
-        let hedged = Hedged { node, attempts, log };
+        let hedged = HedgingNode { node, attempts, log };
         for number in 0..50 {
             // The last responses are quicker than the median, also on a busy machine.
             let kind = if number < 38 { "usual" } else { "quick" };
@@ -129,18 +129,18 @@ fn target(attempts: Sender<Attempt>) -> Value {
     json!({ "url": url })
 }
 
-fn answer(client: TcpStream) -> Answer {
-    read_answer(client).expect("a response")
+fn answer(client: TcpStream) -> HttpResponse {
+    read_response(client).expect("a response")
 }
 
-fn sticky_cookie(response: &Answer) -> String {
+fn sticky_cookie(response: &HttpResponse) -> String {
     let value = response.head.split("set-cookie: server=").nth(1).unwrap();
     format!("cookie: server={}\r\n\r\n", value.split(';').next().unwrap())
 }
 
 #[test]
 fn winning_hedge_sets_cookies_and_is_reported() {
-    let hedged = Hedged::start(json!({ "balance": { "sticky": { "cookie": "server" } } }));
+    let hedged = HedgingNode::start(json!({ "balance": { "sticky": { "cookie": "server" } } }));
     assert!(hedged.explain("GET").contains("at present after"));
     let (client, first, copy) = hedged.race();
     copy.respond(200, "set-cookie: from=copy\r\n");
@@ -172,7 +172,7 @@ fn winning_hedge_sets_cookies_and_is_reported() {
 
 #[test]
 fn only_winning_hedged_response_is_cached() {
-    let hedged = Hedged::start(json!({ "filters": [{ "cache": {} }] }));
+    let hedged = HedgingNode::start(json!({ "filters": [{ "cache": {} }] }));
     let (client, first, copy) = hedged.race();
     for attempt in [&copy, &first] {
         attempt.respond(200, "cache-control: max-age=600\r\n");
@@ -198,7 +198,7 @@ fn unsafe_or_sticky_requests_are_not_hedged() {
         ("GET /sticky", "COOKIE"),
     ] {
         // Each case has its own node, because a target with many late requests seems to hang and gets no copy.
-        let hedged = Hedged::start(settings.clone());
+        let hedged = HedgingNode::start(settings.clone());
         let cookie = sticky_cookie(&answer(hedged.send("POST /quick/", "\r\n")));
         let _client = hedged.send(line, &rest.replace("COOKIE", &cookie));
         let _attempt = hedged.next(line);
@@ -217,7 +217,7 @@ fn hedge_prefers_success_and_consumes_retry() {
         (false, [503, 200], 200, "won"),
         (false, [503, 500], 503, "lost"),
     ] {
-        let hedged = Hedged::start(json!({ "retry": { "on": ["503"] } }));
+        let hedged = HedgingNode::start(json!({ "retry": { "on": ["503"] } }));
         let (client, first, copy) = hedged.race();
         let (earlier, later) = if is_copy_earlier { (copy, first) } else { (first, copy) };
         earlier.respond(statuses[0], "");
@@ -231,7 +231,7 @@ fn hedge_prefers_success_and_consumes_retry() {
 
 #[test]
 fn hedging_returns_client_error_immediately_and_respects_concurrency_limit() {
-    let hedged = Hedged::start(json!({ "limits": { "maxInFlight": 2 } }));
+    let hedged = HedgingNode::start(json!({ "limits": { "maxInFlight": 2 } }));
     let (client, first, _loser) = hedged.race();
     first.respond(404, "");
     assert_eq!(answer(client).status, 404);
@@ -247,7 +247,7 @@ fn hedging_returns_client_error_immediately_and_respects_concurrency_limit() {
 
 #[test]
 fn client_disconnect_cancels_both_hedged_attempts() {
-    let hedged = Hedged::start(json!({}));
+    let hedged = HedgingNode::start(json!({}));
     let (client, first, copy) = hedged.race();
     drop(client);
     first.wait_for_close();
@@ -257,7 +257,7 @@ fn client_disconnect_cancels_both_hedged_attempts() {
 
 #[test]
 fn rule_can_disable_inherited_hedging() {
-    let hedged = Hedged::start(json!({ "retry": { "hedge": false } }));
+    let hedged = HedgingNode::start(json!({ "retry": { "hedge": false } }));
     assert!(!hedged.explain("GET").contains("copy"));
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use crate::access::identity::Cluster;
-use crate::harness::{Answer, Process, eventually, free_ports, http_with, read_answer};
+use crate::harness::{HttpResponse, Process, eventually, free_ports, http_with, read_response};
 use crate::target::{response, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -68,12 +68,12 @@ impl Node {
         Node { name, arguments, process, traffic: ports[0], data }
     }
 
-    fn try_get(&self, path: &str) -> Option<Answer> {
+    fn try_get(&self, path: &str) -> Option<HttpResponse> {
         let answer = http_with(self.traffic, "GET", path, &[("host", "shop.test")], None);
         answer.filter(|answer| answer.status == 200)
     }
 
-    fn get(&self, path: &str) -> Answer {
+    fn get(&self, path: &str) -> HttpResponse {
         self.try_get(path).expect("no request fails")
     }
 
@@ -95,7 +95,7 @@ impl Node {
 }
 
 /// The caches that `Cache-Status` names, the one nearest to the target first.
-fn caches(answer: &Answer) -> Vec<&str> {
+fn caches(answer: &HttpResponse) -> Vec<&str> {
     let values = answer.head.lines().filter_map(|line| line.strip_prefix("cache-status: "));
     values.flat_map(|value| value.split(',')).filter_map(|it| it.split('"').nth(1)).collect()
 }
@@ -130,7 +130,7 @@ fn parent_cache_collapses_misses_into_one_origin_request() {
         };
         let clients: Vec<TcpStream> = nodes.iter().cycle().take(40).map(send).collect();
         drop(closed);
-        for answer in clients.into_iter().map(|client| read_answer(client).unwrap()) {
+        for answer in clients.into_iter().map(|client| read_response(client).unwrap()) {
             assert_eq!((answer.status, answer.body.as_str()), (200, round), "{answer:?}");
             assert!(!answer.head.contains("tradewind-cache") && !answer.head.contains("cache-tag"));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::harness::{DEADLINE, Process, RulesNode, eventually, free_ports, http, with_rules};
 
 /// What an origin shall do with the next requests.
-type Answering = fn(&str, &mut TcpStream) -> bool;
+type Responder = fn(&str, &mut TcpStream) -> bool;
 
 /// An origin that tells what it receives, per connection and request.
 struct Origin {
@@ -18,11 +18,11 @@ struct Origin {
 
 impl Origin {
     /// `answer` returns whether the connection stays open.
-    fn start(answer: Answering) -> Origin {
+    fn start(answer: Responder) -> Origin {
         Origin::of(TcpListener::bind("127.0.0.1:0").unwrap(), answer)
     }
 
-    fn of(listener: TcpListener, answer: Answering) -> Origin {
+    fn of(listener: TcpListener, answer: Responder) -> Origin {
         let address = listener.local_addr().unwrap();
         let (said, heads) = channel();
         std::thread::spawn(move || {
@@ -39,7 +39,7 @@ impl Origin {
     }
 }
 
-fn serve(mut stream: TcpStream, number: usize, said: &Sender<(usize, String)>, answer: Answering) {
+fn serve(mut stream: TcpStream, number: usize, said: &Sender<(usize, String)>, answer: Responder) {
     while let Some(head) = read_head(&mut stream) {
         let length = field(&head, "content-length").and_then(|v| v.parse().ok()).unwrap_or(0);
         let mut body = vec![0u8; length];

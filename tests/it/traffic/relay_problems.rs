@@ -94,7 +94,7 @@ fn blames_target(problems: &[Value]) -> bool {
 
 /// Sends requests until `check` has a problem of this kind that includes the failures of the
 /// rule. The target must not be blamed at any time.
-fn until_named(cluster: &Cluster, node: &Node, kind: &str) -> String {
+fn wait_for_problem(cluster: &Cluster, node: &Node, kind: &str) -> String {
     eventually(TIMEOUT, kind, || {
         node.status();
         let problems = problems(cluster);
@@ -104,7 +104,7 @@ fn until_named(cluster: &Cluster, node: &Node, kind: &str) -> String {
     })
 }
 
-fn until_no_relay_problem(cluster: &Cluster) {
+fn wait_for_no_relay_problem(cluster: &Cluster) {
     eventually(TIMEOUT, "the problem ends", || {
         let problems = problems(cluster);
         assert!(!blames_target(&problems), "{problems:#?}");
@@ -123,7 +123,7 @@ fn check_reports_region_without_relay_until_added() {
     let warnings = apply(&cluster, &shop(address, "sin", ""));
     let expected = "fra1 cannot reach the targets in region sin: the region has no relay";
     assert!(warnings.contains(expected), "{warnings}");
-    let problem = until_named(&cluster, &fra, "relay_missing");
+    let problem = wait_for_problem(&cluster, &fra, "relay_missing");
     assert!(problem.contains(expected) && problem.contains("restart sin1 with"), "{problem}");
     let explained = cluster.ok(&["explain", "http://shop.test/", "--node", "fra1"]);
     assert!(explained.contains("no relay of the region is known"), "{explained}");
@@ -136,7 +136,7 @@ fn check_reports_region_without_relay_until_added() {
     let sin = sin.with_relay();
     let _sin_process = sin.start(&cluster);
     // No request has shown fra1 that the target works, and that is not held against the target.
-    until_no_relay_problem(&cluster);
+    wait_for_no_relay_problem(&cluster);
     let status = cluster.ok(&["status"]);
     assert!(status.contains("RELAY") && status.contains(&sin.relay.to_string()), "{status}");
     assert_eq!(apply(&cluster, &shop(address, "sin", "")), "");
@@ -151,10 +151,10 @@ fn check_suggests_correction_for_misspelt_relay_region() {
     let _processes = [fra.start(&cluster), sin.start(&cluster)];
     let warnings = apply(&cluster, &shop(address, "sni", ""));
     assert!(warnings.contains("did you mean \"sin\"?"), "{warnings}");
-    let problem = until_named(&cluster, &sin, "relay_missing");
+    let problem = wait_for_problem(&cluster, &sin, "relay_missing");
     assert!(problem.contains("did you mean"), "{problem}");
     assert_eq!(apply(&cluster, &shop(address, "sin", "nodes: { regions: [sin] }")), "");
-    until_no_relay_problem(&cluster);
+    wait_for_no_relay_problem(&cluster);
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn check_distinguishes_dead_relay_from_dead_target() {
     assert_eq!(apply(&cluster, &shop(address, "sin", "")), "");
     until_served();
     sin_process.kill();
-    let problem = until_named(&cluster, &fra, "relay_unreachable");
+    let problem = wait_for_problem(&cluster, &fra, "relay_unreachable");
     let relay = format!("sin1 at {}", sin.relay);
     assert!(problem.contains("fra1 cannot reach") && problem.contains(&relay), "{problem}");
     let warnings = apply(&cluster, &shop(address, "sin", ""));
@@ -178,7 +178,7 @@ fn check_distinguishes_dead_relay_from_dead_target() {
 
     let _sin_process = sin.start(&cluster);
     until_served();
-    until_no_relay_problem(&cluster);
+    wait_for_no_relay_problem(&cluster);
     target.kill();
     let problems = eventually(TIMEOUT, "the target is named", || {
         fra.status();
@@ -205,15 +205,16 @@ fn check_reports_blocked_relay_port_until_opened() {
     ip(&format!("rule add {firewall}"));
     let _processes = [fra.start(&cluster), sin.start(&cluster)];
     apply(&cluster, &shop(address, "sin", ""));
-    until_named(&cluster, &fra, "relay_unreachable");
+    wait_for_problem(&cluster, &fra, "relay_unreachable");
     let on_call = OnCall(|arguments: &[&str]| cluster.run(arguments));
-    let problem = on_call.until_named("relay_unreachable", &["fra1 cannot", "sin1 is running"]);
+    let problem =
+        on_call.wait_for_problem("relay_unreachable", &["fra1 cannot", "sin1 is running"]);
     let step = format!("open the firewalls for TCP from these nodes to {}", sin.relay);
     assert!(problem.next().starts_with(&step), "{problem:?}");
 
     ip(&format!("rule del {firewall}"));
     eventually(TIMEOUT, "the target responds", || fra.status().filter(|status| *status == 200));
-    on_call.until_well();
+    on_call.wait_until_healthy();
 }
 
 /// Whether this process has a network namespace of its own, with only the loopback interface. If it

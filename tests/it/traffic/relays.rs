@@ -10,7 +10,7 @@ use crate::access::identity::Cluster;
 use crate::harness::{Process, eventually, free_ports, http_with};
 use crate::target::{response, serve};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A target that answers each connection once, and counts them.
 pub fn target() -> (SocketAddr, Arc<AtomicUsize>) {
@@ -43,7 +43,7 @@ fn join(cluster: &Cluster, name: &str, region: &str) -> (Process, SocketAddr) {
         &relay,
     ];
     let process = Process::start(&arguments.map(str::to_owned));
-    eventually(PATIENCE, "the node follows", || cluster.live(name).then_some(()));
+    eventually(TIMEOUT, "the node follows", || cluster.live(name).then_some(()));
     (process, ports[0])
 }
 
@@ -63,7 +63,7 @@ fn node_uses_discovered_relay_until_revoked() {
 
     let ask = |at| http_with(at, "GET", "/", &[("host", "shop.test")], None);
     for at in [near, far] {
-        eventually(PATIENCE, "the target answers", || {
+        eventually(TIMEOUT, "the target answers", || {
             ask(at).filter(|answer| answer.status == 200 && answer.body == "here")
         });
     }
@@ -75,7 +75,7 @@ fn node_uses_discovered_relay_until_revoked() {
     assert_eq!(served.load(Relaxed), asked + 1);
 
     cluster.ok(&["revoke", "fra1"]);
-    eventually(PATIENCE, "the relay refuses the revoked node", || {
+    eventually(TIMEOUT, "the relay refuses the revoked node", || {
         ask(far).filter(|answer| answer.status != 200)
     });
     assert_eq!(ask(near).unwrap().status, 200);

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, RulesNode, eventually, free_ports, http, http_with, ok, run};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A target that responds with its port, and can be killed and started again.
 struct Target {
@@ -110,14 +110,14 @@ fn fleet_api_reports_retries() {
     let mut primary = Target::new();
     let standby = Target::new();
     let targets = [primary.with(json!({})), standby.with(json!({ "priority": 1 }))];
-    let node = RulesNode::serving("fra1", &rule(json!({}), &targets), PATIENCE);
+    let node = RulesNode::serving("fra1", &rule(json!({}), &targets), TIMEOUT);
     let shown = |key| {
         let fleet = http(node.peer, "GET", "/v1/fleet", None)?.json();
         fleet["rules"][0][key].as_f64()
     };
     let get = || http(node.traffic, "GET", "/", None).unwrap().status;
     // The node discards its first summary, so wait until it reports requests.
-    eventually(PATIENCE, "the rule has traffic", || {
+    eventually(TIMEOUT, "the rule has traffic", || {
         assert_eq!(get(), 200);
         shown("requestsPerSecond").filter(|rate| *rate > 0.0)
     });
@@ -126,7 +126,7 @@ fn fleet_api_reports_retries() {
     primary.kill();
     assert_eq!(get(), 200);
 
-    assert_eq!(eventually(PATIENCE, "the retry is shown", || shown("retries")), 1.0);
+    assert_eq!(eventually(TIMEOUT, "the retry is shown", || shown("retries")), 1.0);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
         "retry": { "attempts": 3, "on": ["connect_failure", "502"] },
         "health": { "active": { "path": "/healthz", "interval": "1s" } },
     });
-    let node = RulesNode::serving("fra1", &rule(settings, &targets), PATIENCE);
+    let node = RulesNode::serving("fra1", &rule(settings, &targets), TIMEOUT);
     let get = || http(node.traffic, "GET", "/", None).unwrap();
 
     // Four clients send requests while something else happens.
@@ -151,7 +151,7 @@ fn failover_to_standby_and_back_drops_no_requests() {
             for _ in 0..4 {
                 scope.spawn(|| {
                     let begun = Instant::now();
-                    while !is_over.load(SeqCst) && begun.elapsed() < PATIENCE {
+                    while !is_over.load(SeqCst) && begun.elapsed() < TIMEOUT {
                         let response = get();
                         assert_eq!(response.status, 200, "{response:?}");
                     }
@@ -163,18 +163,18 @@ fn failover_to_standby_and_back_drops_no_requests() {
     };
 
     under_load(&mut || {
-        eventually(PATIENCE, "the primaries serve", || {
+        eventually(TIMEOUT, "the primaries serve", || {
             (primaries.iter().map(Target::requests).sum::<usize>() > 100).then_some(())
         });
         assert_eq!(standby.requests(), 0);
         primaries.iter_mut().for_each(Target::kill);
-        eventually(PATIENCE, "the standby serves", || (standby.requests() > 100).then_some(()));
+        eventually(TIMEOUT, "the standby serves", || (standby.requests() > 100).then_some(()));
     });
 
     assert!(explain(node.peer, &[]).contains("priority 1, step 1"));
     let before: usize = primaries.iter().map(Target::requests).sum();
     primaries.iter_mut().for_each(Target::start);
-    eventually(PATIENCE, "the primaries serve again", || {
+    eventually(TIMEOUT, "the primaries serve again", || {
         assert_eq!(get().status, 200);
         let requests: usize = primaries.iter().map(Target::requests).sum();
         (requests > before + 50).then_some(())
@@ -205,7 +205,7 @@ fn excluded_region_never_receives_connections() {
 
     let rules = rule(settings, &targets);
     let start =
-        |region: &str| RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
+        |region: &str| RulesNode::serving_with(region, &rules, &["--region", region], TIMEOUT);
     let nodes = ["fra", "ams"].map(start);
 
     for delay_ms in [2, 20] {
@@ -228,7 +228,7 @@ fn excluded_region_never_receives_connections() {
     assert_eq!(http(nodes[0].traffic, "GET", "/", None).unwrap().status, 200, "from ams");
     allowed[1].kill();
     for node in &nodes {
-        let refused = eventually(PATIENCE, "the checks fail", || {
+        let refused = eventually(TIMEOUT, "the checks fail", || {
             http(node.traffic, "GET", "/", None).filter(|response| response.status == 503)
         });
         assert!(refused.body.contains("in the regions that this node may use"), "{refused:?}");
@@ -252,8 +252,8 @@ fn readiness_requires_target_in_allowed_region() {
     let ready = "{ match: { any: [{ path: { exact: /ready } }] }, ready: { rules: [app] } }";
     let rules = format!("- {app}\n- {{ id: ready, data: {ready} }}\n");
     for (region, expected) in [("fra", "ready"), ("iad", "no_target")] {
-        let node = RulesNode::serving_with(region, &rules, &["--region", region], PATIENCE);
-        eventually(PATIENCE, expected, || {
+        let node = RulesNode::serving_with(region, &rules, &["--region", region], TIMEOUT);
+        eventually(TIMEOUT, expected, || {
             (http(node.traffic, "GET", "/ready", None)?.body.trim() == expected).then_some(())
         });
     }
@@ -261,13 +261,13 @@ fn readiness_requires_target_in_allowed_region() {
 
 /// A browser: its cookie, and the target that it had last.
 #[derive(Clone, Default)]
-struct Visitor {
+struct Browser {
     cookie: String,
     port: u16,
     moves: usize,
 }
 
-impl Visitor {
+impl Browser {
     fn visit(&mut self, node: SocketAddr) {
         let response = http_with(node, "GET", "/", &[("cookie", &self.cookie)], None).unwrap();
         assert_eq!(response.status, 200, "{response:?}");
@@ -280,8 +280,8 @@ impl Visitor {
     }
 }
 
-/// Each visitor sends so many requests in each of five phases, each request to a random node.
-fn visitors_keep_their_targets(count: usize, requests: usize) {
+/// Each browser sends this many requests in each of five phases, each request to a random node.
+fn assert_sessions_keep_their_targets(count: usize, requests: usize) {
     let mut fleet = Fleet::start(3);
     let mut targets: Vec<Target> = (0..6).map(|_| Target::new()).collect();
     let apply = |fleet: &Fleet, targets: &[Value]| {
@@ -289,59 +289,59 @@ fn visitors_keep_their_targets(count: usize, requests: usize) {
         let data = json!({ "balance": balance, "targets": targets });
         let file = fleet.rules_file("app.json", &json!({ "id": "demo", "data": data }).to_string());
         ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
-        fleet.all_equal(PATIENCE);
+        fleet.all_equal(TIMEOUT);
     };
     let seed = tradewind_test_support::seed_or(1);
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let nodes: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.traffic).collect();
-    let mut browse = |visitors: &mut [Visitor]| {
+    let mut browse = |browsers: &mut [Browser]| {
         for _ in 0..requests {
-            visitors.iter_mut().for_each(|one| one.visit(nodes[rng.random_range(0..3)]));
+            browsers.iter_mut().for_each(|one| one.visit(nodes[rng.random_range(0..3)]));
         }
-        visitors.iter().map(|one| one.moves).sum::<usize>()
+        browsers.iter().map(|one| one.moves).sum::<usize>()
     };
-    let mut visitors = vec![Visitor::default(); count];
+    let mut browsers = vec![Browser::default(); count];
     let mut listed: Vec<Value> = targets.iter().map(|target| target.with(json!({}))).collect();
     apply(&fleet, &listed[..3]);
-    assert_eq!(browse(&mut visitors), 0);
-    assert_eq!(visitors.iter().map(|one| one.port).collect::<BTreeSet<_>>().len(), 3);
+    assert_eq!(browse(&mut browsers), 0);
+    assert_eq!(browsers.iter().map(|one| one.port).collect::<BTreeSet<_>>().len(), 3);
     let explained =
-        explain(fleet.nodes[1].peer, &["-H", &format!("cookie: {}", visitors[0].cookie)]);
-    assert!(explained.contains(&format!("{}, which the cookie", visitors[0].port)), "{explained}");
+        explain(fleet.nodes[1].peer, &["-H", &format!("cookie: {}", browsers[0].cookie)]);
+    assert!(explained.contains(&format!("{}, which the cookie", browsers[0].port)), "{explained}");
 
     listed.reverse();
     apply(&fleet, &listed);
-    assert_eq!(browse(&mut visitors), 0, "targets were added and reordered");
+    assert_eq!(browse(&mut browsers), 0, "targets were added and reordered");
     fleet.nodes[0].kill();
     fleet.nodes[0].start();
-    fleet.all_forward(PATIENCE);
-    assert_eq!(browse(&mut visitors), 0, "a node has restarted");
+    fleet.all_forward(TIMEOUT);
+    assert_eq!(browse(&mut browsers), 0, "a node has restarted");
 
     listed[5]["leaving"] = json!(true);
     apply(&fleet, &listed);
-    assert_eq!(browse(&mut visitors), 0, "a leaving target loses no visitor");
-    let mut newcomers = vec![Visitor::default(); 30];
+    assert_eq!(browse(&mut browsers), 0, "a leaving target loses no visitor");
+    let mut newcomers = vec![Browser::default(); 30];
     browse(&mut newcomers);
     assert!(newcomers.iter().all(|one| one.port != targets[0].address.port()));
 
-    let had: Vec<u16> = visitors.iter().map(|one| one.port).collect();
+    let had: Vec<u16> = browsers.iter().map(|one| one.port).collect();
     targets[1].kill();
-    assert!(browse(&mut visitors) > 0);
-    for (visitor, had) in visitors.iter().zip(had) {
-        assert_eq!(visitor.moves, usize::from(had == targets[1].address.port()));
+    assert!(browse(&mut browsers) > 0);
+    for (browser, had) in browsers.iter().zip(had) {
+        assert_eq!(browser.moves, usize::from(had == targets[1].address.port()));
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn sticky_sessions_move_only_when_target_dies() {
-    visitors_keep_their_targets(30, 2);
+    assert_sessions_keep_their_targets(30, 2);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
 fn nightly_thousand_sticky_sessions_keep_their_targets() {
-    visitors_keep_their_targets(1_000, 4);
+    assert_sessions_keep_their_targets(1_000, 4);
 }
 
 #[test]
@@ -353,12 +353,12 @@ fn check_and_dashboard_show_standby_in_use() {
     let data = json!({ "targets": [dead, standby.with(json!({ "priority": 1 }))] });
     let file = fleet.rules_file("app.json", &json!({ "id": "demo", "data": data }).to_string());
     ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
-    eventually(PATIENCE, "check warns", || {
+    eventually(TIMEOUT, "check warns", || {
         http(fleet.nodes[0].traffic, "GET", "/", None)?;
         let printed = run(&["check", "--orchestrator", &fleet.url()]).stdout;
         String::from_utf8_lossy(&printed).contains("requests go to the standby").then_some(())
     });
-    eventually(PATIENCE, "the rule has its label", || {
+    eventually(TIMEOUT, "the rule has its label", || {
         http(fleet.nodes[0].traffic, "GET", "/", None)?;
         let document = http(fleet.http, "GET", "/v1/fleet", None)?.json();
         (document["rules"][0]["labels"][0]["text"] == "1 standby target, 1 in use").then_some(())

@@ -28,7 +28,7 @@ use seen::{End, Seen, Side};
 #[test]
 #[ignore = "slow"]
 fn proxy_passes_http_conformance_suite() {
-    judge(&chosen(cases::all()), proxies::tradewind);
+    assert_conformance(&chosen(cases::all()), proxies::tradewind);
 }
 
 #[test]
@@ -36,18 +36,18 @@ fn proxy_passes_http_conformance_suite() {
 fn proxy_passes_conformance_suite_over_http3() {
     let cases = cases::http3::cases();
     println!("{} cases have a meaning over HTTP/3", cases.len());
-    judge(&chosen(cases), proxies::tradewind_over_http3);
+    assert_conformance(&chosen(cases), proxies::tradewind_over_http3);
 }
 
 /// Runs cases against a proxy; each has to pass unless it is a known departure.
-fn judge(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
+fn assert_conformance(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
     let listeners = proxies::listeners(cases);
     let proxy = start(cases, &listeners);
     let outcomes = run::all(cases, listeners, proxy.entrance);
     let mut wrong = Vec::new();
     for (case, outcome) in cases.iter().zip(&outcomes) {
         match (&outcome.verdict, case.departure) {
-            (Err(why), None) => wrong.push(told(case, why, outcome)),
+            (Err(why), None) => wrong.push(describe_outcome(case, why, outcome)),
             (Ok(()), Some(Departure { record, reason })) => {
                 let text = "passes, but is listed as a departure";
                 wrong.push(format!("{}: {text} ({reason}; {record})\n", case.name));
@@ -89,7 +89,7 @@ fn nightly_nginx_passes_most_conformance_cases() {
         }
         if std::env::var_os("WIRE_SHOW").is_some() {
             let why = outcome.verdict.as_ref().err().cloned().unwrap_or("passed".into());
-            eprintln!("{}", told(case, &why, outcome));
+            eprintln!("{}", describe_outcome(case, &why, outcome));
         }
     }
 
@@ -199,7 +199,7 @@ fn chosen(cases: Vec<Case>) -> Vec<Case> {
     cases.into_iter().filter(|case| case.name.contains(&part)).collect()
 }
 
-fn told(case: &Case, why: &str, outcome: &Outcome) -> String {
+fn describe_outcome(case: &Case, why: &str, outcome: &Outcome) -> String {
     format!(
         "{} ({}, {:?}, {:.1?}): {why}\n{}",
         case.name,

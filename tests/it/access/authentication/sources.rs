@@ -21,7 +21,7 @@ use crate::operation::incident::OnCall;
 fn valid_credentials_are_accepted_during_hot_restarts() {
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     server.publish(&issuer.key_set());
-    let node = Restarted::new(&server.url);
+    let node = RestartableNode::new(&server.url);
     let mut running = node.start();
     let credentials = [("/staff", basic("anna", "secret")), ("/api", issuer.bearer(&claims()))];
     let (passed, refused) = (AtomicU64::new(0), Mutex::new(Vec::new()));
@@ -63,7 +63,7 @@ fn valid_credentials_are_accepted_during_hot_restarts() {
 #[test]
 fn unresponsive_jwt_issuer_does_not_affect_other_rules() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let node = Restarted::new(&format!("http://{}/keys", silent.local_addr().unwrap()));
+    let node = RestartableNode::new(&format!("http://{}/keys", silent.local_addr().unwrap()));
     let _running = node.start();
 
     assert_eq!(status(node.traffic, "/staff", &basic("anna", "secret")), Some(200));
@@ -75,7 +75,7 @@ fn unresponsive_jwt_issuer_does_not_affect_other_rules() {
 fn jwt_signed_with_rotated_key_is_accepted_immediately() {
     let (issuer, server) = (Issuer::with_key("issuer.pem"), KeyServer::start());
     server.publish(&Issuer::with_key("other.pem").key_set().replace("first", "former"));
-    let node = Restarted::new(&server.url);
+    let node = RestartableNode::new(&server.url);
     let _running = node.start();
     eventually(TIMEOUT, "the former key is loaded", || {
         (status(node.traffic, "/api", "Bearer none") == Some(401)).then_some(())
@@ -100,13 +100,14 @@ fn check_reports_missing_password_file_until_restored() {
     let anna = basic("anna", "secret");
     assert_eq!(status(fleet.nodes[0].traffic, "/", &anna), Some(200));
     let on_call = on_call(&fleet, 1, "/", &anna);
-    let cause = on_call.until_named("auth_unavailable", &["n2: rule ", "(staff: No such file"]);
-    let merged = on_call.until_named("auth_unavailable", &["; demo: ", "fail with 503"]);
+    let cause =
+        on_call.wait_for_problem("auth_unavailable", &["n2: rule ", "(staff: No such file"]);
+    let merged = on_call.wait_for_problem("auth_unavailable", &["; demo: ", "fail with 503"]);
     assert!(merged.rules.unwrap().contains(&"demo".to_owned()));
     assert!(cause.next().contains("logins/staff in the --data directory of n2"), "{cause:?}");
 
     write_users(1, "logins/staff");
-    on_call.until_well();
+    on_call.wait_until_healthy();
     assert_eq!(status(fleet.nodes[1].traffic, "/", &anna), Some(200));
 }
 
@@ -118,13 +119,14 @@ fn check_reports_jwt_issuer_outage_until_recovery() {
     apply(&fleet, &forwarding(&fleet, "api", &super::jwt_filter("keysUrl", &server.url)));
     let token = issuer.bearer(&claims());
     let on_call = on_call(&fleet, 0, "/api", &token);
-    let cause = on_call.until_named("auth_unavailable", &["n1: rule api: ", &server.url, "502"]);
-    on_call.until_named("auth_unavailable", &["; api: ", "fail with 503"]);
+    let cause =
+        on_call.wait_for_problem("auth_unavailable", &["n1: rule api: ", &server.url, "502"]);
+    on_call.wait_for_problem("auth_unavailable", &["; api: ", "fail with 503"]);
     assert!(cause.next().starts_with("check that the issuer is up"), "{cause:?}");
     assert_eq!(on_call.problems().len(), 1, "one cause is one problem");
 
     server.publish(&issuer.key_set());
-    on_call.until_well();
+    on_call.wait_until_healthy();
     assert_eq!(status(fleet.nodes[0].traffic, "/api", &token), Some(200));
 }
 
@@ -135,19 +137,21 @@ fn check_reports_missing_or_unreachable_auth_service() {
     let filter = json!({ "forwardAuth": { "rule": "sso", "path": "/" } });
     apply(&fleet, &forwarding(&fleet, "wiki", &filter));
     let on_call = on_call(&fleet, 0, "/wiki", "none");
-    let missing = on_call.until_named("auth_unavailable", &["n1: rule wiki: ", "(sso: no such"]);
+    let missing =
+        on_call.wait_for_problem("auth_unavailable", &["n1: rule wiki: ", "(sso: no such"]);
     assert!(missing.next().contains("apply a rule with that id"), "{missing:?}");
     let targets = json!([{ "url": format!("http://{service}") }]);
     let sso = json!({ "id": "sso", "data": { "match": { "hosts": ["sso"] }, "targets": targets } });
     apply(&fleet, &sso);
 
-    let cause = on_call.until_named("auth_unavailable", &["the auth service is down", &service]);
-    on_call.until_named("auth_unavailable", &["; wiki: ", "; sso: "]);
+    let cause =
+        on_call.wait_for_problem("auth_unavailable", &["the auth service is down", &service]);
+    on_call.wait_for_problem("auth_unavailable", &["; wiki: ", "; sso: "]);
     assert!(cause.next().starts_with("start the auth service"), "{cause:?}");
     assert_eq!(on_call.problems().len(), 1, "one cause is one problem");
     let arguments = ["demo", "target", "--listen", &service, "--region", "fra"];
     let _service = Process::start(&arguments.map(str::to_owned));
-    on_call.until_well();
+    on_call.wait_until_healthy();
     assert_eq!(status(fleet.nodes[0].traffic, "/wiki", "none"), Some(200));
 }
 
@@ -179,15 +183,15 @@ fn forwarding(fleet: &Fleet, id: &str, filter: &Value) -> Value {
 }
 
 /// A node that can be started again and again, with the rules of `rules` and the user `anna`.
-struct Restarted {
+struct RestartableNode {
     arguments: Vec<String>,
     traffic: SocketAddr,
     peer: SocketAddr,
     directory: tempfile::TempDir,
 }
 
-impl Restarted {
-    fn new(keys_url: &str) -> Restarted {
+impl RestartableNode {
+    fn new(keys_url: &str) -> RestartableNode {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         write_auth_file(directory.path(), "staff", &format!("anna:{SECRET_HASH}\n"));
@@ -196,7 +200,7 @@ impl Restarted {
         let (traffic, peer) = (ports[0], ports[1]);
         let flags = ["--hand-over", &socket, "--traffic-threads", "1"];
         let arguments = with_rules("edge", (traffic, peer), &at("data"), &at("rules.json"), &flags);
-        Restarted { arguments, traffic, peer, directory }
+        RestartableNode { arguments, traffic, peer, directory }
     }
 
     /// Returns when the node is ready, and can hand over.

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::access::identity::Cluster;
 use crate::access::rights::Client;
-use crate::harness::{Answer, Process, binary, eventually, free_ports, http, http_with};
+use crate::harness::{HttpResponse, Process, binary, eventually, free_ports, http, http_with};
 
 pub const WAIT: Duration = Duration::from_secs(40);
 
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// A request of an operator to its peer port.
-    pub fn request(&self, method: &str, path: &str, body: Option<&str>) -> Option<Answer> {
+    pub fn request(&self, method: &str, path: &str, body: Option<&str>) -> Option<HttpResponse> {
         let authorization = format!("Bearer {}", self.operator);
         http_with(self.peer, method, path, &[("authorization", &authorization)], body)
     }

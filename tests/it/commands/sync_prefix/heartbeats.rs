@@ -27,20 +27,20 @@ fn check_reports_dead_sync_until_restarted_or_dismissed() {
 
     sync.kill();
     let parts = ["`sync docker` for the Docker daemon of mock has stopped", "the rules a-*"];
-    let problem = on_call.until_named("sync_silent", &parts);
+    let problem = on_call.wait_for_problem("sync_silent", &parts);
     assert!(problem.next().starts_with("start `sync docker` again"), "{problem:?}");
     assert!(orchestrator.wait_for_source("silent")["lastHeardAt"].is_u64());
     assert!(orchestrator.metrics().contains("tradewind_sync_up{prefix=\"a-\",kind=\"docker\"} 0"));
     let sync = orchestrator.sync(&daemon, "a-", &SHORT_TIMEOUT);
-    on_call.until_well();
+    on_call.wait_until_healthy();
 
     orchestrator.0.orchestrator.take().unwrap().kill();
     sync.kill();
     orchestrator.0.start_orchestrator();
-    let problem = on_call.until_named("sync_silent", &parts);
+    let problem = on_call.wait_for_problem("sync_silent", &parts);
     assert_eq!(orchestrator.versions(""), versions, "heartbeats and restarts write nothing");
     on_call.run_next_step(&problem);
-    on_call.until_well();
+    on_call.wait_until_healthy();
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
 }
 
@@ -54,16 +54,16 @@ fn check_reports_why_sync_cannot_read_source() {
     orchestrator.wait_for_source("live");
     daemon.set_listing(500, json!({ "message": "no space left on device" }));
     let parts = ["the Docker daemon cannot be read", "no space left on device"];
-    let problem = on_call.until_named("sync_failing", &parts);
+    let problem = on_call.wait_for_problem("sync_failing", &parts);
     assert!(problem.next().contains("check that the daemon runs"), "{problem:?}");
     daemon.set_containers(&["web"]);
-    on_call.until_well();
+    on_call.wait_until_healthy();
 
     std::fs::write(&file, "http: { secret-hash: [").unwrap();
-    let problem = on_call.until_named("sync_failing", &["Traefik's files have an error"]);
+    let problem = on_call.wait_for_problem("sync_failing", &["Traefik's files have an error"]);
     assert!(!problem.text.contains("secret-hash"), "{problem:?}");
     std::fs::write(&file, "").unwrap();
-    on_call.until_well();
+    on_call.wait_until_healthy();
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn sync_heartbeat_is_rejected_for_unauthorised_prefix() {
         cluster.run(&["rule", "get", "a-sync.heartbeat"]).status.success().then_some(())
     });
     own.kill();
-    on_call.until_named("sync_silent", &[]);
+    on_call.wait_for_problem("sync_silent", &[]);
     for (name, limits) in [("prefix", ["--prefix", "b-"]), ("host", ["--host", "b.example"])] {
         let foreign = sync_as(name, &limits);
         eventually(TIMEOUT, "the heartbeat is refused", || {
@@ -165,7 +165,7 @@ fn sync_survives_orchestrator_failover_with_etcd() {
     second.wait_for_rules("a-", &["api", "sync.heartbeat", "sync.owner", "web"]);
     second.wait_for_source("live");
     sync.kill();
-    on_call(second.0.url()).until_named("sync_silent", &[]);
+    on_call(second.0.url()).wait_for_problem("sync_silent", &[]);
 }
 
 fn add_source(sync: &mut Command, daemon: &MockDocker) {
