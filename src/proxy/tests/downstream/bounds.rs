@@ -15,7 +15,7 @@ use crate::transport::buffers::Buffers;
 const SHORT: Duration = Duration::from_millis(150);
 
 #[test]
-fn a_silent_socket_and_a_head_that_never_ends_are_closed() {
+fn silent_client_and_incomplete_headers_time_out() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head: SHORT, head_transfer: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -29,7 +29,7 @@ fn a_silent_socket_and_a_head_that_never_ends_are_closed() {
 }
 
 #[test]
-fn a_reader_that_stops_reading_is_let_go() {
+fn client_that_stops_reading_is_disconnected() {
     let origin = Origin::start(vast);
     let bounds = Bounds { stalled: SHORT, ..Bounds::default() };
     let proxy = TestProxy::impatient(forward(&[origin.address]), bounds);
@@ -43,7 +43,7 @@ fn a_reader_that_stops_reading_is_let_go() {
 }
 
 #[test]
-fn over_the_cap_a_connection_is_closed_at_once() {
+fn connection_over_limit_is_closed_immediately() {
     let origin = Origin::start(ok);
     let bounds = Bounds { connections: 2, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -56,7 +56,7 @@ fn over_the_cap_a_connection_is_closed_at_once() {
 }
 
 #[test]
-fn with_few_places_left_connections_are_not_kept() {
+fn keep_alive_is_disabled_near_connection_limit() {
     let origin = Origin::start(ok);
     let bounds = Bounds { connections: 32, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -75,7 +75,7 @@ fn with_few_places_left_connections_are_not_kept() {
 }
 
 #[test]
-fn a_node_with_too_much_to_do_refuses_and_recovers() {
+fn overloaded_node_sheds_requests_until_it_recovers() {
     let origin = Origin::start(silent);
     let shedding = Arc::new(Shedding::beyond(2, Buffers::default()));
     let setup = Setup { shedding: shedding.clone(), ..Setup::default() };

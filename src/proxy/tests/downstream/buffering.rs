@@ -11,7 +11,7 @@ use crate::transport::buffers::Buffers;
 use crate::transport::cuts::Cut;
 
 #[test]
-fn a_client_that_sends_slowly_occupies_no_target() {
+fn slow_request_body_is_buffered_before_forwarding() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut slow = proxy.client();
@@ -25,7 +25,7 @@ fn a_client_that_sends_slowly_occupies_no_target() {
 }
 
 #[test]
-fn a_body_of_unknown_length_gets_one_where_the_rule_buffers() {
+fn buffered_chunked_request_gets_content_length() {
     fn measured(head: &str, stream: &mut TcpStream) -> bool {
         let length = field(head, "content-length").map_or(0, |length| length.parse().unwrap());
         let mut body = vec![0; length];
@@ -45,7 +45,7 @@ fn a_body_of_unknown_length_gets_one_where_the_rule_buffers() {
 }
 
 #[test]
-fn a_target_is_free_while_its_client_still_reads() {
+fn response_buffering_releases_target_before_client_finishes() {
     const LENGTH: usize = 8 << 20;
     fn large(_: &str, stream: &mut TcpStream) -> bool {
         let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {LENGTH}\r\n\r\n");
@@ -67,7 +67,7 @@ fn a_target_is_free_while_its_client_still_reads() {
 }
 
 #[test]
-fn a_body_for_which_there_is_no_memory_is_streamed_and_counted() {
+fn request_body_is_streamed_when_buffer_memory_runs_out() {
     let origin = Origin::start(ok);
     let mut rule = forward(&[origin.address]);
     rule.buffering.request = Some(1 << 20);

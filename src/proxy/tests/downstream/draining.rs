@@ -24,7 +24,7 @@ pub(crate) fn long_hand_over_grace() -> Bounds {
 }
 
 #[test]
-fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
+fn drain_completes_running_request_with_connection_close() {
     fn slow(_: &str, stream: &mut TcpStream) -> bool {
         std::thread::sleep(Duration::from_millis(200));
         ok("", stream)
@@ -48,7 +48,7 @@ fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
 }
 
 #[test]
-fn a_drain_does_not_wait_for_idle_connections() {
+fn drain_does_not_wait_for_idle_connections() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
     let _idle = idle_connection(&proxy);
@@ -68,7 +68,7 @@ fn idle_connection(proxy: &TestProxy) -> TcpStream {
 }
 
 #[test]
-fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
+fn idle_connection_serves_one_more_request_after_hot_restart() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
     let mut client = idle_connection(&proxy);
@@ -81,7 +81,7 @@ fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
 }
 
 #[test]
-fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
+fn idle_connection_is_closed_after_hot_restart_grace_period() {
     let origin = Origin::start(ok);
     let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -92,7 +92,7 @@ fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_hand_over_has_the_longer_grace_period() {
+async fn hot_restart_has_longer_grace_period_than_shutdown() {
     let longer = Bounds::default().hand_over_grace;
     for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
         let (phase, watched) = watch::channel(TrafficPhase::Serving);
@@ -105,7 +105,7 @@ async fn only_a_hand_over_has_the_longer_grace_period() {
 }
 
 #[test]
-fn a_drain_ends_when_patience_does() {
+fn drain_aborts_requests_after_timeout() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -116,7 +116,7 @@ fn a_drain_ends_when_patience_does() {
 }
 
 #[test]
-fn who_was_already_at_the_door_is_still_served() {
+fn drain_serves_connections_in_accept_queue() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let clients: Vec<TcpStream> = (0..32)
@@ -135,7 +135,7 @@ fn who_was_already_at_the_door_is_still_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listener_closes_though_clients_never_stop_coming() {
+async fn busy_listener_closes_after_grace_period() {
     let (phase, watched) = watch::channel(TrafficPhase::Serving);
     let leaving = Cell::new(false);
     let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
@@ -151,7 +151,7 @@ async fn a_listener_closes_though_clients_never_stop_coming() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listener_closes_though_nobody_comes() {
+async fn idle_listener_closes_after_grace_period() {
     for told in
         [Some(TrafficPhase::Draining(DrainCause::Shutdown)), Some(TrafficPhase::Ended), None]
     {

@@ -121,7 +121,7 @@ fn ask(node: &TestProxy, report: &[(&str, Option<String>)], forged: &[ForgedHead
 }
 
 #[test]
-fn forged_elements_change_neither_address_scheme_nor_access() {
+fn forged_forwarding_headers_cannot_spoof_address_or_scheme() {
     let node = start_node();
 
     proptest!(|(
@@ -144,7 +144,7 @@ fn forged_elements_change_neither_address_scheme_nor_access() {
 }
 
 #[test]
-fn client_without_valid_address_lacks_permissions_of_proxy() {
+fn client_with_invalid_address_does_not_inherit_proxy_permissions() {
     let node = start_node();
 
     for header in ["x-forwarded-for: ä", "x-forwarded-for: unknown", "forwarded: for=_hidden"] {

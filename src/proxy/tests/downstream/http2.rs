@@ -51,7 +51,7 @@ pub(crate) async fn whole(mut body: RecvStream) -> Result<(String, Option<Header
 }
 
 #[test]
-fn a_client_may_speak_http2_and_the_target_sees_http1() {
+fn http2_request_is_translated_for_http1_target() {
     let origin = Origin::start(ok);
     let mut rule = forward(&[origin.address]);
     // A rule sees what the target sees.
@@ -81,7 +81,7 @@ fn a_client_may_speak_http2_and_the_target_sees_http1() {
 }
 
 #[test]
-fn what_only_http2_leaves_unsaid_is_said_to_a_target_of_http1() {
+fn http2_to_http1_translation_adds_required_headers() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -103,7 +103,7 @@ fn what_only_http2_leaves_unsaid_is_said_to_a_target_of_http1() {
 }
 
 #[test]
-fn streams_do_not_wait_for_each_other() {
+fn slow_http2_stream_does_not_block_others() {
     fn slow(head: &str, stream: &mut TcpStream) -> bool {
         if head.starts_with("GET /slow") {
             std::thread::sleep(std::time::Duration::from_millis(300));
@@ -126,7 +126,7 @@ fn streams_do_not_wait_for_each_other() {
 }
 
 #[test]
-fn a_body_goes_through_with_its_length_or_without() {
+fn forwards_http2_body_with_or_without_content_length() {
     fn echo(head: &str, stream: &mut TcpStream) -> bool {
         let body = match field(head, "content-length") {
             Some(length) => {
@@ -158,7 +158,7 @@ fn a_body_goes_through_with_its_length_or_without() {
 }
 
 #[test]
-fn a_body_whose_stream_is_reset_without_an_error_does_not_end_whole() {
+fn reset_http2_upload_is_not_forwarded_as_complete() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
     let (came, first) = tokio::sync::oneshot::channel();
@@ -183,7 +183,7 @@ fn a_body_whose_stream_is_reset_without_an_error_does_not_end_whole() {
 }
 
 #[test]
-fn trailers_reach_the_client_but_for_what_only_a_head_may_say() {
+fn forbidden_trailers_are_stripped_for_http2_client() {
     fn trailing(_: &str, stream: &mut TcpStream) -> bool {
         let answer = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\
                       grpc-status: 0\r\ncontent-length: 9\r\nset-cookie: a=1\r\n\r\n";
@@ -203,7 +203,7 @@ fn trailers_reach_the_client_but_for_what_only_a_head_may_say() {
 }
 
 #[test]
-fn one_authority_is_all_that_a_request_has() {
+fn http2_host_header_must_match_authority() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -266,7 +266,7 @@ fn refusal(client: &mut TcpStream) -> (u8, u32) {
 }
 
 #[test]
-fn a_malformed_request_is_reset_and_reaches_nobody() {
+fn malformed_http2_request_is_rejected() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let line = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
@@ -305,7 +305,7 @@ fn a_malformed_request_is_reset_and_reaches_nobody() {
 }
 
 #[test]
-fn the_preface_is_only_good_at_the_beginning() {
+fn http2_preface_is_rejected_after_http1_request() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();

@@ -32,7 +32,7 @@ async fn watched(proxy: &TestProxy) -> (SendRequest<Bytes>, JoinHandle<Result<()
 }
 
 #[test]
-fn a_client_that_mostly_gives_up_is_shown_the_door() {
+fn http2_rapid_reset_flood_closes_connection() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = raw::connect(&proxy);
@@ -47,7 +47,7 @@ fn a_client_that_mostly_gives_up_is_shown_the_door() {
 }
 
 #[test]
-fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
+fn cancelling_slow_http2_streams_keeps_connection_open() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -70,7 +70,7 @@ fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
 }
 
 #[test]
-fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
+fn stalled_http2_stream_is_reset_without_closing_connection() {
     fn large(head: &str, stream: &mut TcpStream) -> bool {
         if head.starts_with("GET /small") {
             return ok(head, stream);
@@ -101,7 +101,7 @@ fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
 }
 
 #[test]
-fn a_stream_that_waits_for_its_target_is_not_stalled() {
+fn http2_stream_waiting_for_target_is_not_reset() {
     fn dripping(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nab");
         // The subject itself: longer than a client may hold an answer up.
@@ -119,7 +119,7 @@ fn a_stream_that_waits_for_its_target_is_not_stalled() {
 }
 
 #[test]
-fn a_connection_without_streams_ends() {
+fn idle_http2_connection_is_closed_with_goaway() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -156,7 +156,7 @@ fn frames(mut bytes: &[u8]) -> Vec<u8> {
 const GOAWAY: u8 = 7;
 
 #[test]
-fn with_few_places_left_a_connection_ends_with_the_streams_under_way() {
+fn http2_connection_closes_gracefully_near_connection_limit() {
     let origin = Origin::start(ok);
     let bounds = Bounds { connections: 32, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -173,7 +173,7 @@ fn with_few_places_left_a_connection_ends_with_the_streams_under_way() {
 }
 
 #[test]
-fn a_connection_with_an_upload_behind_its_answer_does_not_end() {
+fn upload_after_early_response_keeps_http2_connection_open() {
     fn early(head: &str, stream: &mut TcpStream) -> bool {
         let answered = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").is_ok();
         answered && (head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some())
@@ -199,7 +199,7 @@ fn a_connection_with_an_upload_behind_its_answer_does_not_end() {
 }
 
 #[test]
-fn a_head_that_is_too_large_is_refused() {
+fn oversized_http2_headers_are_rejected() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -218,7 +218,7 @@ fn a_head_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn a_head_that_is_not_finished_in_time_ends_its_connection() {
+fn incomplete_http2_headers_time_out() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head_transfer: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -249,7 +249,7 @@ fn a_head_that_is_not_finished_in_time_ends_its_connection() {
 }
 
 #[test]
-fn uploads_that_no_target_takes_leave_room_for_another() {
+fn stalled_http2_uploads_do_not_exhaust_connection_window() {
     let origin = Origin::start(|head, stream| {
         let whole = head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some();
         whole && ok(head, stream)
@@ -294,7 +294,7 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
 }
 
 #[test]
-fn more_streams_than_at_once_wait_their_turn() {
+fn requests_over_http2_stream_limit_are_all_served() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -314,7 +314,7 @@ fn more_streams_than_at_once_wait_their_turn() {
 }
 
 #[test]
-fn a_drain_says_so_and_lets_streams_end() {
+fn drain_lets_http2_streams_finish_after_goaway() {
     fn slow(_: &str, stream: &mut TcpStream) -> bool {
         // The subject itself: longer than the drain takes to be told.
         std::thread::sleep(SHORT * 2);
@@ -338,7 +338,7 @@ fn a_drain_says_so_and_lets_streams_end() {
 }
 
 #[test]
-fn a_client_that_hangs_up_counts_as_aborted() {
+fn cancelled_http2_request_is_counted_as_aborted() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
     run(async {
@@ -354,7 +354,7 @@ fn a_client_that_hangs_up_counts_as_aborted() {
 }
 
 #[test]
-fn the_limit_of_streams_can_be_lowered_and_raised() {
+fn http2_stream_limit_is_configurable() {
     let origin = Origin::start(ok);
     for streams in [1, crate::exchange::bounds::MAX_STREAMS] {
         let proxy =
@@ -368,7 +368,7 @@ fn the_limit_of_streams_can_be_lowered_and_raised() {
 }
 
 #[test]
-fn a_request_that_arrives_with_its_reset_reaches_no_target() {
+fn immediately_reset_http2_request_is_not_forwarded() {
     let (arrived, streams) = std::sync::mpsc::channel();
     let origin = Origin2::start(move |_, _, mut respond| {
         arrived.send(respond.stream_id().as_u32()).unwrap();

@@ -83,7 +83,7 @@ impl Client {
 }
 
 #[test]
-fn a_download_is_complete_when_a_drain_closes_its_connection() {
+fn http2_download_completes_during_drain() {
     let origin = Origin::start(large);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let metrics = proxy.metrics.clone();
@@ -100,7 +100,7 @@ fn a_download_is_complete_when_a_drain_closes_its_connection() {
 }
 
 #[test]
-fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
+fn hot_restart_sends_goaway_without_waiting_for_grace_period() {
     let origin = Origin::start(large);
     let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
     let mut client = Client::get(&proxy);
@@ -111,7 +111,7 @@ fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
 }
 
 #[test]
-fn a_download_is_complete_after_the_client_has_sent_goaway() {
+fn download_completes_after_client_sends_goaway() {
     let origin = Origin::start(large);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = Client::get(&proxy);
@@ -121,7 +121,7 @@ fn a_download_is_complete_after_the_client_has_sent_goaway() {
 }
 
 #[test]
-fn a_client_that_never_closes_is_disconnected() {
+fn http2_client_that_never_closes_is_disconnected() {
     let origin = Origin::start(ok);
     let bounds = Bounds { lingering: Duration::from_millis(100), ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -131,7 +131,7 @@ fn a_client_that_never_closes_is_disconnected() {
 }
 
 #[test]
-fn the_node_does_not_wait_for_a_client_that_broke_the_protocol() {
+fn http2_protocol_error_closes_connection_without_lingering() {
     let origin = Origin::start(ok);
     let bounds = Bounds { lingering: PATIENCE * 3, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);

@@ -115,7 +115,7 @@ pub(crate) fn noise(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn requests_over_http3_are_served_like_others() {
+fn http3_request_is_translated_for_http1_target() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -145,7 +145,7 @@ fn requests_over_http3_are_served_like_others() {
 
 #[test]
 #[ignore = "slow"]
-fn large_bodies_pass_in_both_directions() {
+fn http3_carries_large_bodies_in_both_directions() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -161,7 +161,7 @@ fn large_bodies_pass_in_both_directions() {
 }
 
 #[test]
-fn bodies_without_a_length_and_trailers_pass() {
+fn http3_forwards_streamed_bodies_and_trailers() {
     fn chunked(_: &str, stream: &mut TcpStream) -> bool {
         let body = read_until(stream, "0\r\n\r\n").unwrap();
         assert!(body.contains("hello"), "{body}");
@@ -188,7 +188,7 @@ fn bodies_without_a_length_and_trailers_pass() {
 }
 
 #[test]
-fn a_stream_carries_messages_in_turn() {
+fn http3_supports_bidirectional_streaming() {
     /// Answers each message at once.
     fn duplex(_: &str, stream: &mut TcpStream) -> bool {
         let head = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
@@ -223,7 +223,7 @@ fn a_stream_carries_messages_in_turn() {
 }
 
 #[test]
-fn a_renewed_certificate_is_shown_to_new_connections() {
+fn new_http3_connections_get_renewed_certificate() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     let address = proxy.handle.addresses()[0];

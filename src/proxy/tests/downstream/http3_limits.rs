@@ -24,7 +24,7 @@ async fn code(client: &Client) -> VarInt {
 }
 
 #[test]
-fn a_head_that_is_too_large_is_refused() {
+fn oversized_http3_headers_return_431() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -43,7 +43,7 @@ fn a_head_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn a_client_may_send_four_mebibytes_of_a_request_in_the_first_round_trip() {
+fn http3_initial_stream_window_is_four_mebibytes() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -55,7 +55,7 @@ fn a_client_may_send_four_mebibytes_of_a_request_in_the_first_round_trip() {
 }
 
 #[test]
-fn who_violates_the_protocol_loses_the_connection() {
+fn http3_protocol_violation_closes_connection() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -79,7 +79,7 @@ fn who_violates_the_protocol_loses_the_connection() {
 }
 
 #[test]
-fn a_client_that_gives_up_ends_its_request() {
+fn cancelling_http3_requests_keeps_connection_open() {
     let (origin, wardrobe) = (Origin::start(silent), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     let in_flight = || proxy.metrics.in_flight.get();
@@ -99,7 +99,7 @@ fn a_client_that_gives_up_ends_its_request() {
 }
 
 #[test]
-fn a_body_that_breaks_off_reaches_no_target_as_complete() {
+fn truncated_http3_upload_is_not_forwarded() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
     run(async {
@@ -116,7 +116,7 @@ fn a_body_that_breaks_off_reaches_no_target_as_complete() {
 }
 
 #[test]
-fn a_response_that_breaks_off_is_no_complete_one() {
+fn truncated_response_resets_only_its_http3_stream() {
     fn short(_: &str, stream: &mut std::net::TcpStream) -> bool {
         use std::io::Write;
         let chunked = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n";
@@ -133,7 +133,7 @@ fn a_response_that_breaks_off_is_no_complete_one() {
 }
 
 #[test]
-fn who_reads_nothing_takes_little_memory_and_is_given_up() {
+fn stalled_http3_download_ends_without_closing_connection() {
     let (origin, wardrobe) = (Origin::start(vast), Wardrobe::new());
     let bounds = Bounds { stalled: Duration::from_millis(300), ..Bounds::default() };
     let mut proxy = bed_within(&origin, &wardrobe, 1, bounds);
@@ -152,7 +152,7 @@ fn who_reads_nothing_takes_little_memory_and_is_given_up() {
 }
 
 #[test]
-fn idle_connections_are_closed_and_busy_ones_stay() {
+fn http3_connection_times_out_only_when_idle() {
     fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
         std::thread::sleep(Duration::from_millis(1_500));
         ok("", stream)

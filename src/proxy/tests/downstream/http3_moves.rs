@@ -24,7 +24,7 @@ fn any() -> SocketAddr {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_client_that_changes_its_address_keeps_its_connection() {
+fn http3_connection_survives_client_address_change() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 4);
     run(async {
@@ -68,7 +68,7 @@ async fn lossy(to: SocketAddr, loses: u32) -> io::Result<SocketAddr> {
 }
 
 #[test]
-fn bodies_arrive_over_a_network_that_loses_datagrams() {
+fn http3_bodies_arrive_intact_despite_packet_loss() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 2);
     run(async {
@@ -85,7 +85,7 @@ fn bodies_arrive_over_a_network_that_loses_datagrams() {
 }
 
 #[test]
-fn a_drain_ends_requests_in_order() {
+fn drain_completes_running_http3_requests() {
     fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
         std::thread::sleep(Duration::from_millis(1_500));
         ok("", stream)
@@ -120,7 +120,7 @@ fn successor(old: &TestProxy, origin: &Origin, wardrobe: &Wardrobe) -> TestProxy
 
 #[test]
 #[ignore = "slow"]
-fn a_hand_over_under_load_ends_no_request() {
+fn hot_restart_under_load_drops_no_http3_requests() {
     fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
         std::thread::sleep(Duration::from_millis(20));
         ok("", stream)

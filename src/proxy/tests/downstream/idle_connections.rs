@@ -13,25 +13,25 @@ use crate::tests::test_proxy::{
 const SHORT: Duration = Duration::from_millis(50);
 const ASK: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
-fn resting(origin: &Origin) -> TestProxy {
+fn start_proxy(origin: &Origin) -> TestProxy {
     TestProxy::within(forward(&[origin.address]), Bounds { rest: SHORT, ..Bounds::default() })
 }
 
-fn rests(proxy: &TestProxy, so_many: i64) {
-    let resting = || proxy.metrics.resting.get() == so_many;
-    eventually(&format!("{so_many} connections rest"), resting);
+fn wait_for_idle(proxy: &TestProxy, count: i64) {
+    let resting = || proxy.metrics.resting.get() == count;
+    eventually(&format!("{count} connections rest"), resting);
 }
 
 #[test]
-fn a_connection_that_rested_is_used_again_as_if_nothing_had_been() {
+fn idle_connection_is_reusable_after_freeing_its_buffers() {
     let origin = Origin::start(ok);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut client = proxy.client();
-    rests(&proxy, 1);
+    wait_for_idle(&proxy, 1);
     for _ in 0..3 {
         client.write_all(ASK).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-        rests(&proxy, 1);
+        wait_for_idle(&proxy, 1);
     }
     // Half a head wakes it up, and is not lost when it comes to rest over it.
     client.write_all(&ASK[..20]).unwrap();
@@ -40,16 +40,16 @@ fn a_connection_that_rested_is_used_again_as_if_nothing_had_been() {
     assert!(read_until(&mut client, "\r\n\r\nok").is_some());
     assert_eq!(proxy.metrics.connections.get(), 1, "one connection all the time");
     drop(client);
-    rests(&proxy, 0);
+    wait_for_idle(&proxy, 0);
     eventually("it is gone", || proxy.metrics.connections.get() == 0);
 }
 
 #[test]
-fn more_than_was_read_on_waking_up_arrives_whole() {
+fn large_request_on_idle_connection_arrives_intact() {
     let origin = Origin::start(ok);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut client = proxy.client();
-    rests(&proxy, 1);
+    wait_for_idle(&proxy, 1);
     let long = "x".repeat(5_000);
     write!(client, "GET / HTTP/1.1\r\nhost: a\r\nx-long: {long}\r\n\r\n").unwrap();
     client.write_all(ASK).unwrap();
@@ -60,9 +60,9 @@ fn more_than_was_read_on_waking_up_arrives_whole() {
 }
 
 #[test]
-fn what_is_under_way_never_rests() {
+fn connection_with_running_request_is_not_idle() {
     let origin = Origin::start(silent);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut client = proxy.client();
     client.write_all(ASK).unwrap();
     origin.next();
@@ -72,12 +72,12 @@ fn what_is_under_way_never_rests() {
 }
 
 #[test]
-fn the_rest_of_an_upload_is_never_taken_for_a_request() {
+fn unread_upload_is_never_parsed_as_request() {
     fn early(head: &str, stream: &mut TcpStream) -> bool {
         ok(head, stream)
     }
     let origin = Origin::start(early);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut client = proxy.client();
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf").unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some(), "answered before it is whole");
@@ -95,26 +95,26 @@ fn the_rest_of_an_upload_is_never_taken_for_a_request() {
 }
 
 #[test]
-fn a_connection_rests_behind_a_body_that_was_read() {
+fn connection_becomes_idle_after_request_with_body() {
     fn reading(head: &str, stream: &mut TcpStream) -> bool {
         let end = if head.contains("chunked") { "0\r\n\r\n" } else { "body" };
         read_until(stream, end).is_some() && ok(head, stream)
     }
     let origin = Origin::start(reading);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut client = proxy.client();
     let chunked = "transfer-encoding: chunked\r\n\r\n4\r\nbody\r\n0\r\n\r\n";
     // Some clients say an empty line more (RFC 9112, section 2.2).
     for rest in ["content-length: 4\r\n\r\nbody", chunked, "content-length: 4\r\n\r\nbody\r\n"] {
         client.write_all(format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-        rests(&proxy, 1);
+        wait_for_idle(&proxy, 1);
     }
     assert_eq!(proxy.metrics.connections.get(), 1, "one connection all the time");
 }
 
 #[test]
-fn a_head_that_trickles_in_has_its_time_and_no_more() {
+fn trickling_request_headers_time_out_with_408() {
     let origin = Origin::start(ok);
     let bounds = Bounds { rest: SHORT, head_transfer: SHORT * 4, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -124,7 +124,7 @@ fn a_head_that_trickles_in_has_its_time_and_no_more() {
         client.write_all(before.as_bytes()).unwrap();
         if !before.is_empty() {
             assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-            rests(&proxy, 1);
+            wait_for_idle(&proxy, 1);
             assert!(origin.next().1.starts_with(&before[..4]));
         }
         let mut sending = client.try_clone().unwrap();
@@ -151,7 +151,7 @@ fn a_head_that_trickles_in_has_its_time_and_no_more() {
 }
 
 #[test]
-fn only_silence_between_requests_counts_as_such() {
+fn idle_timeout_applies_only_between_requests() {
     let origin = Origin::start(ok);
     let bounds = Bounds { rest: SHORT, head: SHORT * 3, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -169,7 +169,7 @@ fn only_silence_between_requests_counts_as_such() {
 }
 
 #[test]
-fn a_resting_connection_is_closed_when_its_time_is_over() {
+fn idle_connection_is_closed_after_timeout() {
     let origin = Origin::start(ok);
     let short = SHORT * 6;
     let bounds = Bounds { rest: SHORT, head: short, head_transfer: short, ..Bounds::default() };
@@ -189,11 +189,11 @@ fn a_resting_connection_is_closed_when_its_time_is_over() {
 }
 
 #[test]
-fn a_drain_does_not_wait_for_those_at_rest() {
+fn drain_closes_idle_connections_that_freed_their_buffers() {
     let origin = Origin::start(ok);
-    let proxy = resting(&origin);
+    let proxy = start_proxy(&origin);
     let mut idle = proxy.client();
-    rests(&proxy, 1);
+    wait_for_idle(&proxy, 1);
     let begun = Instant::now();
     block_on(proxy.drain(PATIENCE));
     assert!(begun.elapsed() < PATIENCE / 2);

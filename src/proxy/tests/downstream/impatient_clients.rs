@@ -57,7 +57,7 @@ fn kinds_until(client: &mut TcpStream, stream: u32) -> Vec<u8> {
 }
 
 #[test]
-fn requests_that_arrive_together_with_their_resets_leave_the_connection_open() {
+fn burst_of_cancelled_requests_keeps_http2_connection_open() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = connect(&proxy);
@@ -68,7 +68,7 @@ fn requests_that_arrive_together_with_their_resets_leave_the_connection_open() {
 }
 
 #[test]
-fn a_client_that_ignores_the_goaway_of_a_hand_over_is_refused_after_the_grace_period() {
+fn streams_are_refused_after_hot_restart_grace_period() {
     let origin = Origin::start(ok);
     let bounds = Bounds { hand_over_grace: Duration::ZERO, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -86,7 +86,7 @@ fn a_client_that_ignores_the_goaway_of_a_hand_over_is_refused_after_the_grace_pe
 }
 
 #[test]
-fn a_pause_outlasts_pings_and_the_least_timeout_and_ends_when_its_memory_is_needed() {
+fn paused_download_survives_until_its_memory_is_needed() {
     let (origin, short, shedding) =
         (Origin::start(vast), Duration::from_millis(200), Arc::<Shedding>::default());
     let bounds = Bounds { stalled: short, asked: (3 * short, short), ..Bounds::default() };
@@ -110,7 +110,7 @@ fn a_pause_outlasts_pings_and_the_least_timeout_and_ends_when_its_memory_is_need
 }
 
 #[test]
-fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_stay() {
+fn memory_pressure_ends_paused_downloads_but_spares_quiet_streams() {
     let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         if request.uri().path() != "/events" {
@@ -147,7 +147,7 @@ fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_
 }
 
 #[test]
-fn small_and_empty_frames_wait_for_a_paused_client_in_few_pieces_and_keep_their_order() {
+fn small_frames_for_paused_client_are_coalesced_in_order() {
     let messages = || {
         (0..20_000).map(|number| format!("{number:>0$}", if number == 9_000 { 5_000 } else { 1 }))
     };
@@ -185,7 +185,7 @@ fn small_and_empty_frames_wait_for_a_paused_client_in_few_pieces_and_keep_their_
 }
 
 #[test]
-fn a_value_that_ends_with_a_blank_is_trimmed() {
+fn trailing_whitespace_in_response_header_is_trimmed() {
     let origin = Origin2::start(async |_, _, mut respond| {
         let response = Response::builder().header("grpc-message", "no such user: ").body(());
         respond.send_response(response.unwrap(), true).unwrap();
@@ -195,7 +195,7 @@ fn a_value_that_ends_with_a_blank_is_trimmed() {
 }
 
 #[test]
-fn a_response_that_breaks_off_is_unavailable_for_a_grpc_call_and_a_reset_for_others() {
+fn truncated_grpc_response_ends_with_unavailable_status() {
     let origin = Origin2::start(async |_, request: Request<h2::RecvStream>, mut respond| {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         let mut upload = request.into_body();

@@ -112,7 +112,7 @@ fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (NamedGrou
 }
 
 #[test]
-fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip() {
+fn client_negotiates_best_key_exchange_without_hello_retry() {
     let (_directory, file) = certificate();
     let proxy = proxy(&file, 1);
     for (version, groups, expected) in [
@@ -130,7 +130,7 @@ fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip(
 }
 
 #[test]
-fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_trip() {
+fn targets_negotiate_best_key_exchange_without_hello_retry() {
     let (_directory, file) = certificate();
     let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
     for (version, groups, expected) in [
@@ -145,7 +145,7 @@ fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_
 }
 
 #[test]
-fn the_classic_key_exchange_has_a_hello_of_one_packet() {
+fn classic_client_hello_fits_in_one_packet() {
     let (_directory, file) = certificate();
     let tls =
         ClientFiles::offering(KeyExchange::Classic, std::slice::from_ref(&file), None).unwrap();
@@ -157,7 +157,7 @@ fn the_classic_key_exchange_has_a_hello_of_one_packet() {
 }
 
 #[test]
-fn a_target_that_has_only_p256_costs_a_further_round_trip_once() {
+fn p256_only_target_needs_hello_retry_only_once() {
     let (_directory, file) = certificate();
     let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
     for kind in [FullWithHelloRetryRequest, Full] {
@@ -167,7 +167,7 @@ fn a_target_that_has_only_p256_costs_a_further_round_trip_once() {
 }
 
 #[test]
-fn control_ports_and_relays_use_the_post_quantum_key_exchange() {
+fn control_ports_and_relays_use_post_quantum_key_exchange() {
     let [near, far] = ["fra", "sin"].map(|region| node(region, &Arc::default()).identity.unwrap());
     assert_eq!(handshake(near.client(), far.server().unwrap()), (X25519MLKEM768, Full));
     let to_relay = Arc::new(client_config(&*far, &[RELAY_ALPN]));
@@ -236,7 +236,7 @@ async fn connect(client: &quinn::Endpoint, to: SocketAddr) -> quinn::Connection 
 }
 
 #[test]
-fn a_client_hello_in_two_datagrams_may_be_reordered_or_lose_either() {
+fn split_quic_client_hello_survives_loss_and_reordering() {
     let (_directory, file) = certificate();
     let proxy = proxy(&file, 4);
     with_runtime(async {
@@ -251,7 +251,7 @@ fn a_client_hello_in_two_datagrams_may_be_reordered_or_lose_either() {
 }
 
 #[test]
-fn a_client_hello_in_two_datagrams_is_accepted_after_a_retry() {
+fn split_quic_client_hello_is_accepted_after_retry() {
     let (_directory, file) = certificate();
     let proxy = proxy(&file, 1);
     with_runtime(async {

@@ -27,7 +27,7 @@ fn send(client: &mut TcpStream) -> std::io::Result<()> {
 }
 
 #[test]
-fn who_reads_only_once_all_is_sent_hears_the_answer_and_no_reset() {
+fn lingering_close_delivers_error_response_to_uploading_client() {
     let (proxy, origin) = proxy(Bounds::default().lingering);
     let no_head = "GET / HTTP/1.1\r\nhost: a\r\nno field\r\n\r\n";
     let doubtful = "GET / HTTP/1.1\r\nhost: a\r\nhost: b\r\n\r\n";
@@ -46,7 +46,7 @@ fn who_reads_only_once_all_is_sent_hears_the_answer_and_no_reset() {
 }
 
 #[test]
-fn an_answer_says_whether_its_connection_outlives_a_body_that_nobody_reads() {
+fn connection_stays_open_only_if_unread_body_can_be_discarded() {
     let mut rule = forward(&[]);
     let respond = Respond { status: 200, headers: Vec::new(), body: "here".to_string() };
     rule.action = Action::Respond(respond);
@@ -94,7 +94,7 @@ fn an_answer_says_whether_its_connection_outlives_a_body_that_nobody_reads() {
 }
 
 #[test]
-fn who_never_stops_sending_is_let_go() {
+fn endless_upload_is_disconnected_after_lingering_timeout() {
     let (proxy, _origin) = proxy(Duration::from_millis(150));
     let mut client = proxy.client();
     client.write_all(LARGE.as_bytes()).unwrap();

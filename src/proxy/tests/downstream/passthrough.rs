@@ -29,7 +29,7 @@ const DB: &str = "db.shop.example";
 const WWW: &str = "www.shop.example";
 
 /// A proxy that serves all hosts, but passes `DB` through.
-struct Shop {
+struct PassthroughNode {
     proxy: TestProxy,
     origin: Origin,
     target: TcpListener,
@@ -48,8 +48,8 @@ fn passing(target: SocketAddr) -> Value {
     })
 }
 
-impl Shop {
-    fn start(change: impl FnOnce(&mut Value, &mut Setup)) -> Shop {
+impl PassthroughNode {
+    fn start(change: impl FnOnce(&mut Value, &mut Setup)) -> PassthroughNode {
         let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
         let target = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut data = passing(target.local_addr().unwrap());
@@ -58,7 +58,7 @@ impl Shop {
         change(&mut data, &mut setup);
         let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
         proxy.put("db", rule(&data));
-        Shop { proxy, origin, target, wardrobe }
+        PassthroughNode { proxy, origin, target, wardrobe }
     }
 
     fn connection(&self, name: &str) -> ClientConnection {
@@ -137,9 +137,9 @@ pub(super) fn reset(stream: TcpStream) {
 }
 
 /// Each direction ends by itself, and a reset stays one.
-fn carries_ends(shop: &Shop) {
-    let hello = shop.hello(DB);
-    let (mut client, mut server) = shop.establish(&hello);
+fn assert_fin_and_reset_propagate(node: &PassthroughNode) {
+    let hello = node.hello(DB);
+    let (mut client, mut server) = node.establish(&hello);
     client.write_all(b"question").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(&mut server), "question");
@@ -148,58 +148,58 @@ fn carries_ends(shop: &Shop) {
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert_eq!(answer, "answer");
-    let record = shop.record();
+    let record = node.record();
     assert_eq!((record.protocol, record.outcome), (PASSED_TLS, RecordedOutcome::Tunnelled));
     assert_eq!((record.received, record.sent), (hello.len() as u64 + 8, 7));
     let ((client, server), (other_client, other_server)) =
-        (shop.establish(&hello), shop.establish(&hello));
+        (node.establish(&hello), node.establish(&hello));
     for (resetting, mut other) in [(client, server), (other_server, other_client)] {
         reset(resetting);
         assert_eq!(other.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    eventually("nothing is open", || shop.proxy.metrics.in_flight.get() == 0);
+    eventually("nothing is open", || node.proxy.metrics.in_flight.get() == 0);
 }
 
 #[test]
-fn a_fin_and_a_reset_are_passed_on_and_the_connection_is_recorded() {
-    let shop = Shop::start(|_, _| ());
-    carries_ends(&shop);
-    assert!(shop.proxy.shown().contains("protocol=\"tls\"} 3"), "{}", shop.proxy.shown());
+fn passthrough_propagates_fin_and_reset() {
+    let node = PassthroughNode::start(|_, _| ());
+    assert_fin_and_reset_propagate(&node);
+    assert!(node.proxy.shown().contains("protocol=\"tls\"} 3"), "{}", node.proxy.shown());
 }
 
 #[test]
-fn the_same_holds_over_a_relay_which_opens_no_other_rule_in_this_way() {
+fn relay_carries_raw_tls_only_for_passthrough_rules() {
     let mut sin = None;
-    let shop = Shop::start(|data, setup| {
+    let node = PassthroughNode::start(|data, setup| {
         data["targets"][0]["region"] = json!("sin");
         data["targets"][0]["via"] = json!("region");
         let proxy = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
         proxy.put("db", rule(data));
         setup.relaying = knowing(&[address(proxy)], &Arc::default());
     });
-    carries_ends(&shop);
-    let url = format!("https://{}", shop.target.local_addr().unwrap());
+    assert_fin_and_reset_propagate(&node);
+    let url = format!("https://{}", node.target.local_addr().unwrap());
     let for_requests = json!({ "targets": [{ "url": url, "region": "sin", "via": "region" }] });
     let mut other = relay(forward(&[closed_port()]), &Arc::default());
     other.put("db", rule(&for_requests));
-    let shop = Shop::start(|data, setup| {
+    let node = PassthroughNode::start(|data, setup| {
         data["targets"] = for_requests["targets"].clone();
         setup.relaying = knowing(&[address(&other)], &Arc::default());
     });
-    assert_eq!(shop.refused().status, 502);
+    assert_eq!(node.refused().status, 502);
 }
 
 #[test]
-fn the_target_gets_exactly_the_bytes_that_came_however_they_are_split() {
-    let shop = Shop::start(|_, _| ());
+fn passthrough_forwards_fragmented_client_hello_unchanged() {
+    let node = PassthroughNode::start(|_, _| ());
     for (name, size) in [(DB, 1), ("DB.Shop.example", 100), (DB, 16_000)] {
-        let hello = split(&shop.hello(name), size);
+        let hello = split(&node.hello(name), size);
         let sent = [&hello[..], b"early data"].concat();
         for piece in [3, sent.len()] {
-            let mut client = shop.proxy.client();
+            let mut client = node.proxy.client();
             client.set_nodelay(true).unwrap();
             sent.chunks(piece).for_each(|part| client.write_all(part).unwrap());
-            let mut server = shop.accept(&hello);
+            let mut server = node.accept(&hello);
             answer(&mut client, &mut server);
             assert_eq!(read_until(&mut server, "data").unwrap(), "early data");
         }
@@ -207,37 +207,39 @@ fn the_target_gets_exactly_the_bytes_that_came_however_they_are_split() {
 }
 
 #[test]
-fn a_hello_that_is_slow_oversized_or_no_hello_reaches_no_target() {
-    let shop = Shop::start(|_, setup| {
+fn incomplete_or_invalid_client_hello_is_not_forwarded() {
+    let node = PassthroughNode::start(|_, setup| {
         setup.bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
     });
-    let hello = shop.hello(DB);
+    let hello = node.hello(DB);
     let oversized = [&hello[..5], &[1, 0, 0xff, 0], &[0; 60_000]].concat();
     for sent in [&hello[..hello.len() - 1], &split(&oversized, 1), b"\0\0\0\x08\x04\xd2\x16\x2f"] {
-        let mut client = shop.proxy.client();
+        let mut client = node.proxy.client();
         // The node may close the connection before all is written.
         let _ = client.write_all(sent);
         let ended = client.read_to_end(&mut Vec::new());
         assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
     }
-    shop.target.set_nonblocking(true).unwrap();
-    assert!(shop.target.accept().is_err());
+    node.target.set_nonblocking(true).unwrap();
+    assert!(node.target.accept().is_err());
 }
 
 #[test]
-fn a_request_for_a_passed_host_gets_a_421_unless_it_is_in_clear_text() {
-    let shop = Shop::start(|_, setup| setup.http3 = Some(Http3Setup { threads: 1, before: None }));
-    let head = shop.get(WWW, DB);
+fn https_request_for_passthrough_host_returns_421() {
+    let node = PassthroughNode::start(|_, setup| {
+        setup.http3 = Some(Http3Setup { threads: 1, before: None })
+    });
+    let head = node.get(WWW, DB);
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     with_runtime(async {
-        let at = shop.proxy.handle.addresses()[0];
-        let quic = http3::Client::try_connect(&shop.wardrobe, at, DB).await.unwrap();
+        let at = node.proxy.handle.addresses()[0];
+        let quic = http3::Client::try_connect(&node.wardrobe, at, DB).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{DB}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
     });
-    assert!(shop.origin.is_left_alone());
-    assert_eq!(status(&shop.get(WWW, WWW)), 200);
-    let plain = Shop::start(|data, setup| {
+    assert!(node.origin.is_left_alone());
+    assert_eq!(status(&node.get(WWW, WWW)), 200);
+    let plain = PassthroughNode::start(|data, setup| {
         data["filters"] = json!([{ "passthrough": {} }, { "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]);
         setup.certificates = None;
     });
@@ -250,9 +252,10 @@ fn a_request_for_a_passed_host_gets_a_421_unless_it_is_in_clear_text() {
 }
 
 #[test]
-fn the_most_specific_host_decides_and_open_connections_survive_edits() {
-    let mut shop = Shop::start(|data, _| data["match"]["hosts"] = json!(["*.shop.example"]));
-    let (mut client, mut server) = shop.open(&shop.hello(WWW));
+fn most_specific_host_decides_between_passthrough_and_termination() {
+    let mut node =
+        PassthroughNode::start(|data, _| data["match"]["hosts"] = json!(["*.shop.example"]));
+    let (mut client, mut server) = node.open(&node.hello(WWW));
     let serving =
         |host: &str| rule(&json!({ "match": { "hosts": [host] }, "respond": { "status": 204 } }));
     for alternative in [
@@ -260,33 +263,33 @@ fn the_most_specific_host_decides_and_open_connections_survive_edits() {
         json!({ "path": { "exact": "/.well-known/acme-challenge/a" } }),
     ] {
         let plain = json!({ "match": { "hosts": [WWW], "any": [alternative] }, "respond": {} });
-        shop.proxy.put("www", rule(&plain));
-        shop.open(&shop.hello(WWW));
+        node.proxy.put("www", rule(&plain));
+        node.open(&node.hello(WWW));
     }
-    shop.proxy.put("www", serving(WWW));
-    assert_eq!(status(&shop.get(WWW, WWW)), 204);
-    shop.proxy.put("www", serving("*.shop.example"));
-    shop.open(&shop.hello(WWW));
-    shop.proxy.put("db", serving(DB));
-    assert_eq!(status(&shop.get(DB, DB)), 204);
+    node.proxy.put("www", serving(WWW));
+    assert_eq!(status(&node.get(WWW, WWW)), 204);
+    node.proxy.put("www", serving("*.shop.example"));
+    node.open(&node.hello(WWW));
+    node.proxy.put("db", serving(DB));
+    assert_eq!(status(&node.get(DB, DB)), 204);
     server.write_all(b"still here\n").unwrap();
     assert!(read_until(&mut client, "here\n").is_some());
 }
 
 #[test]
-fn only_the_acme_challenge_of_a_passed_host_is_not_redirected_to_https() {
-    let shop = Shop::start(|_, setup| setup.redirect_port = Some(443));
+fn acme_challenge_for_passthrough_host_is_not_redirected() {
+    let node = PassthroughNode::start(|_, setup| setup.redirect_port = Some(443));
     for (host, token, expected) in [(DB, "a-1", 200), (WWW, "a-1", 308), (DB, "..;/admin", 308)] {
         let line = format!("GET /.well-known/acme-challenge/{token} HTTP/1.1");
         let response =
-            shop.proxy.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+            node.proxy.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
         assert_eq!(status(&response), expected, "{host} {token}");
     }
 }
 
 #[test]
-fn there_is_no_way_around_a_site_or_maintenance() {
-    let mut shop = Shop::start(|_, _| ());
+fn passthrough_cannot_bypass_site_filters_or_maintenance() {
+    let mut node = PassthroughNode::start(|_, _| ());
     let site =
         |filters: Value| json!({ "site": {}, "timeouts": { "total": "1ms" }, "filters": filters });
     let local = json!([{ "clientAddress": ["127.0.0.0/8"] }]);
@@ -297,44 +300,44 @@ fn there_is_no_way_around_a_site_or_maintenance() {
         (site(json!([{ "basicAuth": { "usersFile": "staff" }, "when": admin }])), 403),
         (json!({ "match": { "hosts": [DB] }, "maintenance": {} }), 503),
     ] {
-        shop.proxy.put("other", rule(&data));
-        assert_eq!(shop.refused().status, expected, "{data}");
+        node.proxy.put("other", rule(&data));
+        assert_eq!(node.refused().status, expected, "{data}");
     }
     let redirect = json!({ "redirect": { "host": WWW } });
     let filters =
         json!([{ "access": { "allow": local } }, { "rateLimit": { "rate": "1/h" } }, redirect]);
-    shop.proxy.put("other", rule(&site(filters)));
-    let _open = shop.open(&shop.hello(DB));
-    assert_eq!(shop.refused().status, 429);
+    node.proxy.put("other", rule(&site(filters)));
+    let _open = node.open(&node.hello(DB));
+    assert_eq!(node.refused().status, 429);
 }
 
 #[test]
-fn a_target_that_refuses_gives_way_and_open_connections_count_towards_the_limit() {
-    let shop = Shop::start(|data, _| {
+fn failed_over_passthrough_connection_counts_towards_limit() {
+    let node = PassthroughNode::start(|data, _| {
         let dead = json!({ "url": format!("https://{}", closed_port()) });
         data["targets"].as_array_mut().unwrap().insert(0, dead);
         data["balance"] = json!({ "policy": "first" });
         data["limits"] = json!({ "maxInFlight": 1 });
     });
-    let open = shop.establish(&shop.hello(DB));
-    assert_eq!(shop.refused().status, 503);
+    let open = node.establish(&node.hello(DB));
+    assert_eq!(node.refused().status, 503);
     drop(open);
-    assert_eq!(shop.record().attempts, 2);
+    assert_eq!(node.record().attempts, 2);
 }
 
 #[test]
-fn a_target_that_does_not_speak_tls_gives_way_but_not_one_that_sends_alerts() {
+fn passthrough_ejects_non_tls_target_but_tolerates_alerts() {
     for (answer, client_leaves, status) in
         [("HTTP/1.1 400", false, 502), ("\x15", false, 101), ("", true, 0)]
     {
         let standby = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut shop = Shop::start(|data, _| {
+        let mut node = PassthroughNode::start(|data, _| {
             let url = format!("https://{}", standby.local_addr().unwrap());
             data["targets"].as_array_mut().unwrap().push(json!({ "url": url, "priority": 1 }));
             data["health"] = json!({ "outlier": { "consecutive": 1 } });
         });
-        let hello = shop.hello(DB);
-        let (mut client, mut server) = shop.open(&hello);
+        let hello = node.hello(DB);
+        let (mut client, mut server) = node.open(&hello);
         if client_leaves {
             client.shutdown(Shutdown::Write).unwrap();
             read_all(&mut server);
@@ -343,59 +346,59 @@ fn a_target_that_does_not_speak_tls_gives_way_but_not_one_that_sends_alerts() {
         drop(server);
         assert_eq!(read_all(&mut client), answer);
         drop(client);
-        assert_eq!(shop.record().status, status, "{answer:?}");
+        assert_eq!(node.record().status, status, "{answer:?}");
         if status == 502 {
-            shop.target = standby;
+            node.target = standby;
         }
-        shop.open(&hello);
+        node.open(&hello);
     }
 }
 
 #[test]
-fn open_connections_do_not_use_up_the_requests_that_a_site_allows() {
-    let mut shop = Shop::start(|_, _| ());
-    shop.proxy.put("site", rule(&json!({ "site": {}, "limits": { "maxInFlight": 1 } })));
-    let _open = [shop.open(&shop.hello(DB)), shop.open(&shop.hello(DB))];
-    assert_eq!(status(&shop.get(WWW, WWW)), 200);
+fn passthrough_connections_do_not_count_towards_site_request_limit() {
+    let mut node = PassthroughNode::start(|_, _| ());
+    node.proxy.put("site", rule(&json!({ "site": {}, "limits": { "maxInFlight": 1 } })));
+    let _open = [node.open(&node.hello(DB)), node.open(&node.hello(DB))];
+    assert_eq!(status(&node.get(WWW, WWW)), 200);
 }
 
 #[test]
-fn the_proxy_header_names_the_real_client_and_a_health_check_has_one_too() {
-    let mut shop = Shop::start(|data, setup| {
+fn passthrough_and_its_health_checks_send_proxy_header() {
+    let mut node = PassthroughNode::start(|data, setup| {
         data["filters"][0]["passthrough"]["proxyProtocol"] = json!(true);
         setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
     });
-    let hello = shop.hello(DB);
-    let mut client = shop.proxy.client();
+    let hello = node.hello(DB);
+    let mut client = node.proxy.client();
     client
         .write_all(&[b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 443\r\n", &hello[..]].concat())
         .unwrap();
     let port = 443_u16.to_be_bytes();
     let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\xc0\0\x02\x01\x12\x34";
-    shop.accept(&[&header[..], &port, &hello].concat());
+    node.accept(&[&header[..], &port, &hello].concat());
 
-    let mut data = passing(shop.target.local_addr().unwrap());
+    let mut data = passing(node.target.local_addr().unwrap());
     data["filters"][0]["passthrough"]["proxyProtocol"] = json!(true);
     data["health"] = json!({ "active": { "tcp": true } });
-    shop.proxy.put("db", rule(&data));
-    let _prober = start_prober(&mut shop.proxy, Relaying::default());
-    shop.accept(&proxy_header::of_node());
+    node.proxy.put("db", rule(&data));
+    let _prober = start_prober(&mut node.proxy, Relaying::default());
+    node.accept(&proxy_header::of_node());
 }
 
 #[test]
-fn a_connection_is_not_passed_to_the_node_itself() {
-    let mut shop = Shop::start(|_, _| ());
-    let own = shop.proxy.handle.addresses()[0];
-    shop.proxy.put("db", rule(&passing(own)));
-    assert_eq!(shop.refused().status, 502);
-    assert!(shop.proxy.records.lock().unwrap().try_recv().is_err(), "it came only once");
+fn passthrough_refuses_to_connect_to_itself() {
+    let mut node = PassthroughNode::start(|_, _| ());
+    let own = node.proxy.handle.addresses()[0];
+    node.proxy.put("db", rule(&passing(own)));
+    assert_eq!(node.refused().status, 502);
+    assert!(node.proxy.records.lock().unwrap().try_recv().is_err(), "it came only once");
 }
 
 #[test]
-fn a_hello_without_an_answer_goes_to_the_standby_which_alone_gets_the_early_data() {
+fn unanswered_client_hello_fails_over_to_standby() {
     for (is_frozen, is_relayed) in [(true, false), (false, false), (true, true), (false, true)] {
         let (standby, mut sin) = (TcpListener::bind("127.0.0.1:0").unwrap(), None);
-        let mut shop = Shop::start(|data, setup| {
+        let mut node = PassthroughNode::start(|data, setup| {
             let url = format!("https://{}", standby.local_addr().unwrap());
             data["targets"].as_array_mut().unwrap().push(json!({ "url": url, "priority": 1 }));
             data["health"] = json!({ "outlier": { "consecutive": 1 } });
@@ -407,55 +410,56 @@ fn a_hello_without_an_answer_goes_to_the_standby_which_alone_gets_the_early_data
                 setup.relaying = knowing(&[address(proxy)], &Arc::default());
             }
         });
-        let (hello, mut client) = (shop.hello(DB), shop.proxy.client());
+        let (hello, mut client) = (node.hello(DB), node.proxy.client());
         client.write_all(&[&hello[..], b"early data"].concat()).unwrap();
-        let mut primary = shop.accept(&hello);
+        let mut primary = node.accept(&hello);
         if !is_frozen {
             primary.shutdown(Shutdown::Write).unwrap();
         }
         assert_eq!(read_all(&mut primary), "");
-        let _listening = std::mem::replace(&mut shop.target, standby);
-        let mut server = shop.accept(&hello);
+        let _listening = std::mem::replace(&mut node.target, standby);
+        let mut server = node.accept(&hello);
         answer(&mut client, &mut server);
         assert_eq!(read_until(&mut server, "data").unwrap(), "early data");
-        shop.establish(&hello);
-        assert_eq!(shop.record().attempts, 1, "the primary is ejected");
+        node.establish(&hello);
+        assert_eq!(node.record().attempts, 1, "the primary is ejected");
     }
 }
 
 #[test]
-fn the_only_target_has_the_time_of_a_request_for_its_answer() {
-    let shop =
-        Shop::start(|data, _| data["timeouts"] = json!({ "connect": "1s", "request": "3s" }));
-    let record = shop.refused();
+fn passthrough_waits_full_request_timeout_for_only_target() {
+    let node = PassthroughNode::start(|data, _| {
+        data["timeouts"] = json!({ "connect": "1s", "request": "3s" })
+    });
+    let record = node.refused();
     assert_eq!((record.status, record.attempts), (504, 1));
     assert!(record.duration >= Duration::from_secs(3));
 }
 
 #[test]
-fn a_slow_target_is_not_given_up_for_a_standby_that_has_failed() {
-    let shop = Shop::start(|data, _| {
+fn passthrough_does_not_abandon_slow_target_for_failed_standby() {
+    let node = PassthroughNode::start(|data, _| {
         let standby = json!({ "url": format!("https://{}", closed_port()), "priority": 1 });
         data["targets"].as_array_mut().unwrap().push(standby);
         data["timeouts"] = json!({ "connect": "1s", "request": "5s" });
     });
-    assert_eq!([(); 2].map(|()| shop.refused().attempts), [2, 1]);
+    assert_eq!([(); 2].map(|()| node.refused().attempts), [2, 1]);
 }
 
 #[test]
-fn a_hello_of_tls_1_0_is_passed_through_and_gets_an_alert_at_any_other_host() {
+fn tls_1_0_is_accepted_only_for_passthrough_hosts() {
     let hello = std::fs::read(repository_path("fuzz/seeds/hello/tls-1.0.bin")).unwrap();
-    let shop = Shop::start(|_, _| ());
-    shop.establish(&hello);
-    shop.establish(&split(&hello, 7));
-    let other = Shop::start(|data, _| data["match"]["hosts"] = json!([WWW]));
+    let node = PassthroughNode::start(|_, _| ());
+    node.establish(&hello);
+    node.establish(&split(&hello, 7));
+    let other = PassthroughNode::start(|data, _| data["match"]["hosts"] = json!([WWW]));
     let mut client = other.proxy.client();
     client.write_all(&hello).unwrap();
     assert!(read_all(&mut client).starts_with('\x15'));
 }
 
 #[test]
-fn a_site_closes_a_connection_only_if_its_filter_may_apply_to_it() {
+fn site_filter_blocks_passthrough_only_if_it_could_match() {
     let (local, admin) = (json!({ "clientAddress": ["127.0.0.1"] }), json!({ "prefix": "/admin" }));
     let password = |when: Value| json!({ "basicAuth": { "usersFile": "staff" }, "when": [when] });
     for (filter, closes) in [
@@ -469,84 +473,85 @@ fn a_site_closes_a_connection_only_if_its_filter_may_apply_to_it() {
         (json!({ "access": { "allow": [local, { "path": admin }] } }), false),
         (json!({ "access": { "allow": [{ "methods": ["GET"] }] } }), true),
     ] {
-        let mut shop = Shop::start(|_, _| ());
-        shop.proxy.put("site", rule(&json!({ "site": {}, "filters": [filter] })));
+        let mut node = PassthroughNode::start(|_, _| ());
+        node.proxy.put("site", rule(&json!({ "site": {}, "filters": [filter] })));
         if closes {
-            assert_eq!(shop.refused().status, 403, "{filter}");
+            assert_eq!(node.refused().status, 403, "{filter}");
         } else {
-            shop.establish(&shop.hello(DB));
+            node.establish(&node.hello(DB));
         }
     }
 }
 
 #[test]
-fn a_connection_and_its_bytes_are_counted_while_it_is_open_and_not_again_at_its_end() {
-    let shop = Shop::start(|_, _| ());
+fn passthrough_bytes_are_counted_once_while_connection_is_open() {
+    let node = PassthroughNode::start(|_, _| ());
     let labels =
-        format!("{{rule=\"db\",target=\"https://{}\"}}", shop.target.local_addr().unwrap());
+        format!("{{rule=\"db\",target=\"https://{}\"}}", node.target.local_addr().unwrap());
     let shows =
-        |name: &str, value| shop.proxy.shown().contains(&format!("{name}{labels} {value}\n"));
-    let reported = || Vec::from_iter(shop.proxy.metrics.tunnels.take().iter().map(|it| it.open));
-    let hello = shop.hello(DB);
-    let open = shop.establish(&hello);
+        |name: &str, value| node.proxy.shown().contains(&format!("{name}{labels} {value}\n"));
+    let reported = || Vec::from_iter(node.proxy.metrics.tunnels.take().iter().map(|it| it.open));
+    let hello = node.hello(DB);
+    let open = node.establish(&hello);
     eventually("the answer is counted", || shows("response_body_bytes_total", 1));
     assert!(shows("passed_connections", 1) && shows("request_body_bytes_total", hello.len()));
-    assert_eq!(shop.proxy.metrics.tunnels.take()[0].received, hello.len() as u64);
+    assert_eq!(node.proxy.metrics.tunnels.take()[0].received, hello.len() as u64);
     assert_eq!(reported(), [1]);
     drop(open);
-    shop.record();
+    node.record();
     assert!(shows("passed_connections", 0) && shows("request_body_bytes_total", hello.len()));
     assert_eq!([reported(), reported()], [vec![0], vec![]]);
 }
 
 #[test]
-fn a_port_that_only_passes_connections_closes_those_for_other_names_without_an_alert() {
-    let mut shop = Shop::start(|_, _| {});
-    let answers = |shop: &Shop| {
-        let mut client = shop.proxy.client();
-        client.write_all(&shop.hello("unknown.test")).unwrap();
+fn passthrough_only_port_closes_unknown_sni_without_alert() {
+    let mut node = PassthroughNode::start(|_, _| {});
+    let answers = |node: &PassthroughNode| {
+        let mut client = node.proxy.client();
+        client.write_all(&node.hello("unknown.test")).unwrap();
         client.read(&mut [0]).is_ok_and(|read| read == 1)
     };
-    assert!(answers(&shop), "a rule for requests may take it");
+    assert!(answers(&node), "a rule for requests may take it");
     let setup =
-        Setup { certificates: Some(shop.wardrobe.certificates.clone()), ..Setup::default() };
-    shop.proxy = TestProxy::set_up(rule(&passing(closed_port())), setup);
-    assert!(!answers(&shop));
+        Setup { certificates: Some(node.wardrobe.certificates.clone()), ..Setup::default() };
+    node.proxy = TestProxy::set_up(rule(&passing(closed_port())), setup);
+    assert!(!answers(&node));
 }
 
 pub(super) const SSL_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x2f";
 
 #[test]
-fn postgres_passes_only_if_both_sides_agree_on_tls_and_send_no_clear_text() {
-    let mut shop =
-        Shop::start(|data, _| data["filters"][0]["passthrough"]["startTls"] = json!("postgres"));
-    let mut other = passing(shop.target.local_addr().unwrap());
+fn postgres_passthrough_requires_tls_on_both_sides() {
+    let mut node = PassthroughNode::start(|data, _| {
+        data["filters"][0]["passthrough"]["startTls"] = json!("postgres")
+    });
+    let mut other = passing(node.target.local_addr().unwrap());
     other["match"]["hosts"] = json!(["other.example"]);
-    shop.proxy.put("other", rule(&other));
-    let hello = shop.hello(DB);
+    node.proxy.put("other", rule(&other));
+    let hello = node.hello(DB);
     let connect = |hello: &[u8]| {
-        let mut client = shop.proxy.client();
+        let mut client = node.proxy.client();
         client.write_all(SSL_REQUEST).unwrap();
         assert_eq!(read_until(&mut client, "S").unwrap(), "S");
         client.write_all(hello).unwrap();
         client
     };
 
-    let mut hasty = shop.proxy.client();
+    let mut hasty = node.proxy.client();
     hasty.write_all(&[SSL_REQUEST, b"Q"].concat()).unwrap();
     assert_eq!(read_all(&mut hasty), "");
     assert_eq!(read_all(&mut connect(b"clear text")), "");
-    assert_eq!(read_all(&mut connect(&shop.hello("other.example"))), "");
+    assert_eq!(read_all(&mut connect(&node.hello("other.example"))), "");
 
     for refusal in ["N", "Sclear text"] {
         let mut client = connect(&hello);
-        let mut server = shop.accept(SSL_REQUEST);
+        let mut server = node.accept(SSL_REQUEST);
         server.write_all(refusal.as_bytes()).unwrap();
         assert_eq!(read_all(&mut client) + &read_all(&mut server), "");
     }
 
     let mut client = connect(&hello);
-    let mut server = shop.accept(SSL_REQUEST);
+    let mut server = node.accept(SSL_REQUEST);
     server.write_all(b"S").unwrap();
     let mut received = vec![0; hello.len()];
     server.read_exact(&mut received).unwrap();

@@ -32,16 +32,16 @@ const RULES: usize = 4;
 
 /// What a drawn rule or site matches.
 #[derive(Debug)]
-struct Drawn {
+struct RandomMatch {
     host: Option<&'static str>,
     ports: Vec<&'static str>,
 }
 
-impl Drawn {
-    fn new(rng: &mut ChaCha8Rng) -> Drawn {
+impl RandomMatch {
+    fn new(rng: &mut ChaCha8Rng) -> RandomMatch {
         let host =
             *[Some(HOSTS[0]), Some(HOSTS[1]), Some("*.shop.example"), None].choose(rng).unwrap();
-        Drawn { host, ports: PORTS.into_iter().filter(|_| rng.random_bool(0.35)).collect() }
+        RandomMatch { host, ports: PORTS.into_iter().filter(|_| rng.random_bool(0.35)).collect() }
     }
 
     fn matching(&self) -> Value {
@@ -115,7 +115,7 @@ fn ask_somehow(
 
 #[test]
 #[ignore = "slow"]
-fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs() {
+fn requests_match_only_rules_and_sites_of_their_port() {
     let (origin, wardrobe) = (Origin::start(name_rule), Wardrobe::new());
     let nothing = || rule(&json!({ "site": {} }));
     let mut sin = relay(nothing(), &Arc::default());
@@ -131,7 +131,7 @@ fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs(
     let (mut statuses, mut hits) = (BTreeSet::new(), 0);
     for seed in seeds(40, 1_000) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        let rules: [Drawn; RULES] = std::array::from_fn(|_| Drawn::new(rng));
+        let rules: [RandomMatch; RULES] = std::array::from_fn(|_| RandomMatch::new(rng));
         for (index, drawn) in rules.iter().enumerate() {
             let mut target =
                 json!({ "url": format!("http://{}", origin.address), "region": "sin" });
@@ -149,7 +149,7 @@ fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs(
             sin.put(&index.to_string(), rule(&data));
             proxy.put(&index.to_string(), rule(&data));
         }
-        let site = Drawn::new(rng);
+        let site = RandomMatch::new(rng);
         let filters = json!([{ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }]);
         proxy.put(
             "lock",
@@ -183,7 +183,7 @@ fn statuses(proxy: &TestProxy) -> [u16; 2] {
 }
 
 #[test]
-fn a_rule_at_two_ports_has_a_cache_for_each_and_the_site_of_a_port_takes_precedence() {
+fn rule_on_two_ports_has_separate_cache_for_each() {
     let origin = Origin::start(name_rule);
     let mut proxy = with_internal_port(&json!({
         "match": { "ports": ["default", "internal"] },
@@ -200,7 +200,7 @@ fn a_rule_at_two_ports_has_a_cache_for_each_and_the_site_of_a_port_takes_precede
 }
 
 #[test]
-fn the_protection_of_a_rule_stays_at_its_port_and_maintenance_applies_at_all() {
+fn access_filter_is_per_port_but_maintenance_defaults_to_all() {
     let origin = Origin::start(name_rule);
     let targets = json!([format!("http://{}", origin.address)]);
     let mut proxy =
@@ -215,7 +215,7 @@ fn the_protection_of_a_rule_stays_at_its_port_and_maintenance_applies_at_all() {
 }
 
 #[test]
-fn a_rejected_version_closes_only_its_own_ports_and_those_that_it_has_left() {
+fn rejected_rule_blocks_only_its_old_and_new_ports() {
     let mut proxy = with_internal_port(&json!({ "respond": {} }));
     let filters = json!([{ "basicAuth": { "usersFile": "staff" } }]);
     let moved = json!({ "match": { "ports": ["internal"] }, "filters": filters, "respond": {} });
@@ -229,7 +229,7 @@ fn a_rejected_version_closes_only_its_own_ports_and_those_that_it_has_left() {
 }
 
 #[test]
-fn a_port_can_be_limited_to_one_protocol_and_is_not_redirected_to_https() {
+fn named_port_can_be_restricted_to_one_protocol() {
     let wardrobe = Wardrobe::new();
     let setup = Setup {
         ports: &["plain=127.0.0.1:0/http", "secure=127.0.0.1:0/tls"],
@@ -253,7 +253,7 @@ fn a_port_can_be_limited_to_one_protocol_and_is_not_redirected_to_https() {
 }
 
 #[test]
-fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
+fn https_redirect_keeps_port_number_on_named_port() {
     let data = json!({
         "match": { "ports": ["default", "internal"] },
         "filters": [{ "redirect": { "scheme": "https" } }],
@@ -273,7 +273,7 @@ fn a_filter_that_redirects_to_https_stays_at_a_named_port() {
 }
 
 #[test]
-fn a_port_without_rules_keeps_no_connection_for_its_next_use() {
+fn port_without_rules_disables_keep_alive() {
     let matching = json!({ "ports": ["used"], "hosts": [HOSTS[0]] });
     let setup = Setup { ports: &["used=127.0.0.1:0", "vacant=127.0.0.1:0"], ..Setup::default() };
     let proxy = TestProxy::set_up(rule(&json!({ "match": matching, "respond": {} })), setup);

@@ -32,7 +32,7 @@ fn binary() -> Vec<u8> {
 }
 
 #[test]
-fn the_client_is_who_the_balancer_says() {
+fn proxy_protocol_header_sets_client_address() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::set_up(forward(&[origin.address]), behind_a_balancer());
     let local = [&b"\r\n\r\n\0\r\nQUIT\n"[..], &[0x20, 0, 0, 0]].concat();
@@ -58,7 +58,7 @@ fn the_client_is_who_the_balancer_says() {
 }
 
 #[test]
-fn forwarding_headers_of_a_balancer_with_a_proxy_header_are_used() {
+fn forwarding_headers_are_trusted_alongside_proxy_protocol() {
     let origin = Origin::start(ok);
     let trusted_proxies = vec![Network::parse("127.0.0.0/8").unwrap()];
     let setup = Setup { trusted_proxies, ..behind_a_balancer() };
@@ -74,7 +74,7 @@ fn forwarding_headers_of_a_balancer_with_a_proxy_header_are_used() {
 }
 
 #[test]
-fn a_balancer_says_that_its_client_used_tls() {
+fn proxy_protocol_ssl_flag_sets_https_scheme() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::set_up(forward(&[origin.address]), behind_a_balancer());
     for (flags, scheme) in [(1, "https"), (0, "http")] {
@@ -89,7 +89,7 @@ fn a_balancer_says_that_its_client_used_tls() {
 }
 
 #[test]
-fn a_balancer_that_says_nothing_or_nonsense_is_not_served() {
+fn missing_or_malformed_proxy_header_is_rejected() {
     let origin = Origin::start(ok);
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
     let proxy =
@@ -114,7 +114,7 @@ fn a_balancer_that_says_nothing_or_nonsense_is_not_served() {
 }
 
 #[test]
-fn nobody_else_is_believed() {
+fn proxy_header_from_untrusted_peer_is_rejected() {
     let origin = Origin::start(ok);
     let proxy_protocol_peers = vec![Network::parse("192.0.2.0/24").unwrap()];
     let proxy = TestProxy::set_up(
@@ -130,7 +130,7 @@ fn nobody_else_is_believed() {
 }
 
 #[test]
-fn the_header_comes_before_tls() {
+fn proxy_header_is_read_before_tls_handshake() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let certificates = Some(wardrobe.certificates.clone());

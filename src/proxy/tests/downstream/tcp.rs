@@ -95,7 +95,7 @@ impl Node {
 }
 
 #[test]
-fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
+fn tcp_proxy_propagates_fin_and_reset() {
     for is_relayed in [false, true] {
         let node = Node::start(is_relayed, |_, _| ());
         let (mut client, mut server) = node.establish();
@@ -124,7 +124,7 @@ fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
 }
 
 #[test]
-fn large_amounts_are_spliced_if_there_is_a_pipe_and_a_reset_after_them_is_no_orderly_end() {
+fn large_tcp_transfer_is_spliced_when_pipe_is_available() {
     let data: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
     for pipes in [0, 1] {
         let node = Node::start(false, |_, setup| setup.bounds.pipes = pipes);
@@ -148,7 +148,7 @@ fn large_amounts_are_spliced_if_there_is_a_pipe_and_a_reset_after_them_is_no_ord
 }
 
 #[test]
-fn a_connection_is_empty_only_if_its_target_closes_it_without_a_byte() {
+fn tcp_response_is_empty_only_if_target_closes_without_data() {
     for is_relayed in [false, true] {
         let node = Node::start(is_relayed, |_, _| ());
         let is_empty = |closing: TcpStream, mut other: TcpStream| {
@@ -166,7 +166,7 @@ fn a_connection_is_empty_only_if_its_target_closes_it_without_a_byte() {
 }
 
 #[test]
-fn a_client_that_has_said_all_before_a_target_accepts_gets_its_answer() {
+fn half_closed_tcp_client_gets_response_after_failover() {
     for is_relayed in [false, true] {
         let node = Node::start(is_relayed, |data, _| {
             let dead = json!({ "url": format!("tcp://{}", closed_port()) });
@@ -185,7 +185,7 @@ fn a_client_that_has_said_all_before_a_target_accepts_gets_its_answer() {
 }
 
 #[test]
-fn a_target_that_closes_without_a_word_is_neither_replaced_nor_ejected() {
+fn tcp_target_that_closes_silently_is_not_ejected() {
     let standby = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Node::start(false, |data, _| {
         let url = format!("tcp://{}", standby.local_addr().unwrap());
@@ -203,7 +203,7 @@ fn a_target_that_closes_without_a_word_is_neither_replaced_nor_ejected() {
 }
 
 #[test]
-fn only_a_proxy_header_is_read_first_and_the_target_gets_one_at_once() {
+fn tcp_target_gets_proxy_header_before_client_sends_data() {
     let node = Node::start(false, |data, setup| {
         data["filters"][0]["tcp"]["proxyProtocol"] = json!(true);
         setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
@@ -219,7 +219,7 @@ fn only_a_proxy_header_is_read_first_and_the_target_gets_one_at_once() {
 }
 
 #[test]
-fn sites_without_hosts_apply_and_the_node_is_not_its_own_target() {
+fn tcp_rule_applies_site_filters_and_rejects_loops() {
     let mut node = Node::start(false, |_, _| ());
     let password = json!([{ "basicAuth": { "usersFile": "staff" } }]);
     for filters in
@@ -244,7 +244,7 @@ fn sites_without_hosts_apply_and_the_node_is_not_its_own_target() {
 }
 
 #[test]
-fn terminated_tls_is_chosen_by_its_name_or_its_port_and_may_end_without_close_notify() {
+fn tcp_rule_terminates_tls_by_sni_or_port() {
     for (port, is_relayed) in [("default", false), ("ssh", false), ("default", true)] {
         let node = Node::start(is_relayed, |data, _| {
             data["filters"][0]["tcp"] = json!({ "terminateTls": true, "alpn": ["mqtt"] });
@@ -269,7 +269,7 @@ fn terminated_tls_is_chosen_by_its_name_or_its_port_and_may_end_without_close_no
 }
 
 #[test]
-fn the_client_certificate_of_a_site_applies_where_tls_is_terminated() {
+fn terminated_tcp_enforces_client_certificate_of_site() {
     let mut node = Node::start(false, |data, _| {
         data["filters"][0]["tcp"]["terminateTls"] = json!(true);
         data["match"]["hosts"] = json!([BROKER]);
@@ -293,7 +293,7 @@ fn the_client_certificate_of_a_site_applies_where_tls_is_terminated() {
 }
 
 #[test]
-fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
+fn tcp_port_requires_client_certificate_with_or_without_sni() {
     let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
     let node = Node::start(false, |data, _| {
         data["filters"] =
@@ -312,7 +312,7 @@ fn a_whole_port_asks_for_a_client_certificate_with_and_without_a_server_name() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_slow_reader_gets_all_that_was_sent_before_a_half_close_and_can_answer() {
+fn slow_tcp_reader_receives_all_data_after_half_close() {
     const PART: usize = 4 << 10;
     const PARTS: usize = 100;
     let node = Node::start(false, |data, _| data["timeouts"] = json!({ "idle": "2s" }));
@@ -338,7 +338,7 @@ fn a_slow_reader_gets_all_that_was_sent_before_a_half_close_and_can_answer() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_reader_that_pauses_beyond_the_timeout_is_logged_and_still_gets_a_complete_upload() {
+fn paused_tcp_reader_gets_complete_upload_despite_idle_timeout() {
     let node = Node::start(false, |data, _| data["timeouts"] = json!({ "idle": "1s" }));
     socket2::SockRef::from(&node.target).set_recv_buffer_size(2 << 10).unwrap();
     let (mut client, mut server) = node.establish();
@@ -351,7 +351,7 @@ fn a_reader_that_pauses_beyond_the_timeout_is_logged_and_still_gets_a_complete_u
 }
 
 #[test]
-fn a_half_closed_connection_ends_when_its_peer_is_gone() {
+fn half_closed_connection_ends_when_peer_resets() {
     let node = Node::start(false, |_, _| ());
     let (client, mut server) = node.establish();
     client.shutdown(Shutdown::Write).unwrap();
@@ -362,7 +362,7 @@ fn a_half_closed_connection_ends_when_its_peer_is_gone() {
 }
 
 #[test]
-fn a_full_node_ends_a_half_closed_connection_and_no_other() {
+fn connection_limit_evicts_only_half_closed_connections() {
     let node = Node::start(false, |_, setup| {
         setup.bounds.connections = 2;
         setup.bounds.half_closed = Duration::ZERO;
@@ -383,7 +383,7 @@ fn a_full_node_ends_a_half_closed_connection_and_no_other() {
 }
 
 #[test]
-fn a_connection_ends_with_its_target_and_not_with_another_edit() {
+fn tcp_connection_closes_when_target_is_removed_or_unhealthy() {
     for (is_relayed, fails_check) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut node = Node::start(is_relayed, |data, _| {
             data["connections"] = json!({ "closeWithTarget": true });
@@ -411,7 +411,7 @@ fn a_connection_ends_with_its_target_and_not_with_another_edit() {
 }
 
 #[test]
-fn a_postgres_client_asks_for_the_tls_that_the_node_terminates() {
+fn terminates_tls_after_postgres_ssl_request() {
     let node = Node::start(false, |data, _| {
         data["match"]["hosts"] = json!([BROKER]);
         data["filters"] = json!([{ "tcp": { "terminateTls": true, "startTls": "postgres" } }]);

@@ -66,10 +66,10 @@ impl Wardrobe {
     }
 
     fn proxy(&self, origin: &Origin) -> TestProxy {
-        self.bed_within(origin, Bounds::default())
+        self.proxy_within(origin, Bounds::default())
     }
 
-    fn bed_within(&self, origin: &Origin, bounds: Bounds) -> TestProxy {
+    fn proxy_within(&self, origin: &Origin, bounds: Bounds) -> TestProxy {
         let certificates = Some(self.certificates.clone());
         let setup = Setup { bounds, certificates, ..Setup::default() };
         TestProxy::set_up(forward(&[origin.address]), setup)
@@ -134,7 +134,7 @@ fn shown(stream: &Stream) -> CertificateDer<'static> {
 }
 
 #[test]
-fn requests_over_tls_are_served_like_others() {
+fn https_request_is_forwarded_with_https_scheme() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -154,7 +154,7 @@ fn requests_over_tls_are_served_like_others() {
 }
 
 #[test]
-fn clients_learn_of_http3_where_it_is_served_whatever_the_target_announces() {
+fn alt_svc_advertises_only_http3_of_proxy() {
     fn announcing(_: &str, stream: &mut TcpStream) -> bool {
         let fields = "Alt-Svc: h3=\":9443\"\r\nalt-svc: h2=\":9443\"\r\ncontent-length: 0";
         write!(stream, "HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").is_ok()
@@ -174,7 +174,7 @@ fn clients_learn_of_http3_where_it_is_served_whatever_the_target_announces() {
 }
 
 #[test]
-fn http2_is_agreed_on_and_spoken() {
+fn negotiates_http2_with_client_via_alpn() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -196,7 +196,7 @@ fn http2_is_agreed_on_and_spoken() {
 }
 
 #[test]
-fn http2_is_not_spoken_over_tls_that_agreed_on_something_else() {
+fn http2_over_tls_is_rejected_without_alpn() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -209,7 +209,7 @@ fn http2_is_not_spoken_over_tls_that_agreed_on_something_else() {
 }
 
 #[test]
-fn the_name_that_is_asked_for_chooses_the_certificate() {
+fn sni_selects_certificate() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -230,7 +230,7 @@ fn the_name_that_is_asked_for_chooses_the_certificate() {
 }
 
 #[test]
-fn a_request_for_another_certificates_host_is_misdirected() {
+fn request_for_host_of_other_certificate_returns_421() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -260,7 +260,7 @@ fn a_request_for_another_certificates_host_is_misdirected() {
 }
 
 #[test]
-fn a_proxy_that_is_trusted_may_ask_for_every_host_on_one_connection() {
+fn trusted_proxy_may_request_any_host_on_one_connection() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     for (network, code) in [("127.0.0.0/8", 200), ("192.0.2.0/24", 421)] {
@@ -275,7 +275,7 @@ fn a_proxy_that_is_trusted_may_ask_for_every_host_on_one_connection() {
 }
 
 #[test]
-fn certificates_are_renewed_without_dropping_a_connection() {
+fn certificates_reload_without_dropping_connections() {
     let origin = Origin::start(ok);
     let mut wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
@@ -312,11 +312,11 @@ fn certificates_are_renewed_without_dropping_a_connection() {
 }
 
 #[test]
-fn who_does_not_come_to_terms_is_let_go() {
+fn failed_tls_handshakes_are_closed_and_counted() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
-    let proxy = wardrobe.bed_within(&origin, bounds);
+    let proxy = wardrobe.proxy_within(&origin, bounds);
     let mut silent = proxy.client();
     let mut slow = proxy.client();
     slow.write_all(&[22, 3, 1, 1, 0]).unwrap();
@@ -337,7 +337,7 @@ fn who_does_not_come_to_terms_is_let_go() {
 }
 
 #[test]
-fn a_websocket_goes_through_tls() {
+fn websocket_works_over_tls() {
     fn agree(_: &str, stream: &mut TcpStream) -> bool {
         let agreed = "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\n\
                       upgrade: websocket\r\n\r\nhello";
@@ -361,7 +361,7 @@ fn a_websocket_goes_through_tls() {
 }
 
 #[test]
-fn a_redirect_keeps_the_scheme_that_was_asked() {
+fn redirect_preserves_https_scheme() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let mut proxy = wardrobe.proxy(&origin);
@@ -375,7 +375,7 @@ fn a_redirect_keeps_the_scheme_that_was_asked() {
 }
 
 #[test]
-fn files_that_are_no_certificates_are_refused_by_name() {
+fn invalid_certificate_file_is_reported_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file);
     write(directory.path(), "good.pem", &["a.example"], false);
@@ -414,7 +414,7 @@ fn write_valid(directory: &TempDir, file: &str, name: &str, years: [i32; 2]) -> 
 }
 
 #[test]
-fn the_valid_certificate_that_lasts_longest_is_used() {
+fn prefers_valid_certificate_with_latest_expiry() {
     let directory = tempfile::tempdir().unwrap();
     let all = [
         ("expired", "a.example", [2000, 2001]),
@@ -455,7 +455,7 @@ fn the_valid_certificate_that_lasts_longest_is_used() {
 }
 
 #[test]
-fn it_is_known_when_each_certificate_expires() {
+fn reports_expiry_time_of_each_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let files = [2001, 2049, 2050]
         .map(|year| write_valid(&directory, &format!("{year}.pem"), "a.example", [2000, year]));
@@ -466,10 +466,10 @@ fn it_is_known_when_each_certificate_expires() {
 }
 
 #[test]
-fn a_connection_that_is_idle_for_too_long_ends_with_a_word_also_where_it_cannot_rest() {
+fn idle_timeout_sends_tls_close_notify() {
     let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
-    let proxy = wardrobe.bed_within(&origin, bounds);
+    let proxy = wardrobe.proxy_within(&origin, bounds);
     let mut client = connect(&proxy, wardrobe.client(&[]), "blog.example");
     client
         .write_all(b"POST / HTTP/1.1\r\nhost: blog.example\r\ncontent-length: 4\r\n\r\nbody")
@@ -480,10 +480,10 @@ fn a_connection_that_is_idle_for_too_long_ends_with_a_word_also_where_it_cannot_
 }
 
 #[test]
-fn a_connection_behind_tls_rests_and_wakes_up() {
+fn idle_tls_connection_is_reusable_after_freeing_its_buffers() {
     let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
     let bounds = Bounds { rest: Duration::from_millis(50), ..Bounds::default() };
-    let proxy = wardrobe.bed_within(&origin, bounds);
+    let proxy = wardrobe.proxy_within(&origin, bounds);
     let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
     for _ in 0..2 {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
@@ -495,7 +495,7 @@ fn a_connection_behind_tls_rests_and_wakes_up() {
 }
 
 #[test]
-fn a_self_signed_certificate_is_served_only_while_the_fleet_is_known_to_have_none() {
+fn self_signed_certificate_is_served_only_while_fleet_has_none() {
     let (origin, certificates) = (Origin::start(ok), Arc::new(Certificates::of_fleet()));
     let setup = Setup { certificates: Some(certificates.clone()), ..Setup::default() };
     let proxy = TestProxy::set_up(forward(&[origin.address]), setup);

@@ -17,7 +17,7 @@ fn trusting(network: &str) -> Setup {
 }
 
 #[test]
-fn what_a_trusted_proxy_says_goes_on_with_the_hop_to_it() {
+fn forwarding_headers_from_trusted_proxy_are_preserved() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::set_up(forward(&[origin.address]), trusting("127.0.0.0/8"));
     assert_eq!(status(&proxy.raw(ASK)), 200);
@@ -39,7 +39,7 @@ fn what_a_trusted_proxy_says_goes_on_with_the_hop_to_it() {
 }
 
 #[test]
-fn nobody_else_is_believed() {
+fn forwarding_headers_from_untrusted_peer_are_replaced() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::set_up(forward(&[origin.address]), trusting("192.0.2.0/24"));
     assert_eq!(status(&proxy.raw(ASK)), 200);
@@ -50,7 +50,7 @@ fn nobody_else_is_believed() {
 }
 
 #[test]
-fn a_redirect_keeps_the_scheme_that_the_client_used() {
+fn redirect_uses_scheme_from_trusted_proxy() {
     let data = json!({ "redirect": { "path": "/there" } });
     let rule = rule_data_from_json("one", &data).unwrap().rule;
     let answer = TestProxy::set_up(rule, trusting("127.0.0.1")).raw(ASK);
@@ -58,7 +58,7 @@ fn a_redirect_keeps_the_scheme_that_the_client_used() {
 }
 
 #[test]
-fn client_headers_have_the_address_and_the_port_that_the_client_used() {
+fn client_headers_filter_sends_original_address_and_port() {
     let origin = Origin::start(ok);
     let targets = [json!({ "url": format!("http://{}", origin.address) })];
     let data = json!({ "filters": [{ "clientHeaders": {} }], "targets": targets });
@@ -81,7 +81,7 @@ fn client_headers_have_the_address_and_the_port_that_the_client_used() {
 }
 
 #[test]
-fn peer_address_is_that_of_the_connection_whatever_the_headers_say() {
+fn peer_address_condition_ignores_forwarding_headers() {
     let status_with = |filter: &serde_json::Value, setup: Setup, request: &str| {
         let data = json!({ "filters": [filter], "respond": {} });
         status(

@@ -70,7 +70,7 @@ async fn send(stream: &mut SendStream<Bytes>, mut left: usize) -> bool {
 }
 
 #[test]
-fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
+fn http3_client_can_finish_upload_before_reading_early_response() {
     let (origin, wardrobe) = (Origin::start(refuse), Wardrobe::new());
     for (rule, status) in early_responses(&origin) {
         let mut proxy = http3::proxy(&origin, &wardrobe, 1);
@@ -84,7 +84,7 @@ fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
 }
 
 #[test]
-fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later() {
+fn endless_http3_upload_is_stopped_after_early_response() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let bounds = Bounds { lingering: Duration::from_millis(10), ..Bounds::default() };
     let mut proxy = http3::bed_within(&origin, &wardrobe, 1, bounds);
@@ -111,7 +111,7 @@ fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later()
 }
 
 #[test]
-fn an_http2_client_can_finish_an_upload_after_its_response() {
+fn http2_client_can_finish_upload_after_early_response() {
     let origin = Origin::start(refuse);
     // More than a window, and little enough to be sent in time on a loaded machine.
     let length = 300_000;
@@ -131,7 +131,7 @@ fn an_http2_client_can_finish_an_upload_after_its_response() {
 }
 
 #[test]
-fn a_large_upload_over_http2_is_received_before_a_success_of_the_node() {
+fn local_success_response_waits_for_http2_upload() {
     let proxy = TestProxy::start(responding(200));
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -148,7 +148,7 @@ fn a_large_upload_over_http2_is_received_before_a_success_of_the_node() {
 }
 
 #[test]
-fn an_endless_upload_over_http2_is_stopped_without_an_error_and_the_connection_stays() {
+fn endless_http2_upload_is_stopped_without_closing_connection() {
     let bounds = Bounds { lingering: Duration::from_millis(200), ..Bounds::default() };
     let proxy = TestProxy::within(responding(401), bounds);
     run(async {

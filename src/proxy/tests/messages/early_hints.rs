@@ -33,7 +33,7 @@ async fn links(proxy: &TestProxy, path: &str) -> Vec<String> {
 }
 
 #[test]
-fn hints_do_not_stay_on_a_kept_connection() {
+fn early_hints_do_not_leak_across_reused_connection() {
     let origin = Origin::start(hinting);
     let proxy = TestProxy::start(forward(&[origin.address]));
     // An HTTP/1.1 client cannot receive its hints.
@@ -46,7 +46,7 @@ fn hints_do_not_stay_on_a_kept_connection() {
 }
 
 #[test]
-fn an_http3_client_receives_all_hints_with_or_ahead_of_the_response() {
+fn http3_client_receives_all_early_hints() {
     let origin = Origin::start(hinting);
     let wardrobe = Wardrobe::new();
     let proxy = http3::proxy(&origin, &wardrobe, 1);

@@ -42,7 +42,7 @@ fn replacing(new: &str) -> Value {
 }
 
 #[test]
-fn a_prefix_is_replaced_and_the_rest_stays_as_it_was_sent() {
+fn prefix_rewrite_preserves_rest_of_path() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(rule(&origin, replacing("/new")));
     for (asked, expected) in [
@@ -59,7 +59,7 @@ fn a_prefix_is_replaced_and_the_rest_stays_as_it_was_sent() {
 }
 
 #[test]
-fn no_rule_is_passed_by_with_dot_segments() {
+fn dot_segments_cannot_bypass_rules() {
     let origin = Origin::start(ok);
     let mut proxy = TestProxy::start(rule(&origin, json!({})));
     let denied = json!({
@@ -84,7 +84,7 @@ fn no_rule_is_passed_by_with_dot_segments() {
 }
 
 #[test]
-fn applications_hear_what_their_links_begin_with() {
+fn prefix_rewrite_sets_x_forwarded_prefix() {
     let origin = Origin::start(ok);
     let before = "x-forwarded-prefix: /shop/\r\n";
     let proxy = TestProxy::start(rule(&origin, replacing("/")));
@@ -105,7 +105,7 @@ fn applications_hear_what_their_links_begin_with() {
 }
 
 #[test]
-fn filters_write_values_of_the_request() {
+fn header_templates_expand_request_values() {
     let origin = Origin::start(ok);
     let template = |name: &str, template: &str| json!({ "name": name, "template": template });
     let whole = "{method} {scheme}://{host}{path}?{query}";
@@ -153,7 +153,7 @@ fn filters_write_values_of_the_request() {
 }
 
 #[test]
-fn fields_that_a_target_takes_for_those_of_this_proxy_stay_here() {
+fn lookalikes_of_proxy_headers_are_dropped() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(rule(&origin, json!({})));
     let dropped = [

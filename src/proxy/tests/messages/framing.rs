@@ -20,7 +20,7 @@ fn echo_chunked(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_body_of_unknown_length_reaches_the_target_whatever_the_method() {
+fn chunked_body_is_forwarded_for_any_method() {
     let origin = Origin::start(echo_chunked);
     let proxy = TestProxy::start(forward(&[origin.address]));
     for method in ["GET", "POST", "DELETE", "OPTIONS"] {
@@ -35,7 +35,7 @@ fn a_body_of_unknown_length_reaches_the_target_whatever_the_method() {
 }
 
 #[test]
-fn nothing_is_read_behind_a_request_that_is_not_understood() {
+fn request_pipelined_after_invalid_framing_is_ignored() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let answer = proxy.raw(
@@ -48,7 +48,7 @@ fn nothing_is_read_behind_a_request_that_is_not_understood() {
 }
 
 #[test]
-fn a_host_is_asked_for_even_where_the_target_names_one() {
+fn absolute_form_request_still_requires_host_header() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let answer = proxy.raw("GET http://a/ HTTP/1.1\r\nconnection: close\r\n\r\n");
@@ -57,7 +57,7 @@ fn a_host_is_asked_for_even_where_the_target_names_one() {
 }
 
 #[test]
-fn trailers_that_are_announced_pass_both_ways() {
+fn declared_trailers_are_forwarded_in_both_directions() {
     fn echo(head: &str, stream: &mut TcpStream) -> bool {
         let sent = read_until(stream, "\r\n\r\n").unwrap_or_default();
         assert!(sent.ends_with("0\r\nx-up: 1\r\n\r\n"), "{head}{sent}");
@@ -79,7 +79,7 @@ fn trailers_that_are_announced_pass_both_ways() {
 }
 
 #[test]
-fn a_length_that_is_said_twice_is_passed_on_once() {
+fn duplicate_content_length_is_forwarded_once() {
     fn twice(head: &str, stream: &mut TcpStream) -> bool {
         let length = if head.starts_with("HEAD") {
             "content-length: 7, 7"
@@ -100,7 +100,7 @@ fn a_length_that_is_said_twice_is_passed_on_once() {
 }
 
 #[test]
-fn an_empty_body_that_was_announced_stays_announced() {
+fn zero_content_length_is_preserved() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
@@ -112,7 +112,7 @@ fn an_empty_body_that_was_announced_stays_announced() {
 }
 
 #[test]
-fn answers_without_a_body_keep_what_they_say_about_it() {
+fn bodiless_responses_keep_correct_framing() {
     fn bodiless(head: &str, stream: &mut TcpStream) -> bool {
         let answer: &[u8] = if head.starts_with("HEAD /chunked") {
             b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"
@@ -146,7 +146,7 @@ fn answers_without_a_body_keep_what_they_say_about_it() {
 }
 
 #[test]
-fn a_truncated_body_reaches_the_client_truncated() {
+fn truncated_response_is_not_forwarded_as_complete() {
     fn cut(head: &str, stream: &mut TcpStream) -> bool {
         let answer: &[u8] = if head.starts_with("GET /chunked") {
             b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nfirst\r\n"
@@ -167,7 +167,7 @@ fn a_truncated_body_reaches_the_client_truncated() {
 }
 
 #[test]
-fn a_body_that_ends_with_its_connection_ends_whole_for_the_client() {
+fn close_delimited_response_reaches_client_complete() {
     fn old(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nold but whole");
         false
@@ -185,7 +185,7 @@ fn a_body_that_ends_with_its_connection_ends_whole_for_the_client() {
 }
 
 #[test]
-fn the_received_protocol_stands_in_via() {
+fn via_header_contains_client_protocol_version() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     proxy.raw("GET / HTTP/1.0\r\nhost: a\r\n\r\n");
@@ -195,7 +195,7 @@ fn the_received_protocol_stands_in_via() {
 }
 
 #[test]
-fn a_refused_method_is_told_what_is_allowed() {
+fn trace_returns_405_with_allow_header() {
     let proxy = TestProxy::start(forward(&["127.0.0.1:1".parse().unwrap()]));
     let answer = proxy.raw("TRACE / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert_eq!(status(&answer), 405);
@@ -204,7 +204,7 @@ fn a_refused_method_is_told_what_is_allowed() {
 }
 
 #[test]
-fn options_ends_where_it_may_not_go_on() {
+fn options_request_honours_max_forwards() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let ask = |left: u32| {
@@ -219,7 +219,7 @@ fn options_ends_where_it_may_not_go_on() {
 }
 
 #[test]
-fn trailers_never_turn_into_headers_of_the_next_hop() {
+fn forbidden_request_trailers_are_dropped() {
     let origin = Origin::start(echo_chunked);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let answer = proxy.raw(
@@ -234,7 +234,7 @@ fn trailers_never_turn_into_headers_of_the_next_hop() {
 }
 
 #[test]
-fn requests_sent_in_one_go_are_answered_in_their_order() {
+fn pipelined_requests_are_answered_in_order() {
     fn named(head: &str, stream: &mut TcpStream) -> bool {
         let path = head.split(' ').nth(1).unwrap_or_default();
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{path}", path.len());
@@ -250,7 +250,7 @@ fn requests_sent_in_one_go_are_answered_in_their_order() {
 }
 
 #[test]
-fn who_waits_for_a_word_before_sending_is_told_to_go_on() {
+fn expect_header_gets_100_continue() {
     fn length(_: &str, stream: &mut TcpStream) -> bool {
         let mut body = [0u8; 4];
         let read = std::io::Read::read_exact(stream, &mut body).is_ok();
@@ -269,7 +269,7 @@ fn who_waits_for_a_word_before_sending_is_told_to_go_on() {
 }
 
 #[test]
-fn a_redirect_of_all_that_a_server_has_leads_to_its_root() {
+fn redirect_of_options_asterisk_points_to_root() {
     let mut rule = forward(&["127.0.0.1:1".parse().unwrap()]);
     rule.action = Action::Redirect(Redirect { scheme: Some("https".to_string()), ..redirect() });
     let answer =
@@ -278,7 +278,7 @@ fn a_redirect_of_all_that_a_server_has_leads_to_its_root() {
 }
 
 #[test]
-fn a_redirect_leads_to_what_a_uri_may_contain() {
+fn redirect_location_is_percent_encoded() {
     let mut rule = forward(&["127.0.0.1:1".parse().unwrap()]);
     rule.action = Action::Redirect(Redirect { host: Some("new".to_string()), ..redirect() });
     let proxy = TestProxy::start(rule);
@@ -291,7 +291,7 @@ fn a_redirect_leads_to_what_a_uri_may_contain() {
 }
 
 #[test]
-fn a_body_that_ends_in_trailers_has_ended_and_its_connection_serves_on() {
+fn connection_is_reused_after_body_with_trailers() {
     fn trailed(head: &str, stream: &mut TcpStream) -> bool {
         let read = match field(head, "transfer-encoding") {
             Some(_) => read_until(stream, "0\r\n\r\n").is_some(),
@@ -318,7 +318,7 @@ fn a_body_that_ends_in_trailers_has_ended_and_its_connection_serves_on() {
 }
 
 #[test]
-fn an_old_client_is_told_that_its_connection_stays_only_if_it_does() {
+fn http10_keep_alive_requires_known_response_length() {
     fn endless(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nabc");
         false

@@ -16,7 +16,7 @@ fn maintenance() -> Rule {
 }
 
 #[test]
-fn what_is_secured_is_asked_for_over_tls_or_by_a_gateway() {
+fn cleartext_https_uri_is_accepted_only_from_gateway() {
     let may = |address: &str, announces, uri: &str| {
         let gateway = Gateway { announces, ..Gateway::default() };
         let client = Client::new(address.parse().unwrap(), None, gateway);
@@ -29,7 +29,7 @@ fn what_is_secured_is_asked_for_over_tls_or_by_a_gateway() {
 }
 
 #[test]
-fn targets_hear_of_the_scheme_that_a_gateway_was_asked_by() {
+fn https_scheme_in_uri_is_trusted_only_from_gateway() {
     let scheme = |address: &str, uri: &str| {
         Client::new(address.parse().unwrap(), None, Gateway::default())
             .scheme(&uri.parse().unwrap())
@@ -40,7 +40,7 @@ fn targets_hear_of_the_scheme_that_a_gateway_was_asked_by() {
 }
 
 #[test]
-fn a_head_is_answered_without_content() {
+fn local_response_to_head_has_no_body() {
     let mut proxy = TestProxy::start(maintenance());
     let mut elsewhere = maintenance();
     elsewhere.hosts = vec![tradewind_model::rule::HostPattern::Exact("only".to_string())];
@@ -72,7 +72,7 @@ fn a_head_is_answered_without_content() {
 }
 
 #[test]
-fn an_answer_of_our_own_opens_no_tunnel() {
+fn local_response_rejects_extended_connect() {
     let proxy = TestProxy::start(maintenance());
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -89,7 +89,7 @@ fn an_answer_of_our_own_opens_no_tunnel() {
 }
 
 #[test]
-fn a_path_that_a_rule_makes_too_long_is_refused_as_such() {
+fn overlong_rewritten_path_returns_414() {
     let long = format!("/{}", "b".repeat(4_000));
     let rewrite = Rewrite { path: Some(PathRewrite::Prefix(long)), ..Rewrite::default() };
     let mut rule = forward(&["127.0.0.1:1".parse().unwrap()]);

@@ -24,7 +24,7 @@ fn front_end(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_front_end_may_call_the_same_node_and_a_circle_ends() {
+fn loop_detection_allows_reentry_but_stops_cycles() {
     let origin = Origin::start(front_end);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let node = proxy.handle.addresses()[0];
@@ -38,7 +38,7 @@ fn a_front_end_may_call_the_same_node_and_a_circle_ends() {
 }
 
 #[test]
-fn a_rule_whose_target_is_the_node_itself_is_a_loop() {
+fn forwarding_to_own_address_returns_508() {
     let mut proxy = TestProxy::start(forward(&[closed_port()]));
     proxy.put("one", forward(&[proxy.handle.addresses()[0]]));
     let response = proxy.get();

@@ -101,7 +101,7 @@ impl Target {
 
 #[test]
 #[ignore = "slow"]
-fn pipelined_bodies_of_all_sizes_arrive_with_and_without_pipes() {
+fn pipelined_bodies_arrive_intact_with_and_without_splicing() {
     let lengths = [LARGE, 1, 65_537, (256 << 10) - 1, 0, (1 << 20) + 7, 100 << 10, 48 << 10, LARGE];
     for pipes in [0, 1, 16] {
         let origin = Origin::start(echo);
@@ -142,7 +142,7 @@ fn spliced_bytes_are_counted_and_logged() {
 }
 
 #[test]
-fn an_upload_follows_100_continue_and_a_failed_target() {
+fn upload_is_spliced_after_100_continue_and_failover() {
     let target = Target::start();
     let proxy = TestProxy::start(forward(&[closed_port(), target.0.local_addr().unwrap()]));
     // Twice, so that one request is given to the closed port first.
@@ -160,7 +160,7 @@ fn an_upload_follows_100_continue_and_a_failed_target() {
 }
 
 #[test]
-fn an_upload_goes_on_after_an_early_response_and_the_next_request_follows_it() {
+fn spliced_upload_continues_after_early_response() {
     let target = Target::start();
     let proxy = TestProxy::start(target.rule());
     let (mut client, body) = (proxy.client(), body(LARGE));
@@ -178,7 +178,7 @@ fn an_upload_goes_on_after_an_early_response_and_the_next_request_follows_it() {
 }
 
 #[test]
-fn the_rest_of_an_upload_whose_target_has_closed_is_no_request() {
+fn rest_of_failed_spliced_upload_is_not_parsed_as_request() {
     let (target, body) = (Target::start(), body(16 * LARGE));
     let proxy = TestProxy::start(target.rule());
     let mut client = proxy.client();
@@ -194,7 +194,7 @@ fn the_rest_of_an_upload_whose_target_has_closed_is_no_request() {
 }
 
 #[test]
-fn a_target_gets_what_the_client_has_sent_before_it_closed_or_stalled() {
+fn target_receives_partial_upload_when_client_closes_or_stalls() {
     for stalls in [false, true] {
         let (target, body) = (Target::start(), body(LARGE));
         let mut rule = target.rule();
@@ -218,7 +218,7 @@ fn a_target_gets_what_the_client_has_sent_before_it_closed_or_stalled() {
 }
 
 #[test]
-fn urgent_data_does_not_stall_an_upload() {
+fn tcp_urgent_data_does_not_stall_upload() {
     let (target, body) = (Target::start(), body(LARGE));
     let proxy = TestProxy::start(target.rule());
     let (mut client, sent) = (proxy.client(), body.clone());
@@ -234,7 +234,7 @@ fn urgent_data_does_not_stall_an_upload() {
 }
 
 #[test]
-fn an_upload_beyond_the_limit_reaches_no_target() {
+fn upload_over_body_limit_is_not_forwarded() {
     let origin = Origin::start(echo);
     let mut rule = forward(&[origin.address]);
     rule.limits.max_request_body = Some(LARGE as u64);
@@ -248,7 +248,7 @@ fn an_upload_beyond_the_limit_reaches_no_target() {
 }
 
 #[test]
-fn a_client_gets_what_the_target_has_sent_before_it_closed() {
+fn spliced_download_ends_when_target_closes_early() {
     let (target, body) = (Target::start(), body(LARGE));
     let proxy = TestProxy::start(target.rule());
     let mut client = proxy.client();
@@ -262,7 +262,7 @@ fn a_client_gets_what_the_target_has_sent_before_it_closed() {
 }
 
 #[test]
-fn bytes_behind_a_response_do_not_reach_the_client() {
+fn extra_bytes_after_spliced_response_are_discarded() {
     let (target, body) = (Target::start(), body(LARGE));
     let proxy = TestProxy::start(target.rule());
     let mut client = proxy.client();
@@ -274,7 +274,7 @@ fn bytes_behind_a_response_do_not_reach_the_client() {
 }
 
 #[test]
-fn a_client_that_stops_reading_is_disconnected_and_its_bytes_reach_nobody_else() {
+fn spliced_data_of_stalled_client_does_not_leak_to_others() {
     fn endless(_: &str, stream: &mut TcpStream) -> bool {
         stream.write_all(&response_head(1 << 40)).unwrap();
         while stream.write_all(&[b'!'; 64 << 10]).is_ok() {}
@@ -295,7 +295,7 @@ fn a_client_that_stops_reading_is_disconnected_and_its_bytes_reach_nobody_else()
 }
 
 #[test]
-fn a_drain_lets_spliced_bodies_end() {
+fn drain_lets_spliced_bodies_finish() {
     let (target, body) = (Target::start(), body(LARGE));
     let proxy = TestProxy::start(target.rule());
     let (mut client, mut idle) = (proxy.client(), proxy.client());
@@ -315,7 +315,7 @@ fn a_drain_lets_spliced_bodies_end() {
 }
 
 #[test]
-fn bodies_that_the_node_has_to_read_are_not_spliced() {
+fn cached_buffered_or_compressed_bodies_are_not_spliced() {
     let (origin, body) = (Origin::start(large), body(LARGE));
     let mut proxy = TestProxy::start(rule_with(&origin, json!({ "filters": [{ "cache": {} }] })));
     let mut client = proxy.client();
@@ -338,7 +338,7 @@ fn bodies_that_the_node_has_to_read_are_not_spliced() {
 }
 
 #[test]
-fn http2_in_clear_text_is_not_spliced() {
+fn cleartext_http2_is_not_spliced() {
     let origin = Origin::start(large);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let read = with_runtime(async {

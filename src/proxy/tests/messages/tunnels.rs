@@ -37,7 +37,7 @@ pub(crate) fn shouting(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_websocket_carries_bytes_both_ways_until_each_side_is_done() {
+fn websocket_carries_data_until_both_sides_close() {
     let origin = Origin::start(shouting);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -62,7 +62,7 @@ fn a_websocket_carries_bytes_both_ways_until_each_side_is_done() {
 }
 
 #[test]
-fn what_is_not_asked_for_properly_is_ignored() {
+fn invalid_upgrade_request_is_ignored() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let cases = [
@@ -109,7 +109,7 @@ fn agreeing(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
+fn upgrade_tunnels_any_protocol_except_http2() {
     let origin = Origin::start(agreeing);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let cases = [
@@ -144,7 +144,7 @@ fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
 }
 
 #[test]
-fn an_upgrade_that_a_target_refuses_has_its_answer() {
+fn rejected_upgrade_returns_response_of_target() {
     fn refusing(_: &str, stream: &mut TcpStream) -> bool {
         let answer = "HTTP/1.1 400 Bad Request\r\ncontent-length: 2\r\n\r\nno";
         stream.write_all(answer.as_bytes()).is_ok()
@@ -162,7 +162,7 @@ fn an_upgrade_that_a_target_refuses_has_its_answer() {
 }
 
 #[test]
-fn a_target_that_agrees_before_it_has_the_request_opens_no_tunnel() {
+fn upgrade_before_end_of_request_body_returns_502() {
     fn hasty(_: &str, stream: &mut TcpStream) -> bool {
         let agreed = "HTTP/1.1 101 UPGRADED\r\nconnection: Upgrade\r\nupgrade: tcp\r\n\r\n";
         stream.write_all(agreed.as_bytes()).is_ok()
@@ -178,7 +178,7 @@ fn a_target_that_agrees_before_it_has_the_request_opens_no_tunnel() {
 }
 
 #[test]
-fn a_protocol_that_nobody_asked_for_is_a_502() {
+fn unsolicited_protocol_switch_returns_502() {
     fn eager(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(
             b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\n\
@@ -203,7 +203,7 @@ fn a_protocol_that_nobody_asked_for_is_a_502() {
 }
 
 #[test]
-fn a_target_that_declines_answers_as_ever() {
+fn ignored_websocket_upgrade_keeps_connection_reusable() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -216,7 +216,7 @@ fn a_target_that_declines_answers_as_ever() {
 }
 
 #[test]
-fn a_tunnel_in_which_nothing_moves_is_cut() {
+fn idle_tunnel_times_out() {
     let origin = Origin::start(shouting);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_millis(150);
@@ -237,7 +237,7 @@ fn a_tunnel_in_which_nothing_moves_is_cut() {
 }
 
 #[test]
-fn a_drain_waits_for_tunnels_as_long_as_it_has_patience() {
+fn drain_waits_for_open_tunnels() {
     let origin = Origin::start(shouting);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut clients: Vec<TcpStream> = (0..2).map(|_| proxy.client()).collect();
@@ -343,7 +343,7 @@ pub(crate) fn extended(path: &str, protocol: &'static str) -> Request<()> {
 }
 
 #[test]
-fn a_websocket_may_come_over_one_stream_of_http2() {
+fn websocket_works_over_http2_extended_connect() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
@@ -383,7 +383,7 @@ fn a_websocket_may_come_over_one_stream_of_http2() {
 }
 
 #[test]
-fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
+fn http2_tunnel_is_reset_when_client_stops_reading() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { stalled: Duration::from_millis(200), ..Bounds::default() };
     let proxy = TestProxy::impatient(forward(&[origin.address]), bounds);
@@ -411,7 +411,7 @@ fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
 }
 
 #[test]
-fn what_a_target_says_just_before_it_breaks_a_tunnel_off_goes_on() {
+fn tunnel_delivers_data_sent_just_before_reset() {
     let origin = Origin::start(echoing);
     let proxy = TestProxy::start(forward(&[origin.address]));
     with_runtime(async {
@@ -439,7 +439,7 @@ fn what_a_target_says_just_before_it_breaks_a_tunnel_off_goes_on() {
 }
 
 #[test]
-fn a_stream_becomes_a_tunnel_only_where_the_target_proves_that_it_agrees() {
+fn extended_connect_requires_valid_websocket_handshake() {
     let origin = Origin::start(echoing);
     let proxy = TestProxy::start(forward(&[origin.address]));
     with_runtime(async {
@@ -460,7 +460,7 @@ fn a_stream_becomes_a_tunnel_only_where_the_target_proves_that_it_agrees() {
 }
 
 #[test]
-fn a_reset_reaches_a_target_also_behind_the_end_of_either_side() {
+fn tunnel_reset_reaches_target_even_after_half_close() {
     let origin = Origin::start(echoing);
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_secs(2);

@@ -16,7 +16,7 @@ fn fields(many: usize) -> String {
 }
 
 #[test]
-fn what_clients_leave_unencoded_in_a_target_arrives_encoded_where_it_must_be() {
+fn unsafe_characters_in_request_uri_are_percent_encoded() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -51,7 +51,7 @@ fn what_clients_leave_unencoded_in_a_target_arrives_encoded_where_it_must_be() {
 }
 
 #[test]
-fn a_body_and_what_is_sent_ahead_are_never_taken_for_a_target() {
+fn uri_encoding_leaves_bodies_and_pipelined_requests_intact() {
     let origin = Origin::start(echo);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
@@ -84,7 +84,7 @@ fn a_body_and_what_is_sent_ahead_are_never_taken_for_a_target() {
 }
 
 #[test]
-fn what_no_target_may_contain_stays_refused() {
+fn invalid_request_uri_returns_400() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     for target in ["/a\\b", "/a b", "/\"a\" b", "/\u{1}", "/\"\t\"", "/\u{7f}?<", "<", "\"/a"] {
@@ -95,7 +95,7 @@ fn what_no_target_may_contain_stays_refused() {
 }
 
 #[test]
-fn a_thousand_fields_pass_both_ways() {
+fn forwards_thousand_headers_in_both_directions() {
     fn many(head: &str, stream: &mut TcpStream) -> bool {
         let numbered = |line: &&str| line.as_bytes().get(2).is_some_and(u8::is_ascii_digit);
         let seen = head.lines().filter(|line| line.starts_with("x-")).filter(numbered).count();
@@ -130,7 +130,7 @@ fn a_thousand_fields_pass_both_ways() {
 }
 
 #[test]
-fn heads_that_are_too_large_are_refused_by_name_of_their_sender() {
+fn oversized_request_and_response_headers_are_rejected() {
     fn endless(head: &str, stream: &mut TcpStream) -> bool {
         let fields = if head.contains("/long") { fields(20_000) } else { "a:\r\n".repeat(30_000) };
         stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n").as_bytes()).is_ok()

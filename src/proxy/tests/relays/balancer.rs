@@ -44,7 +44,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream) {
 }
 
 #[test]
-fn the_only_address_of_a_region_is_tried_again_over_a_few_new_connections() {
+fn retries_load_balanced_relay_address_on_new_connections() {
     let origin = Origin::start(echo);
     let rule = only_from_sin(&[origin.address]);
     let relay = relay(rule.clone(), &Arc::default());
@@ -60,7 +60,7 @@ fn the_only_address_of_a_region_is_tried_again_over_a_few_new_connections() {
 }
 
 #[test]
-fn nodes_need_no_proxy_header_but_may_have_one_and_clients_always_need_it() {
+fn proxy_header_is_optional_for_nodes_but_required_for_clients() {
     let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
     let rule = only_from_sin(&[origin.address]);
     let mut relaying = node("sin", &Arc::default());

@@ -67,7 +67,7 @@ fn in_fra(
 }
 
 #[test]
-fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
+fn detour_is_used_when_preferred_or_direct_path_fails() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
     for (direct, state, is_taken, expected) in [
@@ -95,7 +95,7 @@ fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
 }
 
 #[test]
-fn the_transit_relay_connects_only_directly_and_only_to_a_region_of_its_directory() {
+fn transit_relay_connects_only_directly_to_known_regions() {
     let sin = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (fra, known) = (node("fra", &Arc::default()), [address(&sin)]);
     let probe = |through: &TestProxy, region: &str| {
@@ -122,7 +122,7 @@ fn the_transit_relay_connects_only_directly_and_only_to_a_region_of_its_director
 }
 
 #[test]
-fn a_websocket_ends_as_soon_as_any_of_the_three_nodes_learns_of_a_revocation() {
+fn websocket_over_detour_closes_on_certificate_revocation() {
     for informed in 0..3 {
         let revoked = [(); 3].map(|()| Arc::<AtomicBool>::default());
         let (origin, tunnels) = (Origin::start(shouting), Arc::default());
@@ -147,7 +147,7 @@ fn a_websocket_ends_as_soon_as_any_of_the_three_nodes_learns_of_a_revocation() {
 }
 
 #[test]
-fn a_transit_relay_without_room_refuses_one_request_and_its_detour_stays_in_use() {
+fn full_transit_relay_refuses_request_but_stays_reachable() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
     let tunnels = Arc::new(Mutex::new(BTreeMap::from([("gru1".to_owned(), 1 << 20)])));
@@ -166,7 +166,7 @@ fn a_transit_relay_without_room_refuses_one_request_and_its_detour_stays_in_use(
 }
 
 #[test]
-fn a_request_that_waits_for_a_broken_link_takes_a_detour_that_is_found_meanwhile() {
+fn waiting_request_uses_newly_discovered_detour() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
     let iad = transit(&[address(&sin)], &Arc::default(), |_| ());
@@ -184,7 +184,7 @@ fn a_request_that_waits_for_a_broken_link_takes_a_detour_that_is_found_meanwhile
 }
 
 #[test]
-fn a_pending_connection_leaves_a_relay_that_fails_its_probe() {
+fn pending_connection_abandons_relay_that_fails_probe() {
     let origin = Origin::start(echo);
     let mut rule = only_from_sin(&[origin.address]);
     rule.timeouts.connect = Duration::from_secs(3_600);
@@ -207,7 +207,7 @@ fn a_pending_connection_leaves_a_relay_that_fails_its_probe() {
 }
 
 #[test]
-fn the_last_path_is_used_although_it_fails_its_probe() {
+fn last_remaining_path_is_used_despite_failed_probe() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
     let relays = paths(address(&sin), closed_port(), RelayState::Unreachable, false);

@@ -67,23 +67,23 @@ pub(crate) fn start_prober(proxy: &mut TestProxy, relaying: Relaying) -> watch::
 }
 
 /// A node in `fra` that polls health reports.
-struct Polling {
+struct PollingNode {
     proxy: TestProxy,
     checks: Vec<Arc<HostCheck>>,
     _prober: watch::Sender<()>,
 }
 
-impl Polling {
-    fn start(rule: Rule, relays: &[SocketAddr]) -> Polling {
-        Polling::polling_only(rule, relays, relays)
+impl PollingNode {
+    fn start(rule: Rule, relays: &[SocketAddr]) -> PollingNode {
+        PollingNode::polling_only(rule, relays, relays)
     }
 
-    fn polling_only(rule: Rule, relays: &[SocketAddr], polled: &[SocketAddr]) -> Polling {
+    fn polling_only(rule: Rule, relays: &[SocketAddr], polled: &[SocketAddr]) -> PollingNode {
         let relaying = knowing(relays, &Arc::default());
         let mut proxy = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
         let checks = checks(&proxy);
         let _prober = start_prober(&mut proxy, knowing(polled, &Arc::default()));
-        Polling { proxy, checks, _prober }
+        PollingNode { proxy, checks, _prober }
     }
 
     fn wait_until_down(&self, wanted: &[bool]) {
@@ -97,7 +97,7 @@ fn relayed(relay: &TestProxy) -> u64 {
 }
 
 #[test]
-fn failure_and_recovery_are_known_without_a_request_of_a_client() {
+fn node_learns_target_health_by_polling_relay() {
     static IS_HEALTHY: AtomicBool = AtomicBool::new(true);
     fn unsteady(_: &str, stream: &mut TcpStream) -> bool {
         let status = if IS_HEALTHY.load(Relaxed) { 203 } else { 503 };
@@ -107,7 +107,7 @@ fn failure_and_recovery_are_known_without_a_request_of_a_client() {
     let rule = checked(&[&primary, &backup], Balance::First, OFTEN);
     let mut relay = relay(rule.clone(), &Arc::default());
     let _prober = start_prober(&mut relay, node("sin", &Arc::default()));
-    let node = Polling::start(rule, &[address(&relay)]);
+    let node = PollingNode::start(rule, &[address(&relay)]);
     IS_HEALTHY.store(false, Relaxed);
     node.wait_until_down(&[true, false]);
     assert_eq!(relayed(&relay), 0, "polls are not counted as requests");
@@ -120,7 +120,7 @@ fn failure_and_recovery_are_known_without_a_request_of_a_client() {
 }
 
 #[test]
-fn with_most_targets_down_no_policy_loses_a_request_or_needs_a_retry() {
+fn all_balancing_policies_skip_unhealthy_targets_behind_relay() {
     let policies = [Balance::First, Balance::RoundRobin, Balance::LeastRequests, Balance::Latency];
     for balance in policies {
         let origins = [(); 5].map(|()| Origin::start(echo));
@@ -140,7 +140,7 @@ fn with_most_targets_down_no_policy_loses_a_request_or_needs_a_retry() {
 }
 
 #[test]
-fn with_all_targets_down_the_response_is_that_of_a_node_in_the_region() {
+fn returns_503_when_all_targets_behind_relay_are_down() {
     let origins = [(); 2].map(|()| Origin::start(ok));
     let rule = checked(&origins.each_ref(), Balance::RoundRobin, RARELY);
     let relay = relay(rule.clone(), &Arc::default());
@@ -155,7 +155,7 @@ fn with_all_targets_down_the_response_is_that_of_a_node_in_the_region() {
 }
 
 #[test]
-fn a_refused_request_goes_to_a_relay_at_which_the_target_passes() {
+fn refused_request_moves_to_relay_where_target_is_healthy() {
     for failing in 0..2 {
         let origin = Origin::start(echo);
         let rule = checked(&[&origin], Balance::First, RARELY);
@@ -174,12 +174,12 @@ fn a_refused_request_goes_to_a_relay_at_which_the_target_passes() {
 }
 
 #[test]
-fn reports_lead_requests_to_the_only_one_of_many_relays_at_which_the_target_passes() {
+fn health_reports_steer_requests_to_relay_with_healthy_target() {
     let origin = Origin::start(ok);
     let rule = checked(&[&origin], Balance::First, OFTEN);
     let relays = [(); 6].map(|()| relay(rule.clone(), &Arc::default()));
     relays.iter().for_each(|relay| set_health(relay, 0, false));
-    let node = Polling::start(rule, &relays.each_ref().map(address));
+    let node = PollingNode::start(rule, &relays.each_ref().map(address));
     for passing in &relays {
         node.wait_until_down(&[true]);
         set_health(passing, 0, true);
@@ -191,12 +191,12 @@ fn reports_lead_requests_to_the_only_one_of_many_relays_at_which_the_target_pass
 }
 
 #[test]
-fn without_reports_a_target_that_was_refused_is_used_again_after_its_recovery() {
+fn target_refused_by_relay_recovers_without_health_reports() {
     let (primary, backup) = (Origin::start(ok), Origin::start(echo));
     let rule = checked(&[&primary, &backup], Balance::First, OFTEN);
     let relay = relay(rule.clone(), &Arc::default());
     set_health(&relay, 0, false);
-    let node = Polling::polling_only(rule, &[address(&relay)], &[]);
+    let node = PollingNode::polling_only(rule, &[address(&relay)], &[]);
     assert!(post(&node.proxy, "whole").ends_with("\r\n\r\nwhole"));
     set_health(&relay, 0, true);
     node.wait_until_down(&[false, false]);
@@ -204,7 +204,7 @@ fn without_reports_a_target_that_was_refused_is_used_again_after_its_recovery() 
 }
 
 #[test]
-fn a_node_whose_rule_has_no_check_treats_a_refusal_as_a_failure_of_the_target() {
+fn relay_refusal_is_connect_error_without_health_check() {
     let (primary, backup) = (Origin::start(ok), Origin::start(echo));
     let relay = relay(checked(&[&primary, &backup], Balance::First, RARELY), &Arc::default());
     set_health(&relay, 0, false);

@@ -68,7 +68,7 @@ impl Node {
         self.relaying.purges.publish(applied);
     }
 
-    /// `headers` are whole lines, most of them instructions for `obeying`.
+    /// `headers` are whole lines, most of them instructions for `scripted_response`.
     fn get(&self, path: &str, headers: &str) -> String {
         self.proxy
             .raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n"))
@@ -82,7 +82,7 @@ fn relay_setup(region: &str) -> Setup {
 }
 
 /// A target whose response the request describes, in headers that are no part of the key.
-fn obeying(head: &str, stream: &mut TcpStream) -> bool {
+fn scripted_response(head: &str, stream: &mut TcpStream) -> bool {
     let told = |name: &str, default: &'static str| field(head, name).unwrap_or(default);
     let (version, tag, age) = (told("x-version", "1"), told("x-tag", "none"), told("x-age", "0"));
     let etag = format!("\"{version}\"");
@@ -109,7 +109,7 @@ fn cached(target: SocketAddr, more: &Value) -> Value {
 
 /// A target, its parent, and two other nodes.
 fn fleet(more: &Value) -> (Origin, Node, [Node; 2]) {
-    let origin = Origin::start(obeying);
+    let origin = Origin::start(scripted_response);
     let data = cached(origin.address, more);
     let parent = Node::parent(&data);
     let children = [0, 1].map(|_| Node::child(&data, &[parent.address()]));
@@ -130,7 +130,7 @@ fn requests(origin: &Origin) -> usize {
 }
 
 #[test]
-fn a_second_node_gets_the_response_from_the_parent_with_its_age() {
+fn second_node_gets_cache_hit_from_parent() {
     let (origin, _parent, [first, second]) = fleet(&json!({}));
     let forged = "x-age: 100\r\ntradewind-cache: revalidate\r\ntradewind-purged: 1\r\n";
     let answer = first.get("/", forged);
@@ -147,7 +147,7 @@ fn a_second_node_gets_the_response_from_the_parent_with_its_age() {
 }
 
 #[test]
-fn a_hit_of_the_parent_is_no_sample_of_the_target() {
+fn parent_cache_hit_is_excluded_from_target_stats() {
     let (_origin, _parent, nodes) = fleet(&json!({}));
     let sampled = nodes.map(|node| {
         assert_eq!(status(&node.get("/", "")), 200);
@@ -164,7 +164,7 @@ fn a_hit_of_the_parent_is_no_sample_of_the_target() {
 }
 
 #[test]
-fn a_parent_that_is_behind_does_not_refill_a_purged_cache() {
+fn lagging_parent_does_not_refill_purged_cache() {
     let (origin, parent, [purged, other]) = fleet(&json!({}));
     assert_eq!(body(&purged.get("/", "x-version: 1\r\n")), "1");
     purged.purge(1, PurgeScope::All, false);
@@ -180,7 +180,7 @@ fn a_parent_that_is_behind_does_not_refill_a_purged_cache() {
 }
 
 #[test]
-fn a_purged_url_with_an_ignored_parameter_is_not_refilled_by_the_parent() {
+fn parent_cache_purge_skips_ignored_query_parameters() {
     let filters = json!({ "filters": [{ "cache": { "ignoreQuery": ["utm_*"] } }] });
     let (_origin, parent, [child, _]) = fleet(&filters);
     for url in ["/?id=7", "/?id=8"] {
@@ -195,7 +195,7 @@ fn a_purged_url_with_an_ignored_parameter_is_not_refilled_by_the_parent() {
 }
 
 #[test]
-fn a_stale_response_of_the_parent_stays_stale_and_is_sent_only_if_the_target_fails() {
+fn parent_cache_serves_stale_only_if_target_fails() {
     let (origin, parent, [first, second]) = fleet(&json!({}));
     let lenient = "x-control: max-age=600, stale-while-revalidate=600\r\n";
     for path in ["/a", "/b"] {
@@ -214,7 +214,7 @@ fn a_stale_response_of_the_parent_stays_stale_and_is_sent_only_if_the_target_fai
 }
 
 #[test]
-fn a_revalidation_through_the_parent_brings_new_tags() {
+fn revalidation_through_parent_updates_cache_tags() {
     let (_origin, parent, [child, _]) = fleet(&json!({}));
     child.get("/", "x-tag: old\r\n");
     for node in [&parent, &child] {
@@ -229,7 +229,7 @@ fn a_revalidation_through_the_parent_brings_new_tags() {
 }
 
 #[test]
-fn an_unsafe_request_makes_the_parent_revalidate() {
+fn post_makes_parent_cache_revalidate() {
     let (_origin, _parent, [child, _]) = fleet(&json!({}));
     child.get("/", "");
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
@@ -238,12 +238,12 @@ fn an_unsafe_request_makes_the_parent_revalidate() {
 }
 
 #[test]
-fn the_parent_uses_no_entry_of_a_standby_for_a_request_to_the_primary() {
+fn parent_cache_does_not_serve_standby_response_for_primary() {
     fn failing(head: &str, stream: &mut TcpStream) -> bool {
         let told = head.replace("x-primary-status", "x-status");
-        obeying(&told, stream)
+        scripted_response(&told, stream)
     }
-    let (primary, standby) = (Origin::start(failing), Origin::start(obeying));
+    let (primary, standby) = (Origin::start(failing), Origin::start(scripted_response));
     let target = |origin: &Origin, priority: u8| json!({ "url": format!("http://{}", origin.address), "region": "fra", "priority": priority });
     let more = json!({ "targets": [target(&primary, 0), target(&standby, 1)],
                        "retry": { "on": ["503"] }, "health": { "outlier": { "maxEjected": "0%" } } });
@@ -256,7 +256,7 @@ fn the_parent_uses_no_entry_of_a_standby_for_a_request_to_the_primary() {
 }
 
 #[test]
-fn the_parent_shares_nothing_private() {
+fn parent_cache_does_not_share_private_responses() {
     let (_origin, _parent, [first, second]) = fleet(&json!({}));
     for (path, private) in [
         ("/a", "authorization: Bearer a\r\n"),
@@ -270,8 +270,8 @@ fn the_parent_shares_nothing_private() {
 }
 
 #[test]
-fn a_miss_goes_past_a_dead_parent_to_the_second_one_or_the_target() {
-    let origin = Origin::start(obeying);
+fn cache_miss_skips_dead_parent() {
+    let origin = Origin::start(scripted_response);
     let data = cached(origin.address, &json!({ "retry": { "attempts": 1 } }));
     let parent = Node::parent(&data);
     for (parents, caches) in [
@@ -285,8 +285,9 @@ fn a_miss_goes_past_a_dead_parent_to_the_second_one_or_the_target() {
 }
 
 #[test]
-fn a_frozen_parent_leaves_time_for_the_direct_way() {
-    let (origin, frozen) = (Origin::start(obeying), TcpListener::bind("127.0.0.1:0").unwrap());
+fn unresponsive_parent_is_bypassed_before_request_timeout() {
+    let (origin, frozen) =
+        (Origin::start(scripted_response), TcpListener::bind("127.0.0.1:0").unwrap());
     let data = cached(origin.address, &json!({ "timeouts": { "request": "3s" } }));
     let answer = Node::child(&data, &[frozen.local_addr().unwrap()]).get("/", "");
     assert_eq!((status(&answer), statuses(&answer).len()), (200, 1), "{answer}");
@@ -295,8 +296,8 @@ fn a_frozen_parent_leaves_time_for_the_direct_way() {
 }
 
 #[test]
-fn a_parent_serves_only_targets_that_its_own_rule_caches_and_allows() {
-    let origin = Origin::start(obeying);
+fn parent_serves_only_targets_that_its_rule_caches() {
+    let origin = Origin::start(scripted_response);
     let data = cached(origin.address, &json!({}));
     let elsewhere = json!({ "regions": [{ "from": ["sin"], "use": [["fra"]] }] });
     for own in [
@@ -316,7 +317,7 @@ fn a_parent_serves_only_targets_that_its_own_rule_caches_and_allows() {
 }
 
 #[test]
-fn the_cache_of_a_site_is_enough_for_a_parent() {
+fn parent_honours_cache_filter_of_site() {
     let (origin, mut parent, mut children) = fleet(&json!({ "filters": [] }));
     let site = json!({ "match": { "hosts": ["a"] }, "site": {}, "filters": [{ "cache": {} }] });
     for node in children.iter_mut().chain([&mut parent]) {
@@ -329,8 +330,8 @@ fn the_cache_of_a_site_is_enough_for_a_parent() {
 }
 
 #[test]
-fn the_rule_decides_whether_a_parent_is_used() {
-    let origin = Origin::start(obeying);
+fn rule_controls_whether_parent_cache_is_used() {
+    let origin = Origin::start(scripted_response);
     let only = |regions: Value| json!({ "regions": [{ "use": [regions] }] });
     let in_ams = json!([{ "cache": { "parent": "ams" } }]);
     for (more, caches) in [
@@ -348,8 +349,8 @@ fn the_rule_decides_whether_a_parent_is_used() {
 }
 
 #[test]
-fn a_target_without_parents_in_its_region_gets_those_that_measure_the_shortest_round_trip() {
-    let origin = Origin::start(obeying);
+fn falls_back_to_parent_cache_nearest_to_target() {
+    let origin = Origin::start(scripted_response);
     let data = cached(origin.address, &json!({}));
     let port = origin.address.port();
     let at_distance = |setup: Setup, millis: u64| {
@@ -371,8 +372,8 @@ fn a_target_without_parents_in_its_region_gets_those_that_measure_the_shortest_r
 }
 
 #[test]
-fn way_through_parent_is_not_latency_of_target() {
-    let origin = Origin::start(obeying);
+fn target_latency_excludes_round_trip_to_parent() {
+    let origin = Origin::start(scripted_response);
     let data = cached(origin.address, &json!({}));
     let parent = Node::parent(&data);
     let port = parent.address().port();
@@ -392,8 +393,8 @@ fn way_through_parent_is_not_latency_of_target() {
 }
 
 #[test]
-fn a_provisional_node_caches_nothing_until_it_has_its_certificate() {
-    let origin = Origin::start(obeying);
+fn node_bypasses_cache_until_it_has_certificate() {
+    let origin = Origin::start(scripted_response);
     let mut relaying = node("sin", &Arc::default());
     let tls = renewable(&mut relaying, None);
     let setup = Setup { relaying, ..Setup::default() };

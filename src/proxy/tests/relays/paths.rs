@@ -35,7 +35,7 @@ fn is_ejected(proxy: &TestProxy) -> bool {
 }
 
 #[test]
-fn a_relay_that_cannot_reach_the_target_gives_way_and_the_target_fails_only_with_the_last() {
+fn target_is_ejected_only_after_all_relays_fail() {
     let (port, _servers) = servers(&[named]);
     let rule = without_retries(port, "region");
     let mut relays =
@@ -55,7 +55,7 @@ fn a_relay_that_cannot_reach_the_target_gives_way_and_the_target_fails_only_with
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_node_that_is_cut_off_uses_a_relay_until_it_reaches_the_target_again() {
+fn node_falls_back_to_relay_while_target_is_unreachable() {
     let (port, _servers) = servers(&[named]);
     let with_fallback = without_retries(port, "fallback");
     let relay = resolved(relay(with_fallback.clone(), &Arc::default()), SERVER);
@@ -75,7 +75,7 @@ fn a_node_that_is_cut_off_uses_a_relay_until_it_reaches_the_target_again() {
 }
 
 #[test]
-fn a_check_that_gets_no_response_here_leaves_the_target_up_while_a_relay_passes_it() {
+fn target_stays_healthy_while_relay_can_reach_it() {
     let (port, _servers) = servers(&[named, named]);
     let health = json!({ "health": { "active": { "path": "/" } } });
     let rule = rule(port, json!({ "region": "sin", "via": "fallback" }), health);
@@ -94,7 +94,7 @@ fn a_check_that_gets_no_response_here_leaves_the_target_up_while_a_relay_passes_
 }
 
 #[test]
-fn the_members_of_a_pool_get_and_lose_their_fallback() {
+fn pool_members_follow_changes_to_relay_fallback() {
     let read = |data| rule_data_from_json("any", &data).unwrap().rule;
     let mut relay = relay(read(json!({ "targets": [{ "pool": "shop" }] })), &Arc::default());
     let plain = json!({ "url": "http://127.0.0.1:1", "region": "sin" });
@@ -114,7 +114,7 @@ fn the_members_of_a_pool_get_and_lose_their_fallback() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn further_paths_to_a_silent_target_leave_time_for_its_standby() {
+fn relay_retries_leave_time_for_standby() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let _silent = BlackHole::at(([127, 0, 0, 21], port).into()).unwrap();
     let data = json!({

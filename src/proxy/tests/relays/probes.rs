@@ -26,7 +26,7 @@ use crate::upstream::relay_probe::probe;
 use crate::upstream::relays::{RelayTable, Relaying};
 
 #[test]
-fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
+fn relay_probe_reports_name_and_drain_state() {
     let mut relaying = node("sin", &Arc::default());
     relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     let is_draining = relaying.is_draining.clone();
@@ -47,7 +47,7 @@ fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
 }
 
 #[test]
-fn only_a_large_probe_fills_a_packet_in_each_direction() {
+fn only_large_probe_fills_packet_in_each_direction() {
     const PROBES: u64 = 50;
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let fra = node("fra", &Arc::default());
@@ -74,7 +74,7 @@ fn only_a_large_probe_fills_a_packet_in_each_direction() {
 }
 
 #[test]
-fn a_relay_answers_each_byte_of_a_node_without_padded_probes() {
+fn relay_answers_unpadded_probes_from_older_nodes() {
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let identity = node("fra", &Arc::default()).identity.unwrap();
     let connector = TlsConnector::from(Arc::new(client_config(&*identity, &[RELAY_PROBE_ALPN])));
@@ -89,7 +89,7 @@ fn a_relay_answers_each_byte_of_a_node_without_padded_probes() {
 }
 
 #[test]
-fn a_relay_without_padded_probes_gets_a_single_byte() {
+fn older_relay_gets_single_byte_probe() {
     let identity = node("sin", &Arc::default()).identity.unwrap();
     let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
     config.alpn_protocols = vec![RELAY_PROBE_ALPN.to_vec(), RELAY_ALPN.to_vec()];
@@ -109,7 +109,7 @@ fn a_relay_without_padded_probes_gets_a_single_byte() {
 }
 
 #[test]
-fn a_probe_fails_once_either_node_is_revoked() {
+fn probe_fails_once_either_node_is_revoked() {
     for informed in [0, 1] {
         let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
         let relay = relay(only_from_sin(&[closed_port()]), &revoked[0]);
@@ -123,7 +123,7 @@ fn a_probe_fails_once_either_node_is_revoked() {
 }
 
 #[test]
-fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_invalid() {
+fn probe_reconnects_after_old_relay_certificate_becomes_invalid() {
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (retired, address) = (Arc::<AtomicBool>::default(), relay.handle.addresses()[0]);
     with_runtime(async {
@@ -136,7 +136,7 @@ fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_i
 }
 
 #[test]
-fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
+fn probe_reconnects_after_relay_closes_connection() {
     let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
     let fra = node("fra", &Arc::default());
     with_runtime(async {
@@ -147,7 +147,7 @@ fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
 }
 
 #[test]
-fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
+fn probe_falls_back_to_ping_for_older_relay() {
     let identity = node("sin", &Arc::default()).identity.unwrap();
     let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
     config.alpn_protocols = vec![RELAY_ALPN.to_vec()];
@@ -180,7 +180,7 @@ fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
 }
 
 #[test]
-fn requests_prefer_a_relay_in_service_then_a_draining_one_then_an_unreachable_one() {
+fn prefers_serving_relay_over_draining_or_unreachable() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let mut proxies = Vec::from([(); 3].map(|()| relay(rule.clone(), &Arc::default())));
@@ -201,7 +201,7 @@ fn requests_prefer_a_relay_in_service_then_a_draining_one_then_an_unreachable_on
 }
 
 #[test]
-fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
+fn retries_outdated_relay_before_trying_unreachable_one() {
     let (origin, silent) = (Origin::start(ok), TcpListener::bind("127.0.0.1:0").unwrap());
     let rule = only_from_sin(&[origin.address]);
     let mut behind = relay(only_from_sin(&[closed_port()]), &Arc::default());
@@ -220,7 +220,7 @@ fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relays_are_silent() {
+fn only_idempotent_request_fails_over_from_silent_relay() {
     for (method, silent, expected) in [("GET", 1, 200), ("POST", 1, 504), ("GET", 2, 504)] {
         // Only the first request gets no response.
         static IS_FROZEN: AtomicBool = AtomicBool::new(true);
@@ -249,7 +249,7 @@ fn a_request_that_waits_at_a_silent_relay_moves_unless_it_is_a_post_or_all_relay
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_post_into_a_vanished_relay_fails_before_its_timeout_only_if_another_relay_works() {
+fn post_to_dead_relay_fails_fast_only_if_another_works() {
     for (silent, expected) in [(1, 502), (2, 504)] {
         let origin = Origin::start(ok);
         let mut rule = only_from_sin(&[origin.address]);
@@ -276,7 +276,7 @@ fn a_post_into_a_vanished_relay_fails_before_its_timeout_only_if_another_relay_w
 }
 
 #[test]
-fn a_relay_repeats_a_get_after_a_kept_connection_broke_if_the_rule_allows_it() {
+fn relay_retries_get_after_reused_connection_breaks() {
     for (method, attempts, expected) in [("GET", 2, 200), ("GET", 1, 502), ("POST", 2, 502)] {
         // Each connection has its own thread, and breaks at its second request.
         thread_local!(static IS_USED: Cell<bool> = const { Cell::new(false) });

@@ -154,7 +154,7 @@ pub(crate) fn post(proxy: &TestProxy, body: &str) -> String {
 }
 
 #[test]
-fn a_target_gets_the_request_as_the_first_node_sends_it() {
+fn relay_forwards_request_unchanged() {
     let origin = Origin::start(ok);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
     let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
@@ -189,7 +189,7 @@ fn a_target_gets_the_request_as_the_first_node_sends_it() {
 }
 
 #[test]
-fn a_relay_that_fails_is_neither_an_attempt_nor_a_failure_of_the_target() {
+fn relay_failure_is_not_counted_against_target() {
     let origin = Origin::start(echo);
     let rule = only_from_sin(&[origin.address]);
     // This one does not have the rule yet.
@@ -205,7 +205,7 @@ fn a_relay_that_fails_is_neither_an_attempt_nor_a_failure_of_the_target() {
 }
 
 #[test]
-fn a_target_that_fails_is_told_from_its_relay() {
+fn target_failure_behind_relay_is_attributed_to_target() {
     let (gone, origin) = (closed_port(), Origin::start(echo));
     let mut rule = only_from_sin(&[gone, origin.address]);
     rule.balance = Balance::First;
@@ -221,7 +221,7 @@ fn a_target_that_fails_is_told_from_its_relay() {
 }
 
 #[test]
-fn no_node_of_another_region_connects_to_the_target() {
+fn relay_only_target_is_never_contacted_directly() {
     let origin = Origin::start(ok);
     let proxy = first(only_from_sin(&[origin.address]), &[]);
     let answer = proxy.get();
@@ -232,7 +232,7 @@ fn no_node_of_another_region_connects_to_the_target() {
 }
 
 #[test]
-fn a_revoked_node_is_refused_at_once() {
+fn relay_rejects_revoked_node_immediately() {
     let (origin, revoked) = (Origin::start(ok), Arc::<AtomicBool>::default());
     let relay = relay(only_from_sin(&[origin.address]), &revoked);
     let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
@@ -263,7 +263,7 @@ fn until_all_has_ended(relay: &TestProxy, proxy: &TestProxy) {
 }
 
 #[test]
-fn a_tunnel_ends_when_either_node_is_revoked() {
+fn relayed_tunnel_closes_when_either_node_is_revoked() {
     let origin = Origin::start(shouting);
     for (relay, proxy, revoked) in revocable_pairs(&origin) {
         let mut client = proxy.client();
@@ -278,7 +278,7 @@ fn a_tunnel_ends_when_either_node_is_revoked() {
 }
 
 #[test]
-fn a_request_under_way_ends_when_either_node_is_revoked() {
+fn running_request_fails_when_either_node_is_revoked() {
     let origin = Origin::start(silent);
     for (relay, proxy, revoked) in revocable_pairs(&origin) {
         let mut client = proxy.client();
@@ -291,7 +291,7 @@ fn a_request_under_way_ends_when_either_node_is_revoked() {
 }
 
 #[test]
-fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
+fn idle_connection_to_revoked_relay_is_closed() {
     let origin = Origin::start(ok);
     let [_, (relay, proxy, revoked)] = revocable_pairs(&origin);
     assert_eq!(status(&proxy.get()), 200);
@@ -303,7 +303,7 @@ fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
 }
 
 #[test]
-fn after_either_node_renews_its_certificate_only_running_requests_use_the_old_connection() {
+fn certificate_renewal_replaces_relay_connection_gracefully() {
     let origin =
         Origin::start(
             |head, stream| {
@@ -341,7 +341,7 @@ fn after_either_node_renews_its_certificate_only_running_requests_use_the_old_co
 }
 
 #[test]
-fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
+fn relay_streams_large_bodies_in_both_directions() {
     const LENGTH: usize = 24 << 20;
     let (origin, endless) = (Origin::start(echo), Origin::start(vast));
     let rule = only_from_sin(&[origin.address]);
@@ -368,7 +368,7 @@ fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
 }
 
 #[test]
-fn a_websocket_passes() {
+fn websocket_works_through_relay() {
     let origin = Origin::start(shouting);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
     let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
@@ -387,7 +387,7 @@ fn a_websocket_passes() {
 }
 
 #[test]
-fn a_call_of_grpc_goes_both_ways_at_once() {
+fn bidirectional_grpc_call_works_through_relay() {
     let origin = Origin2::start(converse);
     let mut rule = only_from_sin(&[origin.address]);
     if let Action::Forward(targets) = &mut rule.action {
@@ -403,7 +403,7 @@ fn a_call_of_grpc_goes_both_ways_at_once() {
 
 #[test]
 #[ignore = "slow"]
-fn no_repeatable_request_fails_when_a_relay_dies() {
+fn idempotent_requests_survive_relay_crash() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
@@ -437,7 +437,7 @@ fn no_repeatable_request_fails_when_a_relay_dies() {
 }
 
 #[test]
-fn a_rule_that_is_new_at_one_side_is_waited_for() {
+fn request_waits_for_relay_to_receive_new_rule() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let mut relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
@@ -451,7 +451,7 @@ fn a_rule_that_is_new_at_one_side_is_waited_for() {
 }
 
 #[test]
-fn what_a_client_gives_up_ends_at_the_relay() {
+fn client_disconnect_cancels_request_at_relay() {
     let origin = Origin::start(silent);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
     let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
@@ -464,7 +464,7 @@ fn what_a_client_gives_up_ends_at_the_relay() {
 }
 
 #[test]
-fn large_upload_moves_on_if_relay_cannot_connect() {
+fn large_upload_fails_over_if_relay_cannot_connect() {
     let origin = Origin::start(echo);
     let mut rule = only_from_sin(&[closed_port(), closed_port(), origin.address]);
     rule.balance = Balance::First;

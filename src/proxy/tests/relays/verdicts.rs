@@ -41,7 +41,7 @@ fn is_down_at(check: &HostCheck, now: Moment) -> bool {
 }
 
 #[test]
-fn a_target_is_down_only_while_all_reports_say_so() {
+fn target_is_down_only_while_all_relays_report_failure() {
     let check = check();
     let [one, other] = unconnected_relays();
     for fails in [[true, true], [true, false], [true, true], [false, true], [false, false]] {
@@ -56,7 +56,7 @@ fn a_target_is_down_only_while_all_reports_say_so() {
 }
 
 #[test]
-fn a_check_passes_only_while_a_relay_says_so() {
+fn health_check_passes_only_while_some_relay_reports_success() {
     let check = check();
     let relays = unconnected_relays();
     let passes = |now| check.usability("fra", now) == Usability::Usable;
@@ -77,7 +77,7 @@ fn a_check_passes_only_while_a_relay_says_so() {
 }
 
 #[test]
-fn a_refusal_is_valid_for_one_interval_or_until_the_next_report() {
+fn relay_refusal_expires_after_interval_or_next_report() {
     let check = check();
     let [relay, _] = unconnected_relays();
     check.refused_by(&relay, at(0));

@@ -11,7 +11,7 @@ use crate::routes::relay_routes::GRACE_PERIOD;
 use crate::tests::test_proxy::{Origin, closed_port, echo, eventually, ok, status};
 
 #[test]
-fn a_replaced_target_is_served_until_the_grace_period_ends() {
+fn relay_serves_replaced_target_during_grace_period() {
     let (old, new) = (Origin::start(ok), Origin::start(ok));
     let mut relay = relay(only_from_sin(&[old.address]), &Arc::default());
     let behind = first(only_from_sin(&[old.address]), &[address(&relay)]);
@@ -25,7 +25,7 @@ fn a_replaced_target_is_served_until_the_grace_period_ends() {
 }
 
 #[test]
-fn the_settings_of_the_senders_version_apply_at_the_relay() {
+fn relay_applies_rule_version_of_sender() {
     let origin = Origin::start(echo);
     let limited = |bytes| {
         let mut rule = only_from_sin(&[origin.address]);
@@ -41,7 +41,7 @@ fn the_settings_of_the_senders_version_apply_at_the_relay() {
 }
 
 #[test]
-fn a_request_waits_longer_for_a_relay_just_after_the_rules_have_changed() {
+fn request_waits_longer_for_relay_after_rule_change() {
     let origin = Origin::start(echo);
     let rule = only_from_sin(&[origin.address]);
     let mut relay = relay(only_from_sin(&[closed_port()]), &Arc::default());

@@ -56,7 +56,7 @@ fn two<T>(make: impl Fn(SocketAddr) -> Option<T>) -> (T, TcpListener, [IpAddr; 2
 }
 
 #[test]
-fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
+fn unused_target_is_probed_before_its_latency_expires() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = TestProxy::start(forward(&[listener.local_addr().unwrap()]));
     let now = proxy.clock.now();
@@ -79,7 +79,7 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_probe_tells_an_open_port_from_a_closed_one_without_reaching_the_application() {
+fn port_probe_does_not_reach_application() {
     const PROBES: usize = 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -114,7 +114,7 @@ pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoin
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn who_does_not_take_a_connection_in_time_is_a_504() {
+fn connect_timeout_returns_504() {
     // Its port is found by binding: the hole is the only one there.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -128,7 +128,7 @@ fn who_does_not_take_a_connection_in_time_is_a_504() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn an_address_where_nobody_answers_does_not_hide_the_next() {
+fn dialer_tries_next_address_when_first_is_unresponsive() {
     let (_hole, listener, addresses) = two(BlackHole::at);
     let port = listener.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
@@ -144,7 +144,7 @@ fn an_address_where_nobody_answers_does_not_hide_the_next() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn who_has_no_time_for_a_second_address_leaves_the_first_to_the_next() {
+fn next_dial_starts_with_other_address_after_timeout() {
     let (_hole, listener, addresses) = two(BlackHole::at);
     let port = listener.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
@@ -160,7 +160,7 @@ fn who_has_no_time_for_a_second_address_leaves_the_first_to_the_next() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn an_address_that_comes_to_no_terms_does_not_hide_the_next() {
+fn dialer_tries_next_address_after_tls_failure() {
     let (first, second, addresses) = two(|address| TcpListener::bind(address).ok());
     let port = second.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Https, port, &addresses);

@@ -22,7 +22,7 @@ fn by_host(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_check_goes_to_the_port_that_it_names_and_passes_with_its_statuses() {
+fn health_check_uses_configured_port_and_statuses() {
     let management = Origin::start(by_host);
     let port = management.address.port();
     for (scheme, mut active, passes) in [
@@ -46,7 +46,7 @@ fn a_check_goes_to_the_port_that_it_names_and_passes_with_its_statuses() {
 }
 
 #[test]
-fn a_further_host_that_fails_is_down_without_those_that_share_its_check() {
+fn failing_host_does_not_affect_others_sharing_health_check() {
     for (further, passes, probes) in
         [(&["closed1", "open"][..], true, 6), (&["closed1", "closed2"], false, 6)]
     {

@@ -36,7 +36,7 @@ fn proxy(listener: &TcpListener) -> TestProxy {
 }
 
 #[test]
-fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
+fn http2_close_before_settings_fails_all_waiting_requests() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = proxy(&listener);
     let (leave, told) = channel::<()>();
@@ -65,7 +65,7 @@ fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
 }
 
 #[test]
-fn a_connection_over_which_nothing_comes_any_more_is_not_asked_again() {
+fn unresponsive_http2_connection_is_not_reused() {
     async fn deaf(at: usize, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
         if request.uri().path() == "/dead" {
             std::future::pending::<()>().await;
@@ -86,7 +86,7 @@ fn a_connection_over_which_nothing_comes_any_more_is_not_asked_again() {
 }
 
 #[test]
-fn an_early_answer_of_a_known_length_is_whole_though_the_connection_ends_with_it() {
+fn early_http2_response_survives_connection_close() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = proxy(&listener);
     let target = std::thread::spawn(move || {

@@ -204,7 +204,7 @@ fn overuse_connection(proxy: &TestProxy, target: &StrictTarget) {
 }
 
 #[test]
-fn rejected_head_fails_only_its_own_request() {
+fn oversized_headers_fail_only_their_own_request() {
     let target = StrictTarget::start();
     let proxy = target.proxy();
     let order = begin_post(&proxy, "/held", 0);
@@ -222,7 +222,7 @@ fn rejected_head_fails_only_its_own_request() {
 }
 
 #[test]
-fn rejected_head_is_not_retried_at_another_target() {
+fn request_with_rejected_headers_is_not_retried() {
     let targets = [StrictTarget::start(), StrictTarget::start()];
     let proxy =
         TestProxy::start(forward_by(Scheme::H2c, &[targets[0].address, targets[1].address]));
@@ -234,7 +234,7 @@ fn rejected_head_is_not_retried_at_another_target() {
 }
 
 #[test]
-fn rejected_head_does_not_suspend_sharing() {
+fn rejected_headers_do_not_disable_connection_sharing() {
     let target = StrictTarget::start();
     let proxy = target.proxy();
     assert_eq!(status_of(begin_post(&proxy, "/", 12_000)), 431);
@@ -246,7 +246,7 @@ fn rejected_head_does_not_suspend_sharing() {
 }
 
 #[test]
-fn relay_reports_rejected_head_without_blame() {
+fn relay_returns_431_without_penalising_target() {
     let target = StrictTarget::start();
     let mut rule = only_from_sin(&[target.address]);
     let Action::Forward(targets) = &mut rule.action else { panic!() };
@@ -281,7 +281,7 @@ fn large_cookies_reach_target_that_limits_each_field() {
 }
 
 #[test]
-fn heads_share_connection_up_to_accepted_size() {
+fn requests_share_connection_up_to_accepted_header_size() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(20_000, Relaxed);
     let proxy = target.proxy();
@@ -297,7 +297,7 @@ fn heads_share_connection_up_to_accepted_size() {
 }
 
 #[test]
-fn ever_larger_heads_reuse_one_connection() {
+fn requests_with_growing_headers_reuse_one_connection() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(60_000, Relaxed);
     let proxy = target.proxy();
@@ -310,7 +310,7 @@ fn ever_larger_heads_reuse_one_connection() {
 }
 
 #[test]
-fn slow_requests_with_large_heads_share_connections() {
+fn slow_requests_with_large_headers_share_connections() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(20_000, Relaxed);
     let proxy = target.proxy();
@@ -326,7 +326,7 @@ fn slow_requests_with_large_heads_share_connections() {
 }
 
 #[test]
-fn large_get_is_retried_after_crash_of_its_target() {
+fn large_get_is_retried_after_target_crashes() {
     let targets = [StrictTarget::start(), StrictTarget::start()];
     targets.iter().for_each(|target| target.state.max_field_bytes.store(20_000, Relaxed));
     let proxy =
@@ -347,7 +347,7 @@ fn large_get_is_retried_after_crash_of_its_target() {
 }
 
 #[test]
-fn late_close_is_not_taken_for_rejected_head() {
+fn late_close_is_not_mistaken_for_header_rejection() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(20_000, Relaxed);
     let proxy = target.proxy();
@@ -362,7 +362,7 @@ fn late_close_is_not_taken_for_rejected_head() {
 }
 
 #[test]
-fn accepted_size_is_forgotten_when_target_lowers_its_limit() {
+fn accepted_header_size_resets_when_target_lowers_limit() {
     let target = StrictTarget::start();
     target.state.max_field_bytes.store(20_000, Relaxed);
     let proxy = target.proxy();
@@ -376,7 +376,7 @@ fn accepted_size_is_forgotten_when_target_lowers_its_limit() {
 }
 
 #[test]
-fn close_after_cancellations_is_not_held_against_target() {
+fn close_after_cancellations_is_not_counted_against_target() {
     let target = StrictTarget::start();
     let proxy = target.proxy();
 
@@ -388,7 +388,7 @@ fn close_after_cancellations_is_not_held_against_target() {
 }
 
 #[test]
-fn cancellations_harm_no_request_after_first_close() {
+fn cancellations_are_isolated_after_target_closes_connection() {
     let target = StrictTarget::start();
     let proxy = target.proxy();
     overuse_connection(&proxy, &target);
@@ -421,7 +421,7 @@ fn exclusive_connections_are_reused() {
 }
 
 #[test]
-fn streams_beyond_limit_of_exclusive_connections_share() {
+fn streams_share_connection_beyond_exclusive_connection_limit() {
     let target = StrictTarget::start();
     let proxy = target.proxy();
     overuse_connection(&proxy, &target);

@@ -53,7 +53,7 @@ fn serve(mut stream: TcpStream, connection: usize, told: &Sender<Seen>) -> Optio
 }
 
 #[test]
-fn a_request_that_ends_with_its_head_does_not_overtake_a_body() {
+fn bodiless_http2_request_does_not_overtake_earlier_body() {
     let (address, seen) = start();
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     // One thread: what is sent together arrives together.
@@ -83,7 +83,7 @@ fn a_request_that_ends_with_its_head_does_not_overtake_a_body() {
 }
 
 #[test]
-fn requests_of_many_clients_end_in_the_order_of_their_streams() {
+fn concurrent_http2_requests_end_in_stream_order() {
     let (address, seen) = start();
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     let head = |method: &str| format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
@@ -110,7 +110,7 @@ fn requests_of_many_clients_end_in_the_order_of_their_streams() {
 }
 
 #[test]
-fn a_short_body_that_is_malformed_costs_the_target_nothing() {
+fn malformed_short_body_is_rejected_before_reaching_target() {
     let (address, seen) = start();
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";

@@ -23,7 +23,7 @@ const SHORT: Duration = Duration::from_millis(150);
 
 /// An origin that answers at once, wholly or in part, and lets in no more of a request than the
 /// window it began with; and what became of the requests.
-fn shut(whole: bool) -> (Origin2, Receiver<Option<Reason>>) {
+fn stalling_origin(whole: bool) -> (Origin2, Receiver<Option<Reason>>) {
     let (told, ends) = channel();
     let origin = Origin2::start(move |_, request, respond| {
         let told = told.clone();
@@ -70,42 +70,42 @@ fn begin(proxy: &TestProxy) -> (TcpStream, JoinHandle<()>) {
     (client, writer)
 }
 
-fn under_way(proxy: &TestProxy) -> i64 {
+fn in_flight(proxy: &TestProxy) -> i64 {
     proxy.metrics.in_flight.get()
 }
 
 #[test]
-fn what_nobody_takes_in_behind_a_whole_answer_counts_and_is_given_up_in_time() {
-    let (origin, ends) = shut(true);
+fn stalled_http2_upload_times_out_after_complete_response() {
+    let (origin, ends) = stalling_origin(true);
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
     let mut proxy = TestProxy::within(rule(&origin, PATIENCE * 2), bounds);
     let (patient, waiting) = begin(&proxy);
-    assert_eq!(under_way(&proxy), 1, "the request is not gone yet");
+    assert_eq!(in_flight(&proxy), 1, "the request is not gone yet");
     proxy.put("one", rule(&origin, SHORT));
     let (_client, writer) = begin(&proxy);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
     writer.join().unwrap();
-    assert_eq!(under_way(&proxy), 1, "it is over; the other rule had more patience");
+    assert_eq!(in_flight(&proxy), 1, "it is over; the other rule had more patience");
     assert!(ends.try_recv().is_err(), "and its stream goes on");
     patient.shutdown(Shutdown::Both).unwrap();
     waiting.join().unwrap();
 }
 
 #[test]
-fn what_nobody_takes_in_ends_with_its_answer_when_that_breaks_off() {
-    let (origin, ends) = shut(false);
+fn stalled_http2_upload_is_cancelled_when_response_times_out() {
+    let (origin, ends) = stalling_origin(false);
     let proxy = TestProxy::start(rule(&origin, SHORT));
     let (_client, writer) = begin(&proxy);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     writer.join().unwrap();
-    eventually("nothing is left", || under_way(&proxy) == 0);
+    eventually("nothing is left", || in_flight(&proxy) == 0);
 }
 
 #[test]
-fn a_call_in_which_only_one_side_speaks_lives_on() {
+fn one_way_streaming_call_does_not_hit_idle_timeout() {
     const MESSAGES: usize = 12;
     let origin = Origin2::start(|_, request, mut respond| async move {
         let mut sending = respond.send_response(Response::new(()), false).unwrap();

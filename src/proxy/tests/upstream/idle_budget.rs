@@ -60,7 +60,7 @@ fn respond(connections: &mut [TcpStream]) {
 }
 
 #[test]
-fn connections_beyond_the_limit_of_all_threads_are_closed() {
+fn idle_connections_over_global_limit_are_closed() {
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = proxy(forward(&[target.local_addr().unwrap()]), MaxIdle::Fixed(2), 2);
     let connections = serve_burst(&proxy, &target, 40);
@@ -74,7 +74,7 @@ fn connections_beyond_the_limit_of_all_threads_are_closed() {
 }
 
 #[test]
-fn by_default_a_busy_target_keeps_all_its_connections() {
+fn busy_target_keeps_all_idle_connections_by_default() {
     const BURST: usize = 140;
     let target = socket2::Socket::from(TcpListener::bind("127.0.0.1:0").unwrap());
     target.listen(1_024).unwrap();
@@ -89,7 +89,7 @@ fn by_default_a_busy_target_keeps_all_its_connections() {
 }
 
 #[test]
-fn connections_of_both_protocols_count_and_one_in_use_is_not_closed() {
+fn idle_limit_evicts_only_unused_connections_of_either_protocol() {
     let (release, released) = watch::channel(false);
     let slow = Origin2::start(move |connection, request, respond| {
         let mut released = released.clone();

@@ -95,7 +95,7 @@ async fn open(pool: &Rc<ConnectionPool>, to: &Endpoint) -> Lease {
 }
 
 #[test]
-fn a_name_is_resolved_again_for_as_long_as_it_has_connections() {
+fn hostname_is_refreshed_while_it_has_connections() {
     run(async {
         let [(old, old_ip), (_, new_ip)] = two().await;
         leads_to(&[old_ip]);
@@ -121,7 +121,7 @@ fn a_name_is_resolved_again_for_as_long_as_it_has_connections() {
 }
 
 #[test]
-fn a_replica_that_its_name_has_lost_is_replaced_by_a_connection_that_is_not_kept() {
+fn connection_replacing_removed_dns_address_is_not_pooled() {
     run(async {
         let [(old, old_ip), (new, new_ip)] = two().await;
         leads_to(&[new_ip]);
@@ -135,7 +135,7 @@ fn a_replica_that_its_name_has_lost_is_replaced_by_a_connection_that_is_not_kept
 }
 
 #[test]
-fn a_name_that_has_just_moved_is_looked_up_before_a_request_fails() {
+fn hostname_is_resolved_again_after_connect_failure() {
     run(async {
         let [(old, old_ip), (new, new_ip)] = two().await;
         leads_to(&[old_ip]);
@@ -151,7 +151,7 @@ fn a_name_that_has_just_moved_is_looked_up_before_a_request_fails() {
 }
 
 #[test]
-fn a_connection_is_used_again_only_within_the_time_that_its_target_gives() {
+fn pool_honours_keep_alive_timeout_of_target() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
@@ -178,7 +178,7 @@ fn a_connection_is_used_again_only_within_the_time_that_its_target_gives() {
 }
 
 #[test]
-fn a_request_that_cannot_be_repeated_waits_for_proof_that_the_target_keeps_connections() {
+fn non_idempotent_request_avoids_possibly_stale_connection() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
@@ -202,7 +202,7 @@ fn a_request_that_cannot_be_repeated_waits_for_proof_that_the_target_keeps_conne
 }
 
 #[test]
-fn most_connections_of_a_burst_are_closed_once_they_go_unused() {
+fn pool_closes_surplus_connections_after_burst() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);

@@ -8,7 +8,7 @@ use tradewind_model::rule::Balance;
 use crate::tests::test_proxy::{Origin, TestProxy, field, forward, read_until, status};
 
 #[test]
-fn a_response_that_two_parsers_could_read_differently_is_a_502() {
+fn malformed_response_returns_502() {
     fn odd(head: &str, stream: &mut TcpStream) -> bool {
         let long = format!("HTTP/1.1 200 OK\r\nx: {}\r\n\r\n", "y".repeat(200 << 10));
         let answer = match head.split(' ').nth(1) {
@@ -34,7 +34,7 @@ fn a_response_that_two_parsers_could_read_differently_is_a_502() {
 }
 
 #[test]
-fn an_answer_with_two_framings_is_framed_once_and_its_connection_left() {
+fn chunked_response_with_content_length_prevents_connection_reuse() {
     fn both(_: &str, stream: &mut TcpStream) -> bool {
         let answer = "HTTP/1.1 200 OK\r\ncontent-length: 3\r\ntransfer-encoding: chunked\r\n\r\n\
                       5\r\nhello\r\n0\r\n\r\n";
@@ -51,7 +51,7 @@ fn an_answer_with_two_framings_is_framed_once_and_its_connection_left() {
 }
 
 #[test]
-fn an_answer_in_a_coding_that_nobody_asked_for_is_a_502() {
+fn unsupported_transfer_encoding_returns_502() {
     fn coded(head: &str, stream: &mut TcpStream) -> bool {
         let codings = match head.split(' ').nth(1) {
             Some("/gzip") => "transfer-encoding: gzip, chunked",
@@ -71,7 +71,7 @@ fn an_answer_in_a_coding_that_nobody_asked_for_is_a_502() {
 }
 
 #[test]
-fn a_length_that_may_not_be_is_not_passed_on() {
+fn content_length_is_stripped_from_204_response() {
     fn empty(_: &str, stream: &mut TcpStream) -> bool {
         stream.write_all(b"HTTP/1.1 204 No Content\r\ncontent-length: 7\r\n\r\n").is_ok()
     }
@@ -81,7 +81,7 @@ fn a_length_that_may_not_be_is_not_passed_on() {
 }
 
 #[test]
-fn bytes_that_nobody_asked_for_never_answer_the_next_request() {
+fn unsolicited_response_is_never_used_for_next_request() {
     fn pushy(_: &str, stream: &mut TcpStream) -> bool {
         let one = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nmine";
         let two = "HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nforged";
@@ -104,7 +104,7 @@ fn early(_: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_connection_with_unsent_bytes_is_not_used_again() {
+fn connection_with_unfinished_upload_is_not_reused() {
     let origin = Origin::start(early);
     let mut rule = forward(&[origin.address]);
     rule.balance = Balance::RoundRobin;
@@ -135,7 +135,7 @@ fn a_connection_with_unsent_bytes_is_not_used_again() {
 }
 
 #[test]
-fn an_early_refusal_is_passed_on_though_its_target_hangs_up() {
+fn early_413_is_forwarded_despite_connection_reset() {
     fn refuse(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.read(&mut [0u8; 1]);
         let refusal = "HTTP/1.1 413 Too Much\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";

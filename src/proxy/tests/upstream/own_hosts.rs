@@ -36,7 +36,7 @@ fn names_itself(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn each_attempt_has_the_name_of_its_target_which_is_mapped_back() {
+fn target_hostname_is_sent_upstream_and_rewritten_in_response() {
     for is_relayed in [false, true] {
         let origins = [&Origin::start(|_, _| false), &Origin::start(names_itself)];
         let data = json!({ "hostHeader": "target", "balance": { "policy": "first" } });
@@ -54,7 +54,7 @@ fn each_attempt_has_the_name_of_its_target_which_is_mapped_back() {
 }
 
 #[test]
-fn values_outside_ascii_are_mapped_byte_for_byte() {
+fn host_rewrite_preserves_non_ascii_header_bytes() {
     /// The fields of a response for `host`, with bytes in UTF-8 and in Latin-1.
     fn fields(host: &str, domain: &str) -> [Vec<u8>; 3] {
         [
@@ -82,7 +82,7 @@ fn values_outside_ascii_are_mapped_byte_for_byte() {
 }
 
 #[test]
-fn a_check_has_the_name_of_its_target_and_its_own_headers() {
+fn health_check_sends_target_hostname_and_custom_headers() {
     let origin = Origin::start(ok);
     let data = json!({
         "match": { "hosts": ["shop.example"] },
@@ -98,7 +98,7 @@ fn a_check_has_the_name_of_its_target_and_its_own_headers() {
 }
 
 #[test]
-fn without_reuse_each_request_has_its_own_connection_to_the_target() {
+fn disabling_reuse_opens_connection_per_request() {
     for (reuse, is_relayed) in [(true, false), (false, false), (false, true)] {
         let origin = Origin::start(ok);
         let (proxy, relay) =

@@ -74,7 +74,7 @@ fn relayed(origin: &Origin) -> (TestProxy, TestProxy) {
 }
 
 #[test]
-fn paused_downloads_from_a_target_stall_nothing_and_hold_bounded_memory() {
+fn paused_http2_downloads_use_bounded_memory_without_blocking_others() {
     const PAUSED: usize = 90;
     let sent = Arc::new(AtomicUsize::new(0));
     let counter = sent.clone();
@@ -96,7 +96,7 @@ fn paused_downloads_from_a_target_stall_nothing_and_hold_bounded_memory() {
 
 #[test]
 #[ignore = "slow"]
-fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
+fn paused_downloads_over_relay_do_not_block_other_requests() {
     let origin = Origin::start(|head, stream| {
         if head.starts_with("GET /endless") { vast(head, stream) } else { ok(head, stream) }
     });
@@ -114,7 +114,7 @@ fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
 
 #[test]
 #[ignore = "slow"]
-fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
+fn stalled_uploads_over_relay_do_not_block_other_uploads() {
     const STALLED: usize = 40;
     let origin = Origin::start(|head, stream| {
         while head.starts_with("POST /stalled") {
@@ -149,7 +149,7 @@ fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
 }
 
 #[test]
-fn a_handshake_with_a_relay_continues_after_its_request_has_timed_out() {
+fn relay_handshake_continues_after_request_times_out() {
     let origin = Origin::start(ok);
     let mut rule = only_from_sin(&[origin.address]);
     rule.timeouts.connect = Duration::from_millis(100);

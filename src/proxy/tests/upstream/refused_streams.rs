@@ -187,7 +187,7 @@ pub(super) fn assert_blameless(proxy: &TestProxy) {
 }
 
 #[test]
-fn a_body_that_was_sent_to_a_target_that_leaves_is_sent_again() {
+fn unprocessed_request_is_resent_after_goaway() {
     // Each connection serves one request, and is left with the second.
     let target = Target::start(
         true,
@@ -215,7 +215,7 @@ fn a_body_that_was_sent_to_a_target_that_leaves_is_sent_again() {
 }
 
 #[test]
-fn a_body_is_sent_again_from_its_beginning_while_the_client_still_sends() {
+fn refused_stream_is_replayed_while_client_still_uploads() {
     let target =
         Target::start(
             false,
@@ -238,7 +238,7 @@ fn a_body_is_sent_again_from_its_beginning_while_the_client_still_sends() {
 }
 
 #[test]
-fn what_cannot_be_sent_again_is_the_clients_to_repeat_and_nobodys_fault() {
+fn unreplayable_request_is_left_for_client_to_retry() {
     let target = Target::start(true, |_, _| Reaction::Leave);
     let shedding = Shedding::beyond(10, Buffers::of(0)).into();
     let proxy = TestProxy::set_up(target.rule(), Setup { shedding, ..Setup::default() });
@@ -269,7 +269,7 @@ fn large_upload() -> String {
 }
 
 #[test]
-fn large_upload_above_goaway_is_resent_within_budget() {
+fn large_upload_is_resent_after_goaway_within_buffer_budget() {
     const BUDGET: usize = 8 << 20;
     let target =
         Target::start(
@@ -291,7 +291,7 @@ fn large_upload_above_goaway_is_resent_within_budget() {
 }
 
 #[test]
-fn large_upload_is_resent_only_above_goaway() {
+fn large_upload_is_not_resent_if_refused_or_possibly_processed() {
     let abandoning = Target::start(true, |_, _| Reaction::Abandon);
     let refusing = Target::start(true, |_, _| Reaction::Refuse);
 
@@ -304,7 +304,7 @@ fn large_upload_is_resent_only_above_goaway() {
 }
 
 #[test]
-fn a_target_that_refuses_all_has_failed() {
+fn fails_over_when_target_refuses_every_stream() {
     let ill = Target::start(true, |_, _| Reaction::Refuse);
     let well = Target::start(true, |_, _| Reaction::Answer);
     let mut rule = forward_by(Scheme::H2c, &[ill.address, well.address]);

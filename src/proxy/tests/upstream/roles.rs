@@ -10,7 +10,7 @@ use crate::tests::test_proxy::{Origin, TestProxy, closed_port, eventually, ok, r
 use crate::upstream::relays::Relaying;
 
 #[test]
-fn a_replica_gets_no_request_even_before_its_check_and_differs_from_a_dead_server() {
+fn role_check_routes_requests_only_to_primary() {
     let replica = Origin::start(|_, stream| stream.write_all(b"role:slave").is_ok());
     let primary = Origin::start(|head, stream| {
         if head.starts_with("INFO") {
@@ -39,7 +39,7 @@ fn a_replica_gets_no_request_even_before_its_check_and_differs_from_a_dead_serve
 }
 
 #[test]
-fn a_standby_has_its_own_check() {
+fn standby_uses_separate_health_check() {
     let origins = [Origin::start(ok), Origin::start(ok)];
     let targets = [0, 1]
         .map(|at| json!({ "url": format!("http://{}", origins[at].address), "priority": at }));

@@ -32,7 +32,7 @@ fn fail_post(proxy: &TestProxy, link: &Link) {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
+fn failed_request_never_reaches_target_after_link_recovers() {
     let (http1, http2) = (Origin::start(ok), Origin2::start(fine));
     for (scheme, origin) in [(Scheme::Http, http1.address), (Scheme::H2c, http2.address)] {
         let link = Link::to(origin);
@@ -44,7 +44,7 @@ fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
+fn failed_request_never_reaches_relay_after_link_recovers() {
     let origin = Origin::start(ok);
     let rule = impatient(only_from_sin(&[origin.address]));
     let sin = relay(rule.clone(), &Arc::default());
@@ -56,7 +56,7 @@ fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
+fn transit_relay_discards_failed_request() {
     let origin = Origin::start(ok);
     let rule = impatient(only_from_sin(&[origin.address]));
     let sin = relay(rule.clone(), &Arc::default());
@@ -72,7 +72,7 @@ fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
+fn old_connection_is_not_reused_after_relay_outage() {
     let origin = Origin::start(ok);
     let rule = only_from_sin(&[origin.address]);
     let sin = relay(rule.clone(), &Arc::default());
@@ -89,7 +89,7 @@ fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
+fn timeout_on_dead_connection_evicts_other_idle_connections() {
     // The response waits for a request with this body, which the test sends late.
     let origin = Origin::start(|head, stream| {
         head.contains("chunked").then(|| read_until(stream, "0\r\n\r\n"));
@@ -115,7 +115,7 @@ fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_timeout_ejects_a_silent_target_but_not_one_behind_a_silent_connection_to_its_relay() {
+fn timeout_ejects_target_unless_relay_connection_is_dead() {
     for is_cut in [true, false] {
         let primary = Origin::start(|head, stream| head.starts_with("POST") || ok(head, stream));
         let standby = Origin::start(ok);
@@ -137,7 +137,7 @@ fn a_timeout_ejects_a_silent_target_but_not_one_behind_a_silent_connection_to_it
 }
 
 #[test]
-fn a_request_that_is_cancelled_or_times_out_leaves_a_quiet_stream_on_its_connection_alone() {
+fn cancellation_or_timeout_does_not_affect_other_streams() {
     static NEXT_EVENT: Notify = Notify::const_new();
     let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
         if request.method() == Method::GET {
@@ -168,7 +168,7 @@ fn a_request_that_is_cancelled_or_times_out_leaves_a_quiet_stream_on_its_connect
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_write_that_times_out_in_a_gap_ends_no_other_stream_and_never_arrives() {
+fn post_timing_out_during_outage_is_discarded_without_affecting_others() {
     let origin = Origin::start(|head, stream| {
         if head.contains("chunked") {
             read_until(stream, "0\r\n\r\n");

@@ -61,7 +61,7 @@ fn until_waiting(proxy: &TestProxy, count: u16) {
 }
 
 #[test]
-fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
+fn waiting_requests_are_delivered_once_when_target_starts() {
     let (socket, target) = sleeping_server();
     let proxy = TestProxy::start(rule(&waiting_for(target)));
     let mut clients: Vec<_> = (0..30).map(|_| post(&proxy)).collect();
@@ -79,7 +79,7 @@ fn writes_wait_for_a_server_and_arrive_once_unless_their_clients_have_left() {
 }
 
 #[test]
-fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
+fn waiting_request_uses_updated_targets_and_access_rules() {
     let denies = json!([{ "access": { "deny": [{ "methods": ["POST"] }] } }]);
     for (filters, is_served) in [(json!([]), true), (denies, false)] {
         let mut proxy = TestProxy::start(rule(&waiting_for(closed_port())));
@@ -95,7 +95,7 @@ fn a_request_follows_new_targets_but_does_not_bypass_new_protection() {
 }
 
 #[test]
-fn the_time_and_the_number_of_waiting_requests_are_limited() {
+fn wait_for_target_is_limited_by_queue_size_and_timeout() {
     let mut data = waiting_for(closed_port());
     let full = TestProxy::start(rule(&data));
     stats(&full).waiting.store(10_000, Relaxed);
@@ -106,7 +106,7 @@ fn the_time_and_the_number_of_waiting_requests_are_limited() {
 }
 
 #[test]
-fn a_tcp_client_that_gives_up_no_longer_waits() {
+fn tcp_client_stops_waiting_for_target_on_disconnect() {
     let data = json!({
         "match": { "ports": ["db"] },
         "filters": [{ "tcp": {} }],
@@ -124,7 +124,7 @@ fn a_tcp_client_that_gives_up_no_longer_waits() {
 }
 
 #[test]
-fn an_upload_that_is_too_large_to_be_kept_waits_at_its_relay() {
+fn large_upload_waits_for_target_at_relay() {
     let (socket, target) = sleeping_server();
     let relay = relay(rule(&behind_relay(target)), &Arc::default());
     let proxy = first(rule(&behind_relay(target)), &[address(&relay)]);
@@ -144,7 +144,7 @@ fn an_upload_that_is_too_large_to_be_kept_waits_at_its_relay() {
 }
 
 #[test]
-fn a_waiting_request_hurries_the_health_check_of_a_relay() {
+fn waiting_request_speeds_up_health_check_at_relay() {
     let (socket, target) = sleeping_server();
     let mut data = behind_relay(target);
     data["health"] = json!({ "active": { "path": "/", "interval": "5m" } });

@@ -40,7 +40,7 @@ fn hanging(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_stalled_upload_ends_for_its_memory_at_any_stage_of_the_response() {
+fn stalled_upload_is_aborted_under_memory_pressure() {
     let http1 = Origin::start(hanging);
     let http2 = Origin2::start(async |_, request, respond| {
         let _open = (request, respond);
@@ -72,7 +72,7 @@ fn a_stalled_upload_ends_for_its_memory_at_any_stage_of_the_response() {
 }
 
 #[test]
-fn an_upload_that_waits_for_its_client_is_not_stalled() {
+fn upload_waiting_for_client_is_not_considered_stalled() {
     let origin = Origin::start(echo);
     let (proxy, shedding) = start(Scheme::Http, origin.address);
     let mut client = proxy.client();

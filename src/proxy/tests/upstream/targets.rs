@@ -95,7 +95,7 @@ pub(crate) async fn fine(_: usize, _: Request<RecvStream>, mut respond: SendResp
 }
 
 #[test]
-fn a_target_may_speak_http2_to_a_client_that_does_not() {
+fn http1_request_is_translated_for_http2_target() {
     let origin = Origin2::start(fine);
     let proxy = origin.proxy();
     let answer = proxy.raw(
@@ -114,7 +114,7 @@ fn a_target_may_speak_http2_to_a_client_that_does_not() {
 }
 
 #[test]
-fn a_body_of_either_kind_reaches_such_a_target() {
+fn http2_target_receives_fixed_length_and_chunked_bodies() {
     async fn echo(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let length = request.headers().get("content-length").cloned();
         let (body, _) = whole(request.into_body()).await.unwrap();
@@ -138,7 +138,7 @@ fn a_body_of_either_kind_reaches_such_a_target() {
 }
 
 #[test]
-fn an_answer_whose_stream_is_reset_without_an_error_does_not_end_whole() {
+fn reset_http2_response_is_not_forwarded_as_complete() {
     let came = Arc::new(Notify::new());
     let origin = Origin2::start({
         let came = came.clone();
@@ -168,7 +168,7 @@ fn an_answer_whose_stream_is_reset_without_an_error_does_not_end_whole() {
 }
 
 #[test]
-fn an_early_answer_is_whole_though_its_stream_is_reset_then() {
+fn early_http2_response_survives_stream_reset() {
     let origin = Origin2::start(fine);
     let proxy = origin.proxy();
     // Whoever answers without waiting for the body resets the stream without an error.
@@ -222,7 +222,7 @@ pub(crate) async fn talk(proxy: &TestProxy) -> (String, HeaderMap) {
 }
 
 #[test]
-fn a_call_of_grpc_goes_both_ways_at_once_and_ends_with_its_status() {
+fn bidirectional_grpc_call_ends_with_status_trailers() {
     let origin = Origin2::start(converse);
     let proxy = origin.proxy();
     let (rest, trailers) = run(talk(&proxy));
@@ -233,7 +233,7 @@ fn a_call_of_grpc_goes_both_ways_at_once_and_ends_with_its_status() {
 }
 
 #[test]
-fn failures_of_the_proxy_are_statuses_of_grpc() {
+fn proxy_errors_map_to_grpc_statuses() {
     async fn silent(_: usize, request: Request<RecvStream>, _respond: SendResponse<Bytes>) {
         let mut body = request.into_body();
         while body.data().await.is_some() {}
@@ -263,7 +263,7 @@ fn failures_of_the_proxy_are_statuses_of_grpc() {
 }
 
 #[test]
-fn a_burst_shares_one_connection() {
+fn request_burst_shares_one_http2_connection() {
     let origin = Origin2::start(fine);
     let proxy = origin.proxy();
     run(async {
@@ -284,7 +284,7 @@ fn a_burst_shares_one_connection() {
 }
 
 #[test]
-fn a_target_that_allows_little_is_not_asked_for_more() {
+fn respects_concurrent_stream_limit_of_target() {
     async fn slow(at: usize, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
         // The subject itself: the origin refuses a third while two take their time.
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -307,7 +307,7 @@ fn a_target_that_allows_little_is_not_asked_for_more() {
 }
 
 #[test]
-fn a_target_that_allows_one_is_asked_for_one_at_a_time() {
+fn opens_new_connection_when_stream_limit_is_reached() {
     let gate = Arc::new(Semaphore::new(0));
     let held = gate.clone();
     let origin = Origin2::limited(1, move |at, request, respond| {
@@ -341,7 +341,7 @@ fn a_target_that_allows_one_is_asked_for_one_at_a_time() {
 }
 
 #[test]
-fn a_stream_that_is_refused_is_asked_again_and_one_that_is_reset_is_not() {
+fn retries_refused_stream_but_not_reset_stream() {
     async fn moody(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         static REFUSED: AtomicUsize = AtomicUsize::new(0);
         match request.uri().path() {
@@ -373,7 +373,7 @@ fn a_stream_that_is_refused_is_asked_again_and_one_that_is_reset_is_not() {
 }
 
 #[test]
-fn a_connection_that_the_target_leaves_is_replaced() {
+fn http2_connection_is_replaced_after_goaway() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();
@@ -403,7 +403,7 @@ fn a_connection_that_the_target_leaves_is_replaced() {
 }
 
 #[test]
-fn a_target_that_does_not_speak_http2_is_a_502() {
+fn h2c_request_to_http1_target_returns_502() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[origin.address]));
     let answer = proxy.get();
@@ -411,7 +411,7 @@ fn a_target_that_does_not_speak_http2_is_a_502() {
 }
 
 #[test]
-fn upgrade_is_not_passed_on_to_http2() {
+fn upgrade_header_is_not_forwarded_to_http2_target() {
     let origin = Origin2::start(fine);
     let proxy = origin.proxy();
     let answer = proxy.raw(
@@ -422,7 +422,7 @@ fn upgrade_is_not_passed_on_to_http2() {
 }
 
 #[test]
-fn an_upload_that_breaks_off_is_the_clients_fault() {
+fn incomplete_upload_returns_408_without_blaming_target() {
     async fn patient(_: usize, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
         let mut body = request.into_body();
         while let Some(Ok(data)) = body.data().await {

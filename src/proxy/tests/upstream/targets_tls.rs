@@ -124,7 +124,7 @@ fn proxy(rule: Rule, authorities: &[PathBuf], identity: Option<&Path>) -> TestPr
 }
 
 #[test]
-fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
+fn target_certificate_must_be_trusted_and_match_hostname() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file);
     write(directory.path(), "here.pem", &["localhost", "127.0.0.1"], false);
@@ -153,7 +153,7 @@ fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
 }
 
 #[test]
-fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
+fn pinned_certificate_without_names_requires_matching_key() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "nameless.pem", &[], false);
     let nameless = directory.path().join("nameless.pem");
@@ -183,7 +183,7 @@ fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
 }
 
 #[test]
-fn a_target_at_an_address_may_have_a_name_and_its_connections_are_for_that_one() {
+fn connections_are_pooled_per_tls_server_name() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.internal", "blog.internal"], false);
     let here = [directory.path().join("here.pem")];
@@ -218,7 +218,7 @@ fn at_address(origin: &Origin, mut target: serde_json::Value, filters: &serde_js
 }
 
 #[test]
-fn a_target_at_an_ip_address_is_asked_for_the_host_if_that_cannot_fail_its_verification() {
+fn ip_target_gets_sni_only_if_verification_cannot_fail() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.example", "127.0.0.1"], false);
     let here = [directory.path().join("here.pem")];
@@ -241,7 +241,7 @@ fn a_target_at_an_ip_address_is_asked_for_the_host_if_that_cannot_fail_its_verif
 
 #[test]
 #[ignore = "slow"]
-fn a_target_that_refuses_names_is_asked_without_one_and_few_names_keep_connections() {
+fn retries_without_sni_when_target_rejects_name() {
     #[derive(Debug)]
     struct RefusingBlog(Arc<dyn ResolvesServerCert>);
     impl ResolvesServerCert for RefusingBlog {
@@ -264,7 +264,7 @@ fn a_target_that_refuses_names_is_asked_without_one_and_few_names_keep_connectio
 }
 
 #[test]
-fn a_grpc_call_offers_only_http2_unless_the_target_refuses_that() {
+fn grpc_call_offers_only_http2_unless_target_refuses() {
     #[derive(Debug)]
     struct Noting(Arc<dyn ResolvesServerCert>, Mutex<Vec<String>>);
     impl ResolvesServerCert for Noting {
@@ -320,7 +320,7 @@ fn probed(proxy: TestProxy, believed: &[PathBuf], origin: &Origin) -> String {
 }
 
 #[test]
-fn a_health_check_asks_for_the_name_that_the_target_has() {
+fn health_check_uses_server_name_of_target() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.internal"], false);
     let here = [directory.path().join("here.pem")];
@@ -330,7 +330,7 @@ fn a_health_check_asks_for_the_name_that_the_target_has() {
 }
 
 #[test]
-fn a_target_that_is_kept_to_http1_is_not_offered_http2() {
+fn http1_only_target_is_not_offered_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.internal"], false);
     let here = [directory.path().join("here.pem")];
@@ -380,7 +380,7 @@ fn once<T: Send + 'static>(
 }
 
 #[test]
-fn a_connection_to_a_target_ends_with_a_word() {
+fn connection_to_target_ends_with_close_notify() {
     let directory = tempfile::tempdir().unwrap();
     let (origin, here, target) = once(directory.path(), |stream, _| {
         let answer = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok";
@@ -394,7 +394,7 @@ fn a_connection_to_a_target_ends_with_a_word() {
 }
 
 #[test]
-fn a_tunnel_to_a_target_that_its_client_gives_up_ends_without_a_word() {
+fn cancelled_tunnel_resets_target_without_close_notify() {
     let directory = tempfile::tempdir().unwrap();
     let (origin, here, target) = once(directory.path(), |stream, head| {
         stream.write_all(agreement(head).as_bytes()).unwrap();
@@ -416,7 +416,7 @@ fn a_tunnel_to_a_target_that_its_client_gives_up_ends_without_a_word() {
 }
 
 #[test]
-fn a_target_that_asks_who_this_node_is_gets_an_answer() {
+fn presents_client_certificate_to_target() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file);
     write(directory.path(), "here.pem", &["localhost"], false);
@@ -430,7 +430,7 @@ fn a_target_that_asks_who_this_node_is_gets_an_answer() {
 }
 
 #[test]
-fn a_target_that_speaks_no_tls_is_a_502() {
+fn plaintext_reply_from_https_target_returns_502() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = TestProxy::start(forward_by(Scheme::Https, &[listener.local_addr().unwrap()]));
     std::thread::spawn(move || {
@@ -445,7 +445,7 @@ fn a_target_that_speaks_no_tls_is_a_502() {
 }
 
 #[test]
-fn a_websocket_takes_http1_where_the_target_could_do_more() {
+fn websocket_uses_http1_even_if_target_supports_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -460,7 +460,7 @@ fn a_websocket_takes_http1_where_the_target_could_do_more() {
 }
 
 #[test]
-fn a_login_of_a_connection_takes_http1_where_the_target_could_do_more() {
+fn ntlm_uses_http1_even_if_target_supports_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -477,7 +477,7 @@ fn a_login_of_a_connection_takes_http1_where_the_target_could_do_more() {
 }
 
 #[test]
-fn a_target_that_speaks_http2_only_is_not_blamed_for_a_websocket() {
+fn websocket_failure_is_not_counted_against_http2_only_target() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -496,7 +496,7 @@ fn a_target_that_speaks_http2_only_is_not_blamed_for_a_websocket() {
 }
 
 #[test]
-fn files_that_change_count_for_the_next_connection() {
+fn reloaded_ca_file_applies_to_new_connections() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file);
     write(directory.path(), "here.pem", &["localhost"], false);
@@ -515,7 +515,7 @@ fn files_that_change_count_for_the_next_connection() {
 }
 
 #[test]
-fn http2_is_agreed_on_with_targets() {
+fn negotiates_http2_with_target_via_alpn() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::targets::fine;
@@ -572,7 +572,7 @@ fn http2_is_agreed_on_with_targets() {
 }
 
 #[test]
-fn the_trust_of_one_rule_does_not_extend_to_the_connections_of_another() {
+fn rules_with_different_tls_trust_do_not_share_connections() {
     let directory = tempfile::tempdir().unwrap();
     let [own, other] = ["own.pem", "other.pem"].map(|file| {
         write(directory.path(), file, &["shop.internal"], false);
