@@ -113,11 +113,21 @@ mod tests {
 
     #[test]
     fn readiness_fails_at_startup_until_target_is_usable() {
-        let verdicts = |observed: [Usability; 3]| {
-            let mut hysteresis = Hysteresis::starting();
-            observed.map(|best| hysteresis.observe(best, Moment::START))
-        };
-        assert_eq!(verdicts([Unknown, Usable, Unknown]), [true, false, false]);
-        assert_eq!(verdicts([Unknown, Down, Usable]), [true, true, true]);
+        let mut hysteresis = Hysteresis::starting();
+        let mut is_failed_after = |best| hysteresis.observe(best, Moment::START);
+
+        assert!(is_failed_after(Unknown));
+        assert!(!is_failed_after(Usable));
+        assert!(!is_failed_after(Unknown));
+    }
+
+    #[test]
+    fn readiness_recovery_is_delayed_if_target_is_down_at_startup() {
+        let mut hysteresis = Hysteresis::starting();
+        let mut is_failed_after = |best| hysteresis.observe(best, Moment::START);
+
+        assert!(is_failed_after(Unknown));
+        assert!(is_failed_after(Down));
+        assert!(is_failed_after(Usable));
     }
 }

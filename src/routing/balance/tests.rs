@@ -107,22 +107,25 @@ fn measured_latency_overrides_optimistic_peer_report() {
         age_ms: 0,
         source: LatencySource::Measured,
     };
+
     let prior = triangulate(&[PeerReport { row: &row, rtt: Duration::ZERO }]).unwrap();
     let (cell, selector) = (TargetCell::new(None), Selector::default());
     let mut now = start() + Duration::from_secs(3600);
     cell.import(&prior, now);
     selector.import(prior.svc_ms);
+
     for _ in 0..4 {
         now = now + ms(500.0);
         exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
     }
+
     let readings = cell.readings(now).unwrap();
     assert!(readings.net_ms > 9.9, "{readings:?}");
     assert!(readings.latency_ms > 8.0 - 0.1, "{readings:?}");
 }
 
 #[test]
-fn short_client_deadline_does_not_penalise_target() {
+fn client_deadline_penalises_target_only_if_response_is_overdue() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
     let before = cell.readings(now).unwrap();
     for took in [0.01, 1.0, 5.0, 19.0, 99.0] {
@@ -131,6 +134,7 @@ fn short_client_deadline_does_not_penalise_target() {
     let after = cell.readings(now).unwrap();
     assert_eq!((after.net_ms, after.latency_ms), (before.net_ms, before.latency_ms));
     assert_eq!((after.err, seen_by(&selector, &cell).standing(now)), (0.0, Standing::Ready));
+
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 2_000.0, CUT_SHORT);
     }
@@ -188,6 +192,7 @@ proptest! {
         let mut now = start();
         let mut open = Vec::new();
         let (mut sent, mut done) = (0u32, 0u32);
+
         for end in ends {
             now = now + ms(3.0);
             let outcome = match end {
@@ -207,6 +212,7 @@ proptest! {
                 done += 1;
             }
         }
+
         prop_assert_eq!(cell.in_flight(), sent - done);
         let cost = cell.own_estimate(now).cost().total;
         prop_assert!(cost.is_finite() && cost > 0.0);
@@ -260,6 +266,7 @@ proptest! {
                 source: LatencySource::Measured,
             }, rtt))
             .collect();
+
         let words: Vec<PeerReport<'_>> =
             rows.iter().map(|(row, rtt)| PeerReport { row, rtt: ms(*rtt) }).collect();
         if let Some(prior) = triangulate(&words) {
@@ -317,10 +324,12 @@ fn exploration_finds_recovered_target_with_little_traffic() {
     cells.iter().zip([1.0, 30.0]).for_each(|(cell, net)| cell.observe_connect(ms(net), now));
     let slow_until = now + Duration::from_secs(60);
     let (mut to_slow, mut sent, mut back_at) = (0u32, 0u32, None);
+
     while now < slow_until + Duration::from_secs(30) {
         let slow = now < slow_until && now > start() + Duration::from_secs(10);
         let picked = pick_with(&Balance::Latency, &cells, &[1; 2], &selector, now, &mut rng);
         let Picked::Target(index) = picked else { panic!("{picked:?}") };
+
         if slow && now > start() + Duration::from_secs(15) {
             sent += 1;
             to_slow += u32::from(index == 0);
@@ -328,13 +337,15 @@ fn exploration_finds_recovered_target_with_little_traffic() {
         if now > slow_until && index == 0 && back_at.is_none() {
             back_at = Some(now);
         }
+
         let took = if index == 0 && slow { 300.0 } else { 4.0 + cells[index].net_ms() };
         let attempt = cells[index].begin(&selector, None, now);
         cells[index].end(attempt, now + ms(took), SUCCESS, &selector, &Outlier::default(), 0.5);
         now = now + ms(10.0);
     }
+
     assert!(f64::from(to_slow) <= 0.005 * f64::from(sent) + 4.0, "{to_slow} of {sent}");
-    assert!(to_slow > 0, "it is tried now and then");
+    assert!(to_slow > 0, "the slow target is tried occasionally");
     let back = back_at.expect("a recovered target is found again").since(slow_until);
     assert!(back <= Duration::from_secs(10), "{back:?}");
 }
@@ -367,11 +378,12 @@ fn ejection_backoff_doubles_after_failed_trial() {
 
 #[test]
 fn ejection_backoff_stays_short_while_exploration_budget_lasts() {
-    // Pauses in seconds, as trial after trial fails.
+    // The pause in seconds after each failed trial.
     let pauses = |took: f64, tokens: bool| -> Vec<u64> {
         let (cell, selector, mut now) = trained(&[10.0; 20]);
         (0..5).for_each(|_| exchange(&cell, &selector, &mut now, took, FAILURE));
         let mut pauses = Vec::new();
+
         for _ in 0..60 {
             let begun = now;
             while cell.standing(now) == Standing::Ejected {
@@ -387,6 +399,7 @@ fn ejection_backoff_stays_short_while_exploration_budget_lasts() {
         }
         pauses
     };
+
     let doubled = [1, 2, 4, 8, 16, 30, 30];
     assert_eq!(pauses(1.0, false)[..7], doubled);
     for took in [1.0, 1_000.0] {
@@ -413,10 +426,10 @@ fn recovered_target_restarts_with_low_error_rate() {
 fn balancer_never_picks_unhealthy_target() {
     let selector = Selector::default();
     let cells = [TargetCell::new(None), TargetCell::new(None)];
-    let with = |down: [bool; 2], balance: &Balance, seed: u64| {
+    let with = |down: &[usize], balance: &Balance, seed: u64| {
         let of = |at: usize| Candidate {
             identity: at as u64,
-            down: down[at],
+            down: down.contains(&at),
             ..Candidate::new(&cells[at])
         };
         let criteria = Criteria { balance, outlier: &Outlier::default(), key: Some(seed) };
@@ -426,14 +439,24 @@ fn balancer_never_picks_unhealthy_target() {
     let by_address = Balance::Hash(HashKey::ClientIp);
     let policies =
         [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin, Balance::First, by_address];
+
     for balance in &policies {
         for seed in 0..50 {
-            assert_eq!(with([true, false], balance, seed), Picked::Target(1), "{balance:?}");
+            assert_eq!(with(&[0], balance, seed), Picked::Target(1), "{balance:?}");
         }
-        let all = with([true, true], balance, 1);
+
+        let all = with(&[0, 1], balance, 1);
         assert_eq!(all, Picked::NoneReady(NoneReady::AllDown), "{balance:?}");
     }
+}
+
+#[test]
+fn balancer_picks_nothing_if_all_weights_are_zero() {
+    let selector = Selector::default();
+    let cells = [TargetCell::new(None), TargetCell::new(None)];
+
     let none = choose(&cells, &[0, 0], &selector, start(), 1);
+
     assert_eq!(none, Picked::NoneReady(NoneReady::NoWeight));
 }
 
@@ -466,25 +489,30 @@ fn busy_half_open_target_is_preferred_to_ejected_one() {
     for cell in [&dead, &healed] {
         exchange(cell, &selector, &mut now, 1.0, SUCCESS);
     }
+
     for (cell, seconds) in [(&dead, 30), (&healed, 1)] {
         for _ in 0..5 {
             exchange(cell, &selector, &mut now, 1.0, retry_after(seconds));
         }
     }
+
     let [dead, healed] = [dead, healed].map(|cell| seen_by(&selector, &cell));
     now = now + Duration::from_secs(2);
     assert_eq!(dead.standing(now), Standing::Ejected);
     assert_eq!(healed.standing(now), Standing::HalfOpen);
+
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let policies = [Balance::First, Balance::RoundRobin, Balance::LeastRequests, Balance::Latency];
     let trial = healed.begin(&selector, None, now);
     let cells = [dead, healed];
+
     for policy in policies {
         for _ in 0..20 {
             let picked = pick_with(&policy, &cells, &[1, 1], &selector, now, &mut rng);
             assert_eq!(picked, Picked::Target(1), "{policy:?}");
         }
     }
+
     cells[1].end(trial, now, SUCCESS, &selector, &Outlier::default(), 0.5);
 }
 

@@ -219,6 +219,7 @@ mod tests {
         let below = |path: &str| Some(PathMatch::Prefix(path.to_owned()));
         let pair = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
         let any = Alternative::default;
+
         let mut table = Table::new(1);
         add(&mut table, "taken", "a.example", Alternative { path: below("/api"), ..any() });
         add(&mut table, "wider", "*.example", any());
@@ -235,6 +236,7 @@ mod tests {
         for host in ["b.example", "*.a.example", "a.exampl", "*.xample"] {
             add(&mut table, &format!("no-{}", host.replace('*', "all")), host, any());
         }
+
         let request = MatchInput {
             scheme: "http",
             host: "a.example",
@@ -244,10 +246,12 @@ mod tests {
             ..MatchInput::default()
         };
         let none = |_: &str| None;
+
         let taken = table.first_match(&request).map(|matched| matched.route.id.clone());
         let found = rejected(table.routes(), &request, &none, taken.as_ref(), 20);
         let found: Vec<String> =
             found.iter().map(|one| format!("{}: {}", one.rule, one.why)).collect();
+
         assert_eq!(
             found,
             [

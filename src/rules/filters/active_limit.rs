@@ -276,6 +276,7 @@ mod tests {
         let template = |part| {
             ClientKey::Template(vec![TemplatePart::Value(RequestValue::ClientAddress), part])
         };
+
         for key in [
             ClientKey::Header("x-api-key".to_owned()),
             ClientKey::Cookie("session".to_owned()),
@@ -289,6 +290,7 @@ mod tests {
             assert_eq!(limit.reported(&client("secret", true)), "sha256:2bb80d53");
             assert_eq!(limit.reported(&client("198.51.100.7", false)), "198.51.100.7");
         }
+
         let by_host = limit(template(TemplatePart::Value(RequestValue::Host)));
         let name = "198.51.100.7 shop.example";
         assert_eq!(by_host.reported(&client(name, true)), name);
@@ -303,10 +305,12 @@ mod tests {
             BucketId(*hash.as_bytes().first_chunk().unwrap())
         };
         let by_header = limit(ClientKey::Header("x-api-key".to_owned()));
+
         assert_eq!(by_header.buckets(&client("secret", true)).own, released("secret"));
         for long in [32, 33, 2_000].map(|length| "k".repeat(length)) {
             assert_eq!(by_header.buckets(&client(&long, true)).own, released(&long));
         }
+
         let address = "198.51.100.7";
         assert_eq!(
             limit(ClientKey::Address).buckets(&client(address, false)).own,

@@ -131,6 +131,7 @@ mod tests {
             let request = HeaderMap::from_iter([(ACCEPT_ENCODING, value)]);
             assert_eq!(AcceptEncoding::of(&request).best(&Coding::ALL), coding, "{accepted}");
         }
+
         assert_eq!(AcceptEncoding::of(&HeaderMap::new()).best(&Coding::ALL), None);
     }
 }

@@ -193,6 +193,7 @@ mod tests {
         let text = |text: &str| TemplatePart::Text(text.to_owned());
         let captures = vec!["id".to_owned(), "query.old".to_owned()];
         let matching = RuleMatch { captures, ..RuleMatch::default() };
+
         for (template, parts) in [
             ("{clientAddress}", vec![value(ClientAddress)]),
             ("{scheme}://{host}{path}", vec![value(Scheme), text("://"), value(Host), value(Path)]),
@@ -207,6 +208,7 @@ mod tests {
             assert_eq!(parse(template, &matching).unwrap(), parts, "{template}");
             assert_eq!(show(&parts), template);
         }
+
         for bad in ["", "{", "}", "{host", "host}", "{}", "{Host}", "{port}", "{{host}", "\n"] {
             assert!(parse(bad, &matching).is_err(), "{bad}");
         }

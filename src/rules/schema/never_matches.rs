@@ -91,6 +91,10 @@ mod tests {
             assert_eq!(problem.pointer, format!("/data/match/{at}"));
             assert!(problem.to_string().contains(correction), "{problem}");
         }
+    }
+
+    #[test]
+    fn unusual_but_matchable_paths_are_accepted() {
         for good in ["/v1/items:batch", "/a*b", "/~user", "/{id"] {
             assert!(super::path(good).is_ok(), "{good}");
         }

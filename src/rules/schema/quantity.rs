@@ -249,6 +249,10 @@ mod tests {
             assert_eq!(read, Duration::from_millis(millis), "{text}");
             assert_eq!(show_duration(read), shown);
         }
+    }
+
+    #[test]
+    fn invalid_duration_error_includes_hint() {
         for (text, detail, hint) in [
             ("120000ms", "\"120000ms\" has a number of more than 5 digits", "write 2m"),
             ("300", "\"300\" has no unit", "write 300s for seconds or 300ms for milliseconds"),
@@ -260,6 +264,10 @@ mod tests {
             assert_eq!(flaw.detail, detail);
             assert!(flaw.hint.unwrap().starts_with(hint), "{text}");
         }
+    }
+
+    #[test]
+    fn malformed_durations_are_rejected() {
         for bad in
             ["", "5", "s", "1.5s", "-1s", "5 s", "5000d", "100000s", "1s1s1s1s1s", "5S", "5us"]
         {

@@ -426,6 +426,10 @@ mod tests {
             assert_eq!(pattern.normal(), shown);
             assert_eq!(host_pattern(shown).unwrap(), pattern);
         }
+    }
+
+    #[test]
+    fn malformed_host_patterns_are_rejected() {
         for bad in [
             "",
             "*",
@@ -451,6 +455,10 @@ mod tests {
         ] {
             assert!(host_pattern(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn host_pattern_enforces_dns_length_limits() {
         assert!(host_pattern(&format!("{}.de", "a".repeat(64))).is_err());
         assert!(host_pattern(&"a.".repeat(127)).is_ok());
         assert!(host_pattern(&"a.".repeat(128)).is_err());

@@ -259,15 +259,18 @@ fn canary_in_remote_region_keeps_its_share() {
         { "region": "ams", "weight": 10, "group": "canary" },
         { "region": "fra", "weight": 900, "priority": 1 },
     ]);
+
     for policy in ["latency", "least_requests", "round_robin"] {
         let mut node = Node::new("fra", targets.clone(), &own_first(policy));
         let counts = node.serve(1_000, |_| 1.0);
         assert!(counts[1] + counts[3] == 0 && (97..=103).contains(&counts[2]), "{counts:?}");
+
         let (levels, all) = (node.levels.as_ref(), node.candidates());
         let explained =
             explain(node.criteria(None), levels, &all, &node.selector, node.now).targets;
         let shares = explained.iter().map(|it| (it.share * 1e9).round() / 1e9);
         assert_eq!(shares.collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
+
         let mut canary = 0;
         for _ in 0..1_000 {
             let (levels, all, rng) =
@@ -303,6 +306,7 @@ fn hash_picks_same_local_target_on_every_node() {
     let regions = ["fra", "iad", "fra", "sin", "fra", "ams"].map(|it| json!({ "region": it }));
     let mut nodes = ["fra", "FRA"].map(|it| Node::new(it, json!(regions), &own_first("hash")));
     nodes[1].serve(50, |_| 1.0);
+
     let mut counts = [0; 6];
     for key in 0..900u32 {
         let key = Some(identity(&key.to_le_bytes()));
@@ -310,7 +314,10 @@ fn hash_picks_same_local_target_on_every_node() {
         assert_eq!(one, other);
         counts[one] += 1;
     }
-    assert_eq!(counts.map(|count| count > 240), [true, false, true, false, true, false]);
+
+    for local in [0, 2, 4] {
+        assert!(counts[local] > 240, "target {local}: {counts:?}");
+    }
     assert_eq!(counts[1] + counts[3] + counts[5], 0);
 }
 
@@ -398,19 +405,23 @@ proptest! {
         let (mut node, conditions) = arbitrary(seed);
         let all = 0..conditions.len();
         let tried: Vec<usize> = all.clone().filter(|at| conditions[*at] == Condition::Tried).collect();
+
         let picked = node.pick_in(None, key, &tried);
         let used = all.filter(|at| node.placed[*at].is_ok() && node.rule.targets()[*at].weight > 0);
+
         let Some(chosen) = picked else {
             let is_spent = |at: usize| matches!(conditions[at], Condition::Down | Condition::Tried);
             prop_assert!(used.clone().all(is_spent), "a target is left");
             return Ok(());
         };
         prop_assert!(used.clone().any(|at| at == chosen) && !node.down[chosen]);
+
         let level = |at: usize| node.placed[at].unwrap();
         let is_well = |at: usize| conditions[at] == Condition::Well;
         let is_rival = |at: usize| node.sets[at] == node.sets[chosen] || node.rule.balance == Balance::First;
         let spills = node.rule.balance_options.as_ref().unwrap().spill_below > Some(0.0);
         let own = level(chosen);
+
         for earlier in used.clone().filter(|at| is_well(*at) && !level(*at).leaving) {
             prop_assert!(!own.leaving, "{earlier} is well");
             let Level { priority, step, .. } = level(earlier);

@@ -56,6 +56,7 @@ fn hint_expands_bare_value_into_mapping() {
         errors: [{ statuses: [404], html: a }] => \
             errors: { pages: [{ statuses: [404], html: a }] }",
     );
+
     assert_corrections(
         DATA,
         "site: true => site: {}
@@ -67,6 +68,7 @@ fn hint_expands_bare_value_into_mapping() {
         redirect: 'https://{host}{uri} permanent' => redirect: { scheme: https, status: 301 }
         targets: [a:81, b:82] => targets: [{ url: 'http://a:81' }, { url: 'http://b:82' }]",
     );
+
     assert_corrections(
         RULE,
         "match: a.example => match: { hosts: [a.example] }
@@ -90,6 +92,7 @@ fn hint_corrects_malformed_lists_and_conditions() {
         deny: [POST, PUT] => deny: [{ methods: [POST, PUT] }]
         deny: [{ headers: [{ name: a, value: b }] }] => deny: [{ «headers: { a: b }» }]",
     );
+
     assert_corrections(
         &FILTER.replace('@', "responseHeaders: { @ }"),
         "set: { X-A: 1 } => set: [{ name: X-A, value: '1' }]
@@ -100,6 +103,7 @@ fn hint_corrects_malformed_lists_and_conditions() {
         remove: server => remove: [server]
         security: on => security: true",
     );
+
     assert_corrections(
         RULE,
         "filters: { compression: {}, rewrite: /a } => \
@@ -124,6 +128,7 @@ fn hint_shows_where_misplaced_key_belongs() {
             match: { any: [{ scheme: http, «methods: [PUT]» }] }
         health: { path: /a, interval: 5s } => health: { «active: { path: /a, interval: 5s }» }",
     );
+
     assert_corrections(
         FILTER,
         "compression: { when: [{ scheme: http }] } => compression: {}, «when: [{ scheme: http }]»
@@ -132,9 +137,11 @@ fn hint_shows_where_misplaced_key_belongs() {
         errors: { statuses: [4xx], html: a } => \
             errors: { «pages: [{ statuses: [4xx], html: a }]» }",
     );
+
     assert_corrections(DATA, "site: { hosts: [a] } => site: {}, «match: { hosts: [a] }»");
     assert_corrections(DATA, "site: { name: a } => site: «{}»");
     assert_corrections("{ id: a, @ }", "match: {}, site: {} => data: { match: {}, site: {} }");
+
     for (rule, wrong, pointer) in [
         (FILTER, "compression: { when: [{ scheme: http }] }", " beside compression"),
         (DATA, "site: { hosts: [a] }", " beside site"),
@@ -172,6 +179,7 @@ fn hint_translates_settings_of_other_proxies() {
         redirect: { pathTemplate: $request_uri } => redirect: { pathTemplate: «'{path}'» }
         redirect: { pathTemplate: '/a{uri}' } => redirect: { pathTemplate: '/a«{path}»' }",
     );
+
     assert_corrections(
         RULE,
         "retry: false => retry: { attempts: 1 }
@@ -182,16 +190,19 @@ fn hint_translates_settings_of_other_proxies() {
         balance: { policy: hash, hash: ip } => \
             balance: { policy: hash, «hash: { clientIp: true }» }",
     );
+
     assert_corrections(
         &RULE.replace('@', "match: { any: [{ path: { prefix: /a } }] }, filters: [{ @ }]"),
         "stripPrefix: { prefixes: [/a] } => rewrite: { prefix: / }
         rewrite: { stripPrefix: /a } => rewrite: { «prefix: /» }",
     );
+
     assert_corrections(
         &DATA.replace('@', "targets: [{ url: 'http://a', @ }]"),
         "via: sin => region: sin, via: region
         region: sin, via: true => region: sin, «via: region»",
     );
+
     assert_corrections(
         DATA,
         "targets: [{ host: a }] => targets: [{ «url: 'http://10.1.0.10:8080'» }]",

@@ -86,6 +86,7 @@ fn json_schema_accepts_every_file_layout() {
     ] {
         assert_both_accept(&text, &text);
     }
+
     for name in ["shop-api", "moved", "closed", "prefix-rewrite", "cart"] {
         for ending in ["yaml", "json", "shown.yaml"] {
             let path = repository_path(format!("tests/data/rules/{name}.{ending}"));
@@ -140,6 +141,7 @@ fn json_schema_rejects_common_mistakes() {
         "filters: [{ rateLimit: { rate: 10r/s } }]",
         "filters: [{ access: { allow: [10.0.0.0/8] } }]",
     ];
+
     let whole = [
         "{}",
         "just text",
@@ -154,6 +156,7 @@ fn json_schema_rejects_common_mistakes() {
         "{ id: a, data: { targets: [{ url: 'http://a', via: sin }] } }",
         "{ id: a, data: { respond: { headers: [{ name: a, template: '{host}' }] } } }",
     ];
+
     for text in in_data.map(with_targets).into_iter().chain(whole.map(str::to_owned)) {
         assert!(by_reader(&text).is_err(), "{text}");
         assert!(by_schema(&documents(&text)[0]).is_err(), "{text}");

@@ -46,14 +46,17 @@ fn declared_fields(message: &MessageType, all: &mut BTreeSet<String>) {
 fn every_rule_field_is_validated_and_stored() {
     let (mut found, mut all) = (BTreeSet::new(), BTreeSet::new());
     declared_fields(rule_data(), &mut all);
+
     // `any_rule` makes no drains, because each is valid under one id only.
     let drain = serde_json::json!({ "drain": { "region": "sin", "message": "power work" } });
     let drain = rule_data_from_json("tradewind.drain.sin", &drain).unwrap();
     given_fields(rule_data(), &stored_tree(&drain.data).unwrap(), &mut found);
-    // It makes a `ready` rule that names others only by a rare chance.
+
+    // It rarely generates a `ready` rule that refers to other rules.
     let path = serde_json::json!({ "any": [{ "path": { "exact": "/ready" } }] });
     let ready = read(&serde_json::json!({ "match": path, "ready": { "rules": ["shop"] } }));
     given_fields(rule_data(), &stored_tree(&ready.data).unwrap(), &mut found);
+
     // The same holds for a TCP rule that terminates TLS.
     let tcp = serde_json::json!({
         "match": { "ports": ["db"], "hosts": ["db.example"] },
@@ -62,6 +65,7 @@ fn every_rule_field_is_validated_and_stored() {
     });
     given_fields(rule_data(), &stored_tree(&read(&tcp).data).unwrap(), &mut found);
     assert_eq!(unvalidated_fields(&tcp), [""; 0]);
+
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {
@@ -76,6 +80,7 @@ fn every_rule_field_is_validated_and_stored() {
             assert!(unread.is_empty(), "no code looks at {unread:?} of {document}");
         }
     }
+
     let missing: Vec<&String> = all.difference(&found).collect();
     assert!(missing.is_empty(), "no valid rule has {missing:?}: does the manual show a value?");
 }
@@ -228,13 +233,16 @@ fn rule_decoder_agrees_with_prost_on_stray_field_tag() {
         }],
         "timeouts": { "perTry": "10s", "request": "90s", "total": "0s" },
     });
+
     // Field 9, with a length.
     let key = 9 << 3 | 2;
     let whole = read(&data).data;
+
     let compared = (0..whole.len()).filter(|at| {
         let mut bytes = whole.to_vec();
         bytes[*at] = key;
         assert_read_as_protobuf_reads(&bytes)
     });
+
     assert!(compared.count() > 0);
 }

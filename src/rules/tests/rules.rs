@@ -179,7 +179,7 @@ fn cli_output_can_be_reapplied() {
 
 #[test]
 fn malformed_document_error_includes_location() {
-    for (text, wanted) in [
+    let cases = [
         ("", "document: missing: there is no rule in this text"),
         ("# nothing\n", "document: missing: there is no rule in this text"),
         ("id: [a", "document: syntax: not YAML: line 1, column 5: unclosed bracket '['"),
@@ -205,7 +205,9 @@ fn malformed_document_error_includes_location() {
              (write { url: \"http://a:80\" })",
         ),
         ("{}", "/id: missing: is required\n/data: missing: is required"),
-    ] {
+    ];
+
+    for (text, wanted) in cases {
         assert_eq!(problems(text), wanted, "{text}");
     }
 }
@@ -252,12 +254,14 @@ fn oversized_rule_is_rejected() {
 fn rule_decoder_rejects_invalid_or_unsupported_protobuf() {
     assert!(decode_rule_data(b"\xff\xff\xff").is_err());
     assert!(decode_rule_data(b"").is_err());
+
     let mut bytes = one("{ id: a, data: { respond: {} } }").data.to_vec();
-    // Field 2000, a varint: what a later release may add, and mean.
+    // Field 2000, a varint, which a later release might add.
     bytes.extend([0x80, 0x7d, 0x01]);
     let problems = decode_rule_data(&bytes).unwrap_err();
     assert_eq!(problems.to_string(), "/data: unsupported: field 2000 belongs to a later release");
     assert!(rule_data_to_json(&bytes).is_ok(), "it can still be shown");
+
     let connect = proto::Alternative { methods: vec!["CONNECT".into()], ..Default::default() };
     let later = proto::RuleData {
         r#match: Some(proto::Match { any: vec![connect], ..Default::default() }),
@@ -270,6 +274,7 @@ fn rule_decoder_rejects_invalid_or_unsupported_protobuf() {
         "/data/match/any/0/methods/0: unsupported: \
          the proxy answers CONNECT and TRACE itself"
     );
+
     let problems = rule_from_proto(proto::Rule::default()).unwrap_err();
     assert_eq!(problems.list().len(), 2);
 }
@@ -289,6 +294,7 @@ fn static_response_rejects_balance_and_rewrite() {
 #[test]
 fn did_you_mean_suggestions_are_valid() {
     let mut proposed = 0;
+
     for (data, wrong) in [
         ("targets: [{ url: '@' }]", "10.0.0.1:8080"),
         ("targets: [{ url: '@' }]", "unix:/run/app.sock"),
@@ -316,6 +322,7 @@ fn did_you_mean_suggestions_are_valid() {
         one(&rule(meant));
         proposed += 1;
     }
+
     assert!(proposed >= 8, "{proposed}");
 }
 

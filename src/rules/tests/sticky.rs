@@ -82,11 +82,15 @@ fn sticky_cookie_overrides_region_preference_but_not_priority() {
         json!({ "regions": [{ "use": [["own"], ["ams"]] }], "sticky": { "cookie": "a" } });
     let mut node = Node::new("fra", targets, &balance);
     let kept = |node: &Node| (0..6).filter(|index| node.keeps(*index)).collect::<Vec<_>>();
+
     assert_eq!(kept(&node), [0, 1, 2]);
+
     node.down[0] = true;
     assert_eq!(kept(&node), [1, 2]);
+
     node.eject(1);
     assert_eq!(kept(&node), [2, 3]);
+
     node.eject(2);
     node.eject(3);
     assert_eq!(kept(&node), [1, 2, 3], "no other target would be better");

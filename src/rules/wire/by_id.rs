@@ -147,6 +147,7 @@ mod tests {
             r#"{"a": {"respond": {}}}"#,
             "{}",
         ];
+
         for text in texts {
             let whole = rules_from_yaml_or_json(text).map_err(|problems| problems.to_string());
             let whole = whole.map(|rules| rules.iter().map(|rule| rule.id.to_string()).collect());

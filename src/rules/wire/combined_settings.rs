@@ -148,7 +148,9 @@ mod tests {
                 { "access": { "deny": [{ "path": { "prefix": "/.git" } }] } },
             ],
         });
+
         let found = combined(&[level("shop", rule), level("all", site.clone())]);
+
         let of = |name: &str| -> Vec<(String, Value)> {
             let found = found.iter().filter(|it| it.name == name);
             found.map(|it| (it.from.clone(), it.value.clone())).collect()
@@ -156,6 +158,7 @@ mod tests {
         assert_eq!(of("timeouts.request"), [("shop".to_owned(), json!("5s"))]);
         assert_eq!(of("timeouts.idle"), [("all".to_owned(), json!("1m"))]);
         assert_eq!(of("limits.maxInFlight").len(), 2);
+
         let expected = [
             ("all".to_owned(), site["filters"][2].clone()),
             ("shop".to_owned(), cors("https://a")),

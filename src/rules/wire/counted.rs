@@ -243,10 +243,14 @@ mod tests {
     }
 
     #[test]
-    fn malformed_or_deeply_nested_json_is_rejected() {
+    fn malformed_json_is_rejected() {
         for text in ["", "{\n\"a\": }", "{} {}", "[1 2]"] {
             assert!(matches!(count_json(text), Err(JsonRulesError::Syntax(_))), "{text}");
         }
+    }
+
+    #[test]
+    fn deeply_nested_json_is_rejected() {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert_eq!(count_json(&nested(DOCUMENT_DEPTH)).unwrap(), DOCUMENT_DEPTH);
         assert!(matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(JsonRulesError::Syntax(_))));
@@ -268,12 +272,15 @@ mod tests {
         };
         let limit = sized(8 << 20, DECODED_BYTES);
         let check = |bytes: &[u8]| check_request_within(limit, "ApplyRulesRequest", bytes);
+
         check(&request(1, targets(4_096))).unwrap();
+
         // 2 bytes each.
         let many = limit / size_of::<proto::Target>();
         check(&request(1, targets(many - 10))).unwrap();
         let problems = check(&request(1, targets(many + 1))).unwrap_err();
         assert_eq!(problems.list()[0].code, ProblemCode::TooLarge);
+
         let empty = [0x0a, 0].repeat(limit / size_of::<proto::RuleWrite>() + 1);
         assert!(check(&empty).is_err());
         check(&empty[2..]).unwrap();

@@ -149,6 +149,7 @@ mod tests {
                 "{{ respond: {{}}, match: {{ any: [{{ path: {{ regex: '{path}' }} }}] }}, filters: [{{ {filter} }}] }}"
             )
         };
+
         let cases = [
             ("{ respond: {}, match: { any: [{ scheme: https, headers: { a: b } }] } }", 0),
             ("{ site: {} }", 1),
@@ -175,9 +176,11 @@ mod tests {
                 3,
             ),
         ];
+
         for (text, format) in cases {
             assert_eq!(newest_feature(&data(text)).format, format, "{text}");
         }
+
         let later = [&data("{ respond: {} }")[..], &[0xa0, 0x38, 0x01]].concat();
         assert_eq!(newest_feature(&later).format, RULE_FORMAT + 1);
     }

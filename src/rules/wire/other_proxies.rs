@@ -123,6 +123,10 @@ mod tests {
         ] {
             assert_eq!(OtherProxy::of(text), Some(proxy), "{text}");
         }
+    }
+
+    #[test]
+    fn rule_file_is_not_mistaken_for_foreign_config() {
         for rule in
             ["id: a\ndata:\n  targets:\n    - url: http://a\n", "", "{\"id\": \"a\"}", "just text"]
         {

@@ -134,16 +134,24 @@ mod tests {
     }
 
     #[test]
-    fn unknown_field_scan_handles_valid_and_malformed_input() {
+    fn current_rule_has_no_unknown_fields() {
         let rule = proto::RuleData {
             targets: vec![proto::Target { weight: Some(7), ..Default::default() }],
             timeouts: Some(proto::Timeouts { idle: "5m".into(), ..Default::default() }),
             ..Default::default()
         };
         assert_eq!(rule_unknown_fields(&rule.encode_to_vec()), []);
+    }
+
+    #[test]
+    fn unknown_field_scan_survives_malformed_input() {
         for bytes in [&b"\xff"[..], b"\x1a\xff\xff\xff\xff\x0f", b"\x0b\x0c", &[0x0a; 300]] {
             rule_unknown_fields(bytes);
         }
+    }
+
+    #[test]
+    fn unknown_field_reports_are_capped() {
         let many = LATER.repeat(1000);
         assert_eq!(rule_unknown_fields(&many).len(), PROBLEMS);
     }

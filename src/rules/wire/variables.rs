@@ -143,6 +143,7 @@ mod tests {
     fn foreign_variable_warning_suggests_valid_template() {
         let header = "requestHeaders: { set: [{ name: a, @ }] }";
         let key = "rateLimit: { rate: 1/s, key: { @ } }";
+
         for (filter, wrong, right) in [
             (header, "value: 'ip=$remote_addr'", r#"template: "ip={clientAddress}""#),
             (header, "value: '$scheme://$host'", r#"template: "{scheme}://{host}""#),

@@ -190,6 +190,7 @@ mod tests {
     #[test]
     fn warns_about_unreachable_timeout() {
         let twice = "retry: { attempts: 2, on: ['504'] }";
+
         for (given, at) in [
             ("timeouts: { perTry: 10s, request: 10s }", vec!["timeouts/perTry"]),
             ("timeouts: { perTry: 1m, request: 10s }", vec!["timeouts/perTry"]),

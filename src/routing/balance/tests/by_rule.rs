@@ -218,6 +218,7 @@ fn client_timeouts_move_sessions_unlike_cancellations_and_long_polls() {
     for (patience_ms, stay) in [(3_000.0, false), (5.0, true), (30_000.0, true)] {
         let ([cell, _], rule, now) = siblings(RequestOutcome::Good);
         let mut target = SharedTarget { cell, rules: [rule, Selector::default()], now };
+
         let has_stayed = (0..15).all(|_| {
             let (cell, rule) = (target.cell(0), &target.rules[0]);
             let attempt = cell.begin(rule, None, target.now);
@@ -232,6 +233,7 @@ fn client_timeouts_move_sessions_unlike_cancellations_and_long_polls() {
             );
             target.keeps_sessions()
         });
+
         assert_eq!(has_stayed, stay, "{patience_ms} ms");
     }
 }

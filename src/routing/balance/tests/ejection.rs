@@ -102,6 +102,7 @@ fn ejection_state_machine_follows_transition_table() {
         (Event::WithRetryAfter, [Ejected, Ejected, Ejected, Ejected, Ejected]),
         (Event::PauseEnds, [InService, HalfOpen, InService, HalfOpen, OnTrial]),
     ];
+
     for (event, expected) in table {
         for (before, after) in [InService, Ejected, Cleared, HalfOpen, OnTrial].iter().zip(expected)
         {

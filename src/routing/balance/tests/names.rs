@@ -198,11 +198,13 @@ impl Service {
 #[ignore = "slow"]
 fn dns_changes_do_not_affect_balancing_between_hostnames() {
     let (mut ejections, mut failovers) = (0, 0);
+
     for seed in seeds(30, 5_000) {
         let [mut plain, mut named] = [seed; 2].map(Service::draw);
         let rng = &mut ChaCha8Rng::seed_from_u64(!seed);
         let mut outcomes = vec![SUCCESS; plain.names.len()];
         (0..outcomes.len()).for_each(|name| named.resolve(name, 0.0, rng.random_range(1..=3)));
+
         for step in 0..300 {
             let (name, key) = (rng.random_range(0..outcomes.len()), rng.random());
             // After a minute, every ejected name is due for a trial.
@@ -235,6 +237,7 @@ fn dns_changes_do_not_affect_balancing_between_hostnames() {
             failovers += usize::from(plain.levels.as_ref().is_some_and(|it| it.is_standby(name)));
         }
     }
+
     assert!(
         ejections > sized(1_000, 10_000) && failovers > sized(200, 2_000),
         "{ejections}, {failovers}"

@@ -27,21 +27,26 @@ fn uploads_from_before_ejection_do_not_delay_trial() {
         calls.iter_mut().for_each(|call| cell.pause_for_upload(call, &selector));
         calls
     };
+
     let calls = sending(9, now);
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 1.0, FAILURE);
     }
+
     now = now + Duration::from_secs(2);
     assert_eq!(cell.standing(now), Standing::HalfOpen);
-    assert!(cell.is_free(), "they are older than that");
+    assert!(cell.is_free(), "the uploads began before the ejection");
+
     let later = sending(4, now);
-    assert!(!cell.is_free(), "four that came since are enough");
+    assert!(!cell.is_free(), "four newer uploads block the trial");
+
     for call in calls.into_iter().chain(later) {
         cell.end(call, now, ABANDONED, &selector, &Outlier::default(), 0.5);
     }
     assert!(cell.is_free());
+
     let _more = sending(4, now);
-    assert!(!cell.is_free(), "who has left counts no more");
+    assert!(!cell.is_free(), "finished uploads are no longer subtracted");
 }
 
 #[test]
@@ -100,15 +105,18 @@ fn recovered_target_gets_slow_start() {
         for _ in 0..5 {
             exchange(&cells[0], &selector, &mut now, 1.0, FAILURE);
         }
+
         now = now + Duration::from_secs(2);
         exchange(&cells[0], &selector, &mut now, 10.0, SUCCESS);
         assert_eq!(cells[0].standing(now), Standing::Ready);
+
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         for _ in 0..40 {
             let picked = pick_with(&policy, &cells, &[1, 1], &selector, now, &mut rng);
             let Picked::Target(index) = picked else { panic!("{picked:?}") };
             let _ = cells[index].begin(&selector, None, now);
         }
+
         let first = cells[0].in_flight();
         assert!((1..=2).contains(&first), "{policy:?}: {first} at once");
     }

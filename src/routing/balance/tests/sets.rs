@@ -202,6 +202,7 @@ fn weights_hold_across_threads() {
     for balance in &SPREADING {
         let pool = WeightedPool::new(&[90, 10], 3);
         let counts = [AtomicUsize::new(0), AtomicUsize::new(0)];
+
         std::thread::scope(|scope| {
             for thread in 0..4u64 {
                 let (pool, counts) = (&pool, &counts);
@@ -219,6 +220,7 @@ fn weights_hold_across_threads() {
                 });
             }
         });
+
         let counts = counts.map(AtomicUsize::into_inner);
         assert_shares(&counts, &[&[0], &[1]], &[90.0, 10.0], 0.1, "four threads");
     }
@@ -305,7 +307,9 @@ fn weighted_group_gets_slow_start_after_ejection() {
                 .collect();
             targets.iter().filter(|target| **target == 0).count()
         };
+
         assert_eq!(begin(&mut pool, 20), 1, "{balance:?}: one trial");
+
         let attempt = pool.begin(0);
         pool.end(0, attempt, SUCCESS);
         assert_eq!(begin(&mut pool, 20), 1, "{balance:?}: two at once after it");
@@ -362,7 +366,8 @@ fn retry_stays_in_group_until_all_its_targets_are_tried() {
                 let _ = pool.target(balance, Some(key), &[first, second, third, fourth]);
             }
         }
-        // A repeat takes no other request's turn.
+
+        // Retries do not affect the distribution of first attempts.
         let mut counts = [0; 4];
         for _ in 0..10_000 {
             let first = pool.target(balance, None, &[]);

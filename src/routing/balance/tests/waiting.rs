@@ -10,17 +10,21 @@ fn slow_upload_does_not_penalise_target() {
     let cost = |now| cell.estimate(&place, &selector, now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
+
     let mut upload = cell.begin(&selector, None, begun);
     cell.pause_for_upload(&mut upload, &selector);
     assert_eq!((cell.in_flight(), cell.open()), (0, 1));
     assert!(cost(later) <= before, "{} after {before}", cost(later));
+
     cell.resume(&mut upload, &selector, later);
     assert_eq!((cell.in_flight(), cell.open()), (1, 1));
     let ages: Vec<f64> = cell.address.ages.held(later).map(|(age_ms, _)| age_ms).collect();
     assert_eq!(ages, [0.0], "it is waited for from now on");
+
     upload.sent(later);
     cell.end(upload, later + ms(7.0), SUCCESS, &selector, &outlier, 0.5);
     let told = cell.readings(later).unwrap();
+
     let mut upload = cell.begin(&selector, None, later);
     cell.pause_for_upload(&mut upload, &selector);
     let end = later + Duration::from_secs(60);
@@ -42,11 +46,14 @@ fn hanging_target_is_avoided_when_clients_disconnect_early() {
         cells[1].end(attempt, left, ABANDONED, &selector, &Outlier::default(), 0.5);
         left
     };
-    assert_eq!(choose(now), Picked::Target(1), "who is unknown is tried first");
+
+    assert_eq!(choose(now), Picked::Target(1), "an unknown target is tried first");
+
     let now = leave(now, ms(2.0));
-    assert_eq!(choose(now), Picked::Target(1), "whoever leaves at once says nothing");
+    assert_eq!(choose(now), Picked::Target(1), "an immediate disconnect is ignored");
+
     let now = (0..3).fold(now, |now, _| leave(now, Duration::from_secs(5)));
-    // What the rule has saved for explorations is not the subject.
+    // Use up the exploration budget, so that it cannot affect the choice.
     while selector.spend(0.0) {}
     assert_eq!(choose(now), Picked::Target(0));
     assert_eq!(cells[1].standing(now), Standing::Unknown, "not ejected: only a client says so");
@@ -111,6 +118,7 @@ fn closing_connections_immediately_does_not_attract_more_traffic() {
     for balance in [Balance::Latency, Balance::LeastRequests] {
         let mut service = super::names::Service::new(&balance, &[1, 1], &[]);
         let mut closed = 0;
+
         for key in 0..1_000 {
             service.now = service.now + ms(50.0);
             let index = service.pick(key, &[]).unwrap();
@@ -131,6 +139,7 @@ fn closing_connections_immediately_does_not_attract_more_traffic() {
                 cell.body_begin();
             }
         }
+
         assert!((100..550).contains(&closed), "{balance:?}: {closed}");
     }
 }

@@ -25,6 +25,7 @@ fn measure(distances: &mut Distances, direct: Option<u64>, to_target: [Option<u6
 fn parent_cache_region_follows_rule_settings() {
     use RegionChoice::{Direct, Nearest, Region};
     let named = |region: &str| ParentChoice::Region(region.into());
+
     for (choice, target_region, via, expected) in [
         (ParentChoice::Auto, "fra", None, Region("fra")),
         (ParentChoice::Auto, "sin", None, Nearest),
@@ -40,6 +41,7 @@ fn parent_cache_region_follows_rule_settings() {
         let placement = Placement { choice: &choice, target_region, via, regions: REGIONS };
         assert_eq!(placement.choose(), expected, "{placement:?}");
     }
+
     let none =
         Placement { choice: &ParentChoice::Auto, target_region: "", via: None, regions: &[] };
     assert_eq!(none.choose(), Direct(NoParent::NoneInRegion));

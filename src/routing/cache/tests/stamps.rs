@@ -59,6 +59,7 @@ proptest! {
         }
         let forgotten = forgotten.min(batches.len());
         stamps.forget_through(Stamp(forgotten as u64));
+
         for (resource, tags, since) in responses {
             let since = since.min(batches.len());
             let tags = Tags::of(&fields(&format!("surrogate-key: {tags}"))).unwrap();
@@ -70,6 +71,7 @@ proptest! {
                 query: resource.query.as_deref(),
                 tags: &listed,
             };
+
             let covering = batches[since..].iter().flatten().filter(|it| it.covers(&definition));
             let expected = match covering.map(|purge| purge.soft).min() {
                 _ if since < forgotten => Verdict::Gone,
@@ -77,6 +79,7 @@ proptest! {
                 Some(true) => Verdict::Stale(after(0)),
                 Some(false) => Verdict::Gone,
             };
+
             let subject = Subject { resource: &resource, tags: &tags, parents: &[] };
             prop_assert_eq!(stamps.verdict(&subject, Stamp(since as u64)), expected);
         }
@@ -120,6 +123,10 @@ fn purge_matches_equivalent_url_encodings() {
         assert_eq!(is_covered(vec![url(one)], other, &[]), expected, "{one} {other}");
         assert_eq!(is_covered(vec![url(other)], one, &[]), expected, "{other} {one}");
     }
+}
+
+#[test]
+fn prefix_purge_matches_equivalent_url_encodings() {
     for (stored, expected) in
         [("//img/d", true), ("/img%2Fd", true), ("/img;x/d", true), ("/images;x/d", false)]
     {
@@ -147,6 +154,7 @@ fn purge_skips_ignored_query_parameters() {
         assert_eq!(is_covered(vec![url(purged)], stored, &ignored), expected, "{purged} {stored}");
         assert!(!is_covered(vec![url(purged)], stored, &[]), "{purged} {stored}");
     }
+
     let others = |count: usize| (0..count).map(|id| url(&format!("/a?id={id}&page=2"))).collect();
     assert!(!is_covered(others(MAX_COMPARED_QUERIES), "/a?id=x", &ignored));
     assert!(is_covered(others(MAX_COMPARED_QUERIES + 1), "/a?id=x", &ignored));

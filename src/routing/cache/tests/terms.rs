@@ -9,7 +9,7 @@ use crate::cache::tags::MAX_TAGS;
 
 #[test]
 fn uncacheable_response_reports_reason() {
-    for (response, reason) in [
+    let cases = [
         ("", Unstored::NoLifetime),
         ("cc: public | last-modified: Sat, 01 Jan 2000 00:00:00 GMT", Unstored::NoLifetime),
         ("cc: x=\"max-age=60\"", Unstored::NoLifetime),
@@ -34,9 +34,15 @@ fn uncacheable_response_reports_reason() {
         ("cc: max-age=-1", Unstored::Expired),
         ("cc: max-age=60 | age: 60", Unstored::Expired),
         ("expires: 0", Unstored::Expired),
-    ] {
+    ];
+
+    for (response, reason) in cases {
         assert_eq!(terms_of(response), Err(reason), "{response}");
     }
+}
+
+#[test]
+fn fresh_or_revalidatable_response_is_cacheable() {
     for response in [
         "cc: max-age=60 | age: 59",
         "cc: max-age=0 | etag: \"a\"",
@@ -49,6 +55,10 @@ fn uncacheable_response_reports_reason() {
     ] {
         assert_eq!(terms_of(response).err(), None, "{response}");
     }
+}
+
+#[test]
+fn request_with_no_store_prevents_caching() {
     assert_eq!(decide("cc: no-store", None, 200, "cc: max-age=9"), Err(Unstored::RequestNoStore));
     assert!(decide("cc: no-cache", None, 200, "cc: max-age=9").is_ok());
 }
@@ -95,6 +105,7 @@ fn cache_control_decides_caching_for_requests_with_credentials() {
     ] {
         let terms = decide("", Some(300), 200, response).unwrap();
         assert_eq!(terms.audience, audience, "{response}");
+
         let is_shared = audience == Audience::Everyone;
         for (sent, may_use) in
             [("cookie: a=b", audience != Audience::Anonymous), ("authorization: x", is_shared)]
@@ -104,6 +115,7 @@ fn cache_control_decides_caching_for_requests_with_credentials() {
             assert_eq!(refusal, (!is_shared).then_some(Unstored::Credentials), "{response}");
         }
     }
+
     assert_eq!(Credentials::of(&HeaderMap::new(), true), Credentials::Authenticated);
 }
 
@@ -115,7 +127,10 @@ fn cache_tags_are_read_from_three_headers() {
     let mut head = fields(response);
     tags::remove_fields(&mut head);
     assert_eq!(head, fields("cc: max-age=9"));
+}
 
+#[test]
+fn response_with_too_many_tags_is_uncacheable() {
     let with = |count: usize| {
         let tags: Vec<String> = (0..count).map(|number| number.to_string()).collect();
         terms_of(&format!("cc: max-age=9 | surrogate-key: 0 {}", tags.join(" ")))

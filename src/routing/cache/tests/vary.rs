@@ -42,9 +42,13 @@ fn compressed_response_implicitly_varies_by_accept_encoding() {
 }
 
 #[test]
-fn vary_on_cookie_or_too_many_headers_is_uncacheable() {
+fn vary_cookie_is_uncacheable_for_request_with_cookie() {
     let response = "cc: s-maxage=9 | vary: Cookie";
     assert_eq!(decide("cookie: a=b", None, 200, response), Err(Unstored::VaryCookie));
+}
+
+#[test]
+fn vary_with_too_many_headers_is_uncacheable() {
     let with = |count: usize| {
         let names: Vec<String> = (0..count).map(|number| format!("h{number}")).collect();
         terms_of(&format!("cc: max-age=9 | vary: h0, {}", names.join(","))).err()

@@ -27,6 +27,11 @@ fn holds(further: FurtherConditions, headers: &HeaderMap, query: Option<&str>) -
     conditions.unwrap().are_met_by(&request(headers, query))
 }
 
+fn from_network(network: &str) -> FurtherConditions {
+    let client_addresses = vec![Network::parse(network).unwrap()];
+    FurtherConditions { client_addresses, ..FurtherConditions::default() }
+}
+
 fn text(name: &str, text: TextCondition) -> TextMatch {
     TextMatch { name: name.to_owned(), text, ignore_case: false }
 }
@@ -42,6 +47,7 @@ fn headers(fields: &[(&'static str, &'static [u8])]) -> HeaderMap {
 #[test]
 fn header_condition_matches_any_value_of_repeated_header() {
     use TextCondition::{Absent, Contains, Exact, Present, Regex};
+
     let sent = headers(&[
         ("user-agent", b"Mozilla/5.0"),
         ("user-agent", "Evil-Bot/2 \u{e9}".as_bytes()),
@@ -52,6 +58,7 @@ fn header_condition_matches_any_value_of_repeated_header() {
         holds(FurtherConditions { headers: vec![one], ..Default::default() }, &sent, None)
     };
     let own = |text: &str| text.to_owned();
+
     for (name, condition, ignore_case, expected) in [
         ("user-agent", Contains(own("Bot")), false, true),
         ("user-agent", Contains(own("bot")), false, false),
@@ -88,33 +95,44 @@ fn query_condition_matches_decoded_parameters() {
 }
 
 #[test]
-fn match_requires_all_conditions_and_no_negated_ones() {
-    let networks = |text: &str| vec![Network::parse(text).unwrap()];
-    let none = HeaderMap::new();
-    let from = |text: &str| FurtherConditions {
-        client_addresses: networks(text),
-        ..FurtherConditions::default()
-    };
-    assert!(holds(from("203.0.113.0/24"), &none, None));
-    assert!(!holds(from("10.0.0.0/8"), &none, None));
+fn client_address_condition_matches_network() {
+    let no_headers = HeaderMap::new();
+
+    assert!(holds(from_network("203.0.113.0/24"), &no_headers, None));
+    assert!(!holds(from_network("10.0.0.0/8"), &no_headers, None));
+}
+
+#[test]
+fn host_regex_must_match_whole_host() {
+    let no_headers = HeaderMap::new();
     let host = |pattern: &str| FurtherConditions {
         host: Some(pattern.to_owned()),
         ..FurtherConditions::default()
     };
-    assert!(holds(host(r"[a-z]+\.example"), &none, None) && !holds(host("shop"), &none, None));
+
+    assert!(holds(host(r"[a-z]+\.example"), &no_headers, None));
+    assert!(!holds(host("shop"), &no_headers, None));
+}
+
+#[test]
+fn match_fails_if_any_negated_condition_holds() {
+    let no_headers = HeaderMap::new();
     let below = |path: &str| Alternative {
         path: Some(PathMatch::Prefix(path.to_owned())),
         scheme: Some(ClientScheme::Http),
         ..Alternative::default()
     };
-    let not = |not: Vec<Alternative>| FurtherConditions { not, ..from("203.0.113.9") };
-    assert!(holds(not(vec![below("/b")]), &none, None));
-    assert!(!holds(not(vec![below("/b"), below("/a")]), &none, None));
-    let unknown = MatchInput { client: None, ..request(&none, None) };
-    let further = FurtherMatcher::compile(&from("0.0.0.0/0")).unwrap();
-    assert_eq!(
-        further.first_unmet(&unknown),
-        Some(Unmet::ClientAddress),
-        "who is unknown is nobody"
-    );
+    let not = |not: Vec<Alternative>| FurtherConditions { not, ..from_network("203.0.113.9") };
+
+    assert!(holds(not(vec![below("/b")]), &no_headers, None));
+    assert!(!holds(not(vec![below("/b"), below("/a")]), &no_headers, None));
+}
+
+#[test]
+fn unknown_client_address_never_matches_network() {
+    let no_headers = HeaderMap::new();
+    let unknown = MatchInput { client: None, ..request(&no_headers, None) };
+    let further = FurtherMatcher::compile(&from_network("0.0.0.0/0")).unwrap();
+
+    assert_eq!(further.first_unmet(&unknown), Some(Unmet::ClientAddress));
 }

@@ -60,7 +60,7 @@ fn detects_obfuscated_path_traversal() {
 
 #[test]
 fn access_rule_matches_obfuscated_paths() {
-    for (condition, sent, expected) in [
+    let cases = [
         ("prefix /admin", "/admin/a%2Fb;c//d%20e", CERTAINLY),
         ("prefix /admin", "//admin", POSSIBLY),
         ("prefix /admin", "/ADMIN;x/users", POSSIBLY),
@@ -95,7 +95,9 @@ fn access_rule_matches_obfuscated_paths() {
         ("regex .*[A-Z].*", "/index", NEVER),
         ("regex .*/", "/index", NEVER),
         ("regex /uploads/(.*/)?", "/uploads/a.png", NEVER),
-    ] {
+    ];
+
+    for (condition, sent, expected) in cases {
         let found = senses(&path(condition), &get(sent), RegexMode::Compiled);
         assert_eq!(found, expected, "{condition}: {sent}");
     }
@@ -116,18 +118,22 @@ fn path_exemption_must_match_every_interpretation() {
 }
 
 #[test]
-fn access_rule_matches_ambiguous_methods_and_repeated_values() {
-    let check = |alternative: &Alternative, request: MatchInput<'_>| {
-        senses(alternative, &request, RegexMode::Compiled)
-    };
+fn access_rule_for_get_also_covers_head_and_lowercase() {
     let methods = Alternative { methods: vec!["GET".to_owned()], ..Alternative::default() };
+
     for (method, expected) in
         [("GET", CERTAINLY), ("get", POSSIBLY), ("HEAD", POSSIBLY), ("POST", NEVER)]
     {
-        assert_eq!(check(&methods, MatchInput { method, ..get("/") }), expected, "{method}");
+        let request = MatchInput { method, ..get("/") };
+        assert_eq!(senses(&methods, &request, RegexMode::Compiled), expected, "{method}");
     }
+}
+
+#[test]
+fn access_rule_checks_every_value_of_repeated_query_parameter() {
     let pair = vec![("a".to_owned(), "1".to_owned())];
-    let parameter = Alternative { query: pair.clone(), ..Alternative::default() };
+    let parameter = Alternative { query: pair, ..Alternative::default() };
+
     for (query, expected) in [
         ("a=1&b=2", CERTAINLY),
         ("a=0&a=1", POSSIBLY),
@@ -136,16 +142,22 @@ fn access_rule_matches_ambiguous_methods_and_repeated_values() {
         ("a=2", NEVER),
     ] {
         let request = MatchInput { query: Some(query), ..get("/") };
-        assert_eq!(check(&parameter, request), expected, "{query}");
+        assert_eq!(senses(&parameter, &request, RegexMode::Compiled), expected, "{query}");
     }
+}
+
+#[test]
+fn access_rule_checks_every_value_of_repeated_header() {
+    let pair = vec![("a".to_owned(), "1".to_owned())];
     let header = Alternative { headers: pair, ..Alternative::default() };
+
     for (values, expected) in [(&["1"][..], CERTAINLY), (&["0", "1"], POSSIBLY), (&[], NEVER)] {
         let mut headers = HeaderMap::new();
         for value in values {
             headers.append("a", HeaderValue::from_static(value));
         }
         let request = MatchInput { headers: Some(&headers), ..get("/") };
-        assert_eq!(check(&header, request), expected, "{values:?}");
+        assert_eq!(senses(&header, &request, RegexMode::Compiled), expected, "{values:?}");
     }
 }
 

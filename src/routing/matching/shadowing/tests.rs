@@ -55,11 +55,13 @@ fn older_rule_shadows_duplicate_match() {
     let pair = |one, other| found(&[("old", one), ("new", other)]);
     let yes = [("new".to_owned(), "old".to_owned())];
     let api = || rule(&["a"], vec![prefix("/api")]);
+
     assert_eq!(pair(api(), api()), yes);
     assert_eq!(pair(rule(&["a", "b"], vec![prefix("/x"), prefix("/api")]), api()), yes);
     assert_eq!(pair(rule(&[], vec![asks(None)]), rule(&[], vec![prefix("/")])), yes);
     let get_api = || rule(&["a"], vec![get(prefix("/api"))]);
     assert_eq!(pair(get_api(), get_api()), yes);
+
     assert_eq!(pair(api(), get_api()), [], "a method makes it more specific");
     assert_eq!(pair(get_api(), api()), [], "other methods are left");
     assert_eq!(pair(api(), rule(&["a", "b"], vec![prefix("/api")])), [], "a host is left");
@@ -69,6 +71,7 @@ fn older_rule_shadows_duplicate_match() {
         "a path is left"
     );
     assert_eq!(pair(api(), rule(&[], vec![prefix("/api")])), [], "all other hosts are left");
+
     let here = NodeSelector { regions: vec!["fra".to_owned()], ..NodeSelector::default() };
     assert_eq!(pair(Rule { nodes: here.clone(), ..api() }, api()), [], "elsewhere it matches");
     assert_eq!(pair(api(), Rule { nodes: here, ..api() }), yes);
@@ -86,6 +89,7 @@ fn prefix_or_exact_path_shadows_narrower_regex() {
         assert_eq!(both[0], both[1]);
         both[0] == [("r".to_owned(), "p".to_owned())]
     };
+
     for pattern in ["/api/v[0-9]+", "^/api/.*$", "/api/a\\.b/c?", "/api", "/api/x"] {
         assert!(hidden(prefix("/api"), pattern), "{pattern}");
     }
@@ -93,6 +97,7 @@ fn prefix_or_exact_path_shadows_narrower_regex() {
     {
         assert!(!hidden(prefix("/api"), pattern), "{pattern}");
     }
+
     assert!(hidden(exact("/a.b"), "/a\\.b") && !hidden(exact("/a.b"), "/a.b"));
     assert!(!hidden(get(prefix("/api")), "/api/.*"), "other methods are left");
 }
@@ -121,6 +126,7 @@ fn shadowed_rule_never_matches_any_request() {
     let each = alternatives().flat_map(|one| [get(one.clone()), one]);
     let rules: Vec<Rule> =
         each.flat_map(|one| [rule(&["a"], vec![one.clone()]), rule(&[], vec![one])]).collect();
+
     let (mut table, mut shadowing) = (Table::new(1), Shadowing::default());
     for (at, rule) in rules.iter().chain(&rules).enumerate() {
         let (id, created) = (id(&format!("r{at}")), WallTime(at as u64));
@@ -128,8 +134,10 @@ fn shadowed_rule_never_matches_any_request() {
         let route = Route::compile(id, std::sync::Arc::new(rule.clone()), created, |_| ()).unwrap();
         table.insert(std::sync::Arc::new(route));
     }
+
     let hidden: BTreeSet<RuleId> = shadowing.all().into_iter().map(|(id, _)| id).collect();
     assert!(hidden.len() >= rules.len(), "at least each second one");
+
     for host in ["a", "b"] {
         for method in ["GET", "POST"] {
             for path in paths {

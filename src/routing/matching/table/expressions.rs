@@ -198,6 +198,7 @@ mod tests {
             entries.iter().chain(&entries).for_each(|entry| expressions.insert(entry.clone()));
             let leaving = entries.iter().zip(&patterns).filter(|(_, (_, stays))| !stays);
             leaving.for_each(|(entry, _)| expressions.remove(entry));
+
             for path in &paths {
                 let (all, filed) = (RefCell::new(Vec::new()), RefCell::new(Vec::new()));
                 let note = |list: &RefCell<Vec<RuleId>>, matched: &Matched<'_, ()>| {
@@ -211,6 +212,7 @@ mod tests {
                 }
                 prop_assert_eq!(filed, all, "{}", path);
             }
+
             entries.iter().for_each(|entry| expressions.remove(entry));
             prop_assert!(expressions.is_empty() && expressions.by_text.is_empty());
         }

@@ -158,12 +158,14 @@ proptest! {
                 route(n, created, if kind == 0 { maintenance(rule) } else { rule })
             })
             .collect();
+
         let mut table = Table::new(7);
         if backwards {
             routes.iter().rev().for_each(|route| table.insert(route.clone()));
         } else {
             routes.iter().for_each(|route| table.insert(route.clone()));
         }
+
         let (before, all) = (table.clone(), routes.clone());
         for index in removed {
             if routes.is_empty() {
@@ -172,12 +174,14 @@ proptest! {
             let gone = routes.remove(index.index(routes.len()));
             prop_assert!(table.remove(&gone.id).is_some());
         }
+
         let headers: Vec<(String, String)> =
             if header { vec![("h".to_string(), "1".to_string())] } else { vec![] };
         let sent = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         let sent = &sent.collect();
         let asked =
             MatchInput { scheme, host, method, path, query, headers: Some(sent), ..MatchInput::default() };
+
         for (table, routes) in [(&table, &routes), (&before, &all)] {
             let matched = table.first_match(&asked);
             if let Some(matched) = &matched {
@@ -190,7 +194,8 @@ proptest! {
             let found = matched.map(|matched| (matched.route.id.clone(), matched.alternative));
             prop_assert_eq!(found, reference(routes, &asked, &headers));
             prop_assert_eq!(table.len(), routes.len());
-            // A rule that the caller does not want is as if it were not there.
+
+            // A rule that the caller filters out is treated as absent.
             if let Some((unwanted, others)) = routes.split_first() {
                 let found = table.first_wanted(&asked, &|it| it.route.id != unwanted.id);
                 let found = found.map(|matched| (matched.route.id.clone(), matched.alternative));
@@ -207,14 +212,17 @@ fn route_update_does_not_copy_other_routes() {
         let host = HostPattern::Exact(format!("h{number}.example"));
         table.insert(route(number, 1, rule(vec![host], vec![Alternative::default()])));
     }
+
     let before = table.clone();
     let host = HostPattern::Exact("h7.example".to_string());
     table.insert(route(7, 2, rule(vec![host], vec![Alternative::default()])));
+
     let kept = before
         .routes()
         .filter(|old| table.route(&old.id).is_some_and(|new| Arc::ptr_eq(old, new)))
         .count();
     assert_eq!(kept, 999);
+
     let asked = MatchInput {
         scheme: "http",
         host: "h7.example",
@@ -235,6 +243,7 @@ fn route_table_handles_thousand_rules_on_one_path() {
         route(number, 1, rule(vec![], vec![Alternative { headers, ..Alternative::default() }]))
     };
     (0..1_000).for_each(|number| table.insert(one(number)));
+
     let asked = MatchInput {
         scheme: "http",
         host: "x",
@@ -248,12 +257,15 @@ fn route_table_handles_thousand_rules_on_one_path() {
         let asked = MatchInput { headers: Some(&headers), ..asked };
         table.first_match(&asked).map(|matched| matched.route.id.as_str().to_string())
     };
+
     assert_eq!(found(&table, "999"), Some("r999".to_string()));
+
     for number in 0..999 {
         table.remove(&RuleId::parse(&format!("r{number}")).unwrap());
     }
     assert_eq!(found(&table, "998"), None);
     assert_eq!(found(&table, "999"), Some("r999".to_string()));
+
     table.remove(&RuleId::parse("r999").unwrap());
     assert_eq!(found(&table, "999"), None);
     assert!(table.ordinary.hosts.any.is_empty());
@@ -272,7 +284,8 @@ fn rules_with_identical_conditions_are_reported_as_conflicts() {
         (RuleId::parse(&format!("r{a}")).unwrap(), RuleId::parse(&format!("r{b}")).unwrap())
     };
     assert_eq!(table.conflicts(), vec![pair(0, 1)]);
-    // Of the same regex, and of conditions that others of the same rank stand between.
+
+    // Identical regexes conflict. So do identical conditions with another rule between them.
     for number in 3..5 {
         let path = Some(PathMatch::Regex("/[0-9]+".to_string()));
         let one = Alternative { path, ..Alternative::default() };
@@ -284,7 +297,8 @@ fn rules_with_identical_conditions_are_reported_as_conflicts() {
         table.insert(route(number, number as u64, rule(vec![], vec![one])));
     }
     assert_eq!(table.conflicts(), vec![pair(0, 1), pair(3, 4), pair(5, 7)]);
-    // No request comes by both schemes.
+
+    // Rules for different schemes do not conflict.
     let schemes = [ClientScheme::Http, ClientScheme::Https, ClientScheme::Http];
     for (number, scheme) in (8..).zip(schemes) {
         let one = Alternative { scheme: Some(scheme), ..Alternative::default() };
@@ -313,13 +327,16 @@ fn longest_prefix_is_updated_as_routes_change() {
         rule(vec![], vec![Alternative { path, ..Alternative::default() }; 2])
     };
     let longest = |table: &Table<()>| table.ordinary.hosts.any.longest_prefix();
+
     table.insert(route(0, 1, with("/a/b")));
     table.insert(route(1, 1, with("/c/d")));
     table.insert(route(2, 1, with("/")));
     assert_eq!(longest(&table), Some(4));
+
     let long = format!("/{}", "x".repeat(99));
     table.insert(route(3, 1, with(&long)));
     assert_eq!(longest(&table), Some(100));
+
     let path = format!("{long}/y");
     let asked = MatchInput {
         scheme: "http",
@@ -331,13 +348,16 @@ fn longest_prefix_is_updated_as_routes_change() {
     };
     let taken = |table: &Table<()>| table.first_match(&asked).unwrap().prefix;
     assert_eq!(taken(&table), Some(100));
+
     table.remove(&RuleId::parse("r3").unwrap());
     assert_eq!(taken(&table), None);
     assert_eq!(longest(&table), Some(4));
+
     table.insert(route(0, 2, with("/a")));
     assert_eq!(longest(&table), Some(4));
     table.remove(&RuleId::parse("r1").unwrap());
     assert_eq!(longest(&table), Some(2));
+
     table.remove(&RuleId::parse("r0").unwrap());
     table.remove(&RuleId::parse("r2").unwrap());
     assert_eq!(longest(&table), None);
@@ -353,6 +373,7 @@ fn root_prefix_does_not_shadow_more_specific_rules() {
     table.insert(route(1, 2, rule(vec![], vec![Alternative { methods, ..path(None) }])));
     let regex = Some(PathMatch::Regex("/v[0-9]".to_string()));
     table.insert(route(2, 3, rule(vec![], vec![path(regex)])));
+
     for (method, asked, number) in [("GET", "/x", 0), ("DELETE", "/x", 1), ("GET", "/v1", 2)] {
         let asked = MatchInput {
             scheme: "http",
@@ -365,6 +386,7 @@ fn root_prefix_does_not_shadow_more_specific_rules() {
         let found = table.first_match(&asked).unwrap();
         assert_eq!(found.route.id, RuleId::parse(&format!("r{number}")).unwrap(), "{asked:?}");
     }
+
     table.insert(route(3, 4, rule(vec![], vec![path(None)])));
     let pair = (RuleId::parse("r0").unwrap(), RuleId::parse("r3").unwrap());
     assert_eq!(table.conflicts(), [pair], "they ask for the same");
@@ -380,6 +402,7 @@ fn oversized_regex_update_keeps_previous_rule_active() {
     table.limit_expressions(40 << 10);
     table.try_insert(route(0, 1, with("/a+"))).unwrap();
     table.try_insert(route(1, 1, with("/b+"))).unwrap();
+
     let refused = table.try_insert(route(1, 2, with("/[a-z]{500}"))).unwrap_err();
     assert!(refused.too_large, "{refused:?}");
     let asked = MatchInput {
@@ -391,6 +414,7 @@ fn oversized_regex_update_keeps_previous_rule_active() {
         ..MatchInput::default()
     };
     assert!(table.first_match(&asked).is_some(), "its last version");
+
     table.remove(&RuleId::parse("r0").unwrap());
     table.try_insert(route(1, 3, with("/[a-z]{100}"))).unwrap();
     assert!(table.first_match(&asked).is_none());

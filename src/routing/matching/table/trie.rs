@@ -373,6 +373,7 @@ mod tests {
         ) {
             let (mut trie, mut map) = (Trie::default(), BTreeMap::new());
             let mut before = Vec::new();
+
             for (text, value) in changes {
                 before.push((trie.clone(), map.clone()));
                 trie.change(seed, &text, |held| *held = value);
@@ -380,6 +381,7 @@ mod tests {
                 map.retain(|_, value| *value != 0);
                 prop_assert_eq!(trie.find(seed, &text), map.get(&text));
             }
+
             agrees(&trie, seed, &map);
             for (trie, map) in before {
                 agrees(&trie, seed, &map);
@@ -407,8 +409,10 @@ mod tests {
         for number in 1..=10_000 {
             trie.change(seed, &format!("h{number}"), |held| *held = number);
         }
+
         let before = trie.clone();
         trie.change(seed, "h5000", |held| *held += 1);
+
         let held = |child: &Child<u32>| match &child.0 {
             TrieSlot::Node(node) => Some(node.clone()),
             _ => None,
@@ -424,6 +428,7 @@ mod tests {
                 pairs.extend(both.filter_map(|(one, other)| held(one).zip(held(other))));
             }
         }
+
         assert!((2..6).contains(&nodes), "{nodes}");
         assert_eq!(before.find(seed, "h5000"), Some(&5_000));
         assert_eq!(trie.find(seed, "h5000"), Some(&5_001));

@@ -165,6 +165,7 @@ fn hedged_request_is_retried_if_relay_never_sent_it() {
         RequestDelivery::Unsent,
         http::StatusCode::BAD_GATEWAY,
     );
+
     for (path, is_retried) in [(relay(0), true), (ForwardingPath::Direct, false)] {
         let mut request = rule.request();
         let PlanStep::Send(first) = request.step else { panic!() };

@@ -163,8 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn invalid_cache_settings_are_rejected() {
+    fn valid_cache_settings_are_accepted() {
         let targets = "targets: [{ url: 'http://10.0.0.1' }]";
+
         for valid in [
             "{}",
             "{ off: true }",
@@ -175,6 +176,12 @@ mod tests {
             assert_eq!(problems(valid, targets), "");
             assert_eq!(problems(valid, "site: {}, match: { hosts: [a.example] }"), "");
         }
+    }
+
+    #[test]
+    fn invalid_cache_settings_are_rejected() {
+        let targets = "targets: [{ url: 'http://10.0.0.1' }]";
+
         for (invalid, cause) in [
             ("{ ttl: 0s }", "must be longer than zero"),
             ("{ ttl: 721h }", "write at most 720h"),
@@ -192,6 +199,7 @@ mod tests {
             let found = problems(invalid, targets);
             assert!(found.contains(cause), "{invalid}: {found}");
         }
+
         assert!(problems("{}", "respond: { status: 200 }").contains("it needs targets"));
     }
 }

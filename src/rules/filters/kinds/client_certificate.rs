@@ -197,8 +197,10 @@ mod tests {
             let data = json!({ "site": {}, "match": { "hosts": hosts }, "filters": filters });
             rule_data_from_json("api", &data).err().map(|it| it.to_string()).unwrap_or_default()
         };
+
         assert_eq!(problem(&["a.example"], json!({ "ca": ca.repeat(64) })), "");
         assert!(problem(&[], json!({ "ca": ca })).contains("needs match.hosts"));
+
         for (settings, cause) in [
             (json!({}), "ca"),
             (json!({ "ca": "/etc/ssl/ca.pem" }), "PEM form"),

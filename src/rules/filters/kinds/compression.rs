@@ -196,6 +196,7 @@ mod tests {
             codings: Coding::ALL.to_vec(),
         };
         let html = ("content-type", "text/html; charset=utf-8");
+
         for (status, fields, length, expected) in [
             (200, vec![html], Some(5_000), true),
             (404, vec![html], None, true),
@@ -223,6 +224,7 @@ mod tests {
                 response = response.header(*name, *value);
             }
             let response = response.body(()).unwrap();
+
             let is_suitable = usual.is_suitable(response.status(), response.headers(), length);
             assert_eq!(is_suitable, expected, "{status} {fields:?}");
         }

@@ -97,6 +97,10 @@ mod tests {
                 "{hash}"
             );
         }
+    }
+
+    #[test]
+    fn malformed_password_hash_has_no_cost() {
         for hash in ["", "…", "$2y$03$a", "$2y$x$a", "$6$rounds=999$a$b", "$6$rounds=", "$1$a$b"]
         {
             assert_eq!(HashCost::of(hash), None, "{hash}");

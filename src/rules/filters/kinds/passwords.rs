@@ -213,11 +213,16 @@ mod tests {
             let results = (verify(password, hash), verify("another", hash));
             assert_eq!(results, (Some(true), Some(false)), "{hash}");
         }
+
         let bcrypt = bcrypt::hash("secret", 4).unwrap();
         assert_eq!(
             (verify("secret", &bcrypt), verify("Secret", &bcrypt)),
             (Some(true), Some(false))
         );
+    }
+
+    #[test]
+    fn unusable_password_hash_cannot_be_verified() {
         for unusable in [HIDDEN, "$2y$nonsense", "$2y$10$short", "$5$", "$6$rounds=999999999$a$bb"]
         {
             assert_eq!(verify(HIDDEN, unusable), None, "{unusable}");

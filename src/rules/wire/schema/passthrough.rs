@@ -163,6 +163,7 @@ mod tests {
         let (port, host) = (json!({ "ports": ["ssh"] }), json!({ "hosts": ["a.example"] }));
         let (plain, secured) = (json!({ "tcp": {} }), json!({ "tcp": { "terminateTls": true } }));
         let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
+
         for (matching, filters, scheme, expected) in [
             (&port, json!([plain]), "tcp", "valid"),
             (&port, json!([secured]), "tcp", "valid"),
@@ -187,6 +188,7 @@ mod tests {
         ] {
             let targets = json!([{ "url": format!("{scheme}://10.0.0.1:22") }]);
             let data = json!({ "match": matching, "filters": filters, "targets": targets });
+
             match rule_data_from_json("a", &data) {
                 Ok(_) => assert_eq!(expected, "valid", "{data}"),
                 Err(problems) => assert!(
@@ -200,6 +202,7 @@ mod tests {
     #[test]
     fn passthrough_rejects_http_only_settings() {
         let any = json!({ "hosts": ["db.example"], "any": [{ "path": { "prefix": "/a" } }] });
+
         for (fields, pointer) in [
             (json!({ "match": {} }), "match"),
             (json!({ "match": any }), "any"),
@@ -216,6 +219,7 @@ mod tests {
             let problems = read(&fields, &[]).unwrap_err();
             assert!(problems.contains(pointer) && problems.contains("passthrough"), "{problems}");
         }
+
         let site = json!({ "site": {}, "filters": [{ "passthrough": {} }] });
         assert!(rule_data_from_json("site", &site).is_err());
     }
@@ -223,6 +227,7 @@ mod tests {
     #[test]
     fn http_only_filter_fails_closed_for_passthrough() {
         let by_path = json!([{ "not": [{ "path": { "prefix": "/open" } }] }]);
+
         for (filter, closing) in [
             (json!({ "access": { "deny": by_path } }), Some("access")),
             (json!({ "rateLimit": { "rate": "5/s" }, "when": by_path }), Some("rateLimit")),
@@ -235,6 +240,7 @@ mod tests {
         ] {
             let problems = read(&json!({}), std::slice::from_ref(&filter)).unwrap_err();
             assert!(problems.contains("needs a request"), "{problems}");
+
             let site = rule_data_from_json("site", &json!({ "site": {}, "filters": [filter] }));
             let check = ConnectionCheck::of(&site.unwrap().rule.filters[0]);
             let closes =

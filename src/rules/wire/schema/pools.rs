@@ -137,9 +137,11 @@ mod tests {
             let entries: Vec<String> = (0..count).map(|n| format!("{{ pool: p{n} }}")).collect();
             format!("targets: [{}]", entries.join(","))
         };
+
         assert_eq!(problems(&pools(64)), "");
         let mixed = format!("targets: [{{ pool: a, weight: 0, priority: 7 }}, {{ {URL} }}]");
         assert_eq!(problems(&format!("{mixed}, home: FRA")), "");
+
         for (invalid, cause) in [
             (pools(65), "at most 64 pools"),
             ("targets: []".to_owned(), "empty target list"),

@@ -114,6 +114,7 @@ mod tests {
         let rules =
             |count: usize| (0..count).map(|n| format!("r{n}")).collect::<Vec<_>>().join(",");
         let access = "filters: [{ access: { allow: [{ clientAddress: [10.0.0.0/8] }] } }]";
+
         for valid in [
             format!("{MATCH}, ready: {{}}"),
             format!("{MATCH}, ready: {{ rules: [{}] }}", rules(16)),
@@ -121,6 +122,7 @@ mod tests {
         ] {
             assert_eq!(problems("ready", &valid), "");
         }
+
         for (invalid, cause) in [
             ("ready: {}".to_owned(), "needs an exact path"),
             ("match: { any: [{ path: { prefix: /a } }] }, ready: {}".to_owned(), "an exact path"),

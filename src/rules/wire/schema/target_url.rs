@@ -175,6 +175,10 @@ mod tests {
             assert_eq!(address.to_string(), shown);
             assert_eq!(target_address(shown).unwrap(), address);
         }
+    }
+
+    #[test]
+    fn malformed_target_urls_are_rejected() {
         for bad in [
             "",
             "a.example",
@@ -197,7 +201,7 @@ mod tests {
 
     #[test]
     fn link_local_and_metadata_targets_are_rejected() {
-        for bad in [
+        let cases = [
             "169.254.169.254",
             "[fe80::1]",
             "[fd00:ec2::254]",
@@ -220,7 +224,9 @@ mod tests {
             "192.0.0.192",
             "[fd00:ec2::23]",
             "[fd20:ce::254]",
-        ] {
+        ];
+
+        for bad in cases {
             assert!(target_address(&format!("http://{bad}:80")).is_err(), "{bad}");
         }
     }
