@@ -1,7 +1,7 @@
 //! Requests through real traffic threads in this process, byte by byte.
 //!
-//! Sockets on port 0 at both ends. What the node as a whole does with requests is tested with the
-//! binary; here stand the claims that need the proxy's own counters, bounds and state.
+//! Both ends use sockets on port 0. The behaviour of a whole node is tested with the binary;
+//! the tests here need the proxy's own counters, limits and state.
 
 mod access;
 mod balance;

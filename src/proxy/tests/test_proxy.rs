@@ -34,7 +34,7 @@ use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
 
-/// Long enough for a loaded machine; no claim waits for it when it holds.
+/// The timeout for every wait. It is long enough for a loaded machine, and rarely reached.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A proxy with one rule, `one`, and its counters.
@@ -43,25 +43,25 @@ pub(super) struct TestProxy {
     pub(super) state: RoutesState,
     pub(super) metrics: Arc<RequestMetrics>,
     pub(super) clock: Clock,
-    /// The record of every request that has ended.
+    /// The record of every finished request.
     pub(super) records: Arc<Mutex<Receiver<RequestRecord>>>,
 }
 
-/// What a proxy may have besides its rule.
+/// The optional settings of a test proxy.
 pub(super) struct Setup {
-    /// Traffic threads, unless `http3` says how many.
+    /// The number of traffic threads. `http3` overrides it.
     pub(super) threads: usize,
-    /// Named ports, as `--port` has them.
+    /// Named ports, in the syntax of `--port`.
     pub(super) ports: &'static [&'static str],
     pub(super) bounds: Bounds,
     pub(super) distance: Option<Distance>,
     pub(super) access_log: Option<Arc<AccessLog>>,
     pub(super) tracer: Option<Arc<Tracer>>,
-    /// Makes it a proxy behind TLS.
+    /// Enables TLS.
     pub(super) certificates: Option<Arc<Certificates>>,
-    /// Makes it a proxy in clear text again, with `--redirect-https`.
+    /// Serves clear text despite `certificates`, as with `--redirect-https`.
     pub(super) redirect_port: Option<u16>,
-    /// Serves HTTP/3 beside TLS.
+    /// Serves HTTP/3 in addition to TLS over TCP.
     pub(super) http3: Option<Http3Setup>,
     pub(super) target_tls: Arc<TargetTls>,
     pub(super) proxy_protocol_peers: Vec<Network>,
@@ -73,7 +73,7 @@ pub(super) struct Setup {
     pub(super) limiter: Arc<RateLimiter>,
 }
 
-/// HTTP/3 with so many threads, maybe in place of another proxy.
+/// The HTTP/3 thread count and, for a hot restart, the sockets of the previous proxy.
 pub(super) struct Http3Setup {
     pub(super) threads: usize,
     pub(super) before: Option<(SocketAddr, InheritedSockets)>,
@@ -90,7 +90,7 @@ impl Http3Setup {
         loop {
             let sockets = any_port(threads);
             match Http3Sockets::open(&sockets.addresses, threads, Default::default()) {
-                // The port is free for TCP, but a client of another test has it for UDP.
+                // The port is free for TCP, but another test's client uses it for UDP.
                 Err(error) if error.reason.kind() == std::io::ErrorKind::AddrInUse => {}
                 opened => return (sockets, Some(opened.unwrap())),
             }
@@ -117,7 +117,7 @@ impl Default for Setup {
         Setup {
             threads: 1,
             ports: &[],
-            // Most tests decide themselves what each request to a target gets.
+            // Most tests expect the next request after a failed fetch to reach the target.
             bounds: Bounds { stale_after_failure: Duration::ZERO, ..Bounds::default() },
             distance: None,
             access_log: None,
@@ -142,7 +142,7 @@ impl TestProxy {
         TestProxy::set_up(rule, Setup::default())
     }
 
-    /// With a rule that allows only short pauses.
+    /// Starts a proxy whose rule has a short idle timeout.
     pub(super) fn impatient(mut rule: Rule, bounds: Bounds) -> TestProxy {
         rule.timeouts.idle = Duration::from_secs(2);
         TestProxy::within(rule, bounds)
@@ -152,7 +152,7 @@ impl TestProxy {
         TestProxy::set_up(rule, Setup { bounds, ..Setup::default() })
     }
 
-    /// Every target is this far away, one way.
+    /// Starts a proxy with this simulated one-way delay to every target.
     pub(super) fn far(rule: Rule, distance: Duration) -> TestProxy {
         let distance: Distance = Arc::new(move |_: &TargetAddress| distance);
         TestProxy::set_up(rule, Setup { distance: Some(distance), ..Setup::default() })
@@ -174,7 +174,7 @@ impl TestProxy {
         let addresses = sockets.addresses.clone();
         let mut relaying = setup.relaying;
         if !relaying.listen.is_empty() {
-            // The only port is for other nodes.
+            // A relay's only port accepts connections from other nodes.
             relaying.listen.clone_from(&addresses);
         }
         let (records, ended) = channel();
@@ -216,7 +216,7 @@ impl TestProxy {
         proxy
     }
 
-    /// Puts a rule in force; returns what was rejected.
+    /// Activates a rule, and returns the rules that were rejected.
     pub(super) fn put(&mut self, id: &str, rule: Rule) -> Vec<(RuleId, String)> {
         let change = RouteChange {
             id: RuleId::parse(id).unwrap(),
@@ -229,12 +229,12 @@ impl TestProxy {
         rejected
     }
 
-    /// Lets what runs come to its end; nobody hurries it.
+    /// Drains the proxy, and waits up to `patience` for running requests to finish.
     pub(super) async fn drain(self, patience: Duration) {
         self.handle.drain(DrainCause::Shutdown, patience, CancellationToken::new()).await;
     }
 
-    /// Drains on another thread as after a hand-over. Returns once the listener is closed.
+    /// Drains on another thread, as after a hot restart. Returns once the listener is closed.
     pub(super) fn hand_over(self) -> std::thread::JoinHandle<()> {
         let address = self.handle.addresses()[0];
         let drain = self.handle.drain(DrainCause::HandOver, PATIENCE * 3, CancellationToken::new());
@@ -255,14 +255,14 @@ impl TestProxy {
         stream
     }
 
-    /// Sends bytes as they are and reads until the other side has nothing more to say.
+    /// Sends raw bytes, and reads until the proxy closes the connection.
     pub(super) fn raw(&self, bytes: &str) -> String {
         let mut client = self.client();
         client.write_all(bytes.as_bytes()).unwrap();
         read_all(&mut client)
     }
 
-    /// Like `raw`, for one of many clients, each with an address of its own.
+    /// Like `raw`, but from the source address `127.0.1.{client}`.
     pub(super) fn raw_from(&self, client: u8, bytes: &str) -> String {
         let socket =
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
@@ -277,7 +277,7 @@ impl TestProxy {
         self.raw("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
     }
 
-    /// The Prometheus text.
+    /// Returns the metrics in the Prometheus text format.
     pub(super) fn shown(&self) -> String {
         let mut text = String::new();
         self.metrics.write(&mut text);
@@ -285,22 +285,22 @@ impl TestProxy {
     }
 }
 
-/// An address on which nothing listens. The port stays taken, so that no other socket gets it.
+/// Returns an address that refuses connections. The port stays bound, so no other socket gets it.
 pub(super) fn closed_port() -> SocketAddr {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap();
-    // Open for as long as the tests run.
+    // Keep the socket open until the tests end.
     std::mem::forget(socket);
     address
 }
 
-/// Everything goes to these targets.
+/// Returns a rule that forwards all requests to these targets.
 pub(super) fn forward(origins: &[SocketAddr]) -> Rule {
     forward_by(Scheme::Http, origins)
 }
 
-/// Sends the client where it asked for already, until more is said.
+/// Returns a redirect to the requested URL. Tests override the fields that they need.
 pub(super) fn redirect() -> Redirect {
     Redirect {
         scheme: None,
@@ -313,7 +313,7 @@ pub(super) fn redirect() -> Redirect {
     }
 }
 
-/// The same over another protocol.
+/// Like `forward`, but with the given scheme.
 pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
     let target = |at: &SocketAddr| {
         Target::new(TargetAddress { scheme, host: at.ip().to_string(), port: at.port(), via: None })
@@ -321,10 +321,10 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
     Rule::new(Action::Forward(origins.iter().map(target).collect()))
 }
 
-/// What an origin does with a head; it returns whether the connection stays open.
+/// Handles a request head at an origin, and returns whether to keep the connection open.
 pub(super) type Answering = fn(&str, &mut TcpStream) -> bool;
 
-/// An origin that tells the heads it receives, with the number of their connection.
+/// An origin that records each request head with the number of its connection.
 pub(super) struct Origin {
     pub(super) address: SocketAddr,
     heads: Receiver<(usize, String)>,
@@ -351,7 +351,7 @@ impl Origin {
         self.heads.recv_timeout(PATIENCE).expect("a request reaches the origin")
     }
 
-    /// What came already, or none.
+    /// Returns the next recorded request without waiting.
     pub(super) fn soon(&self) -> Result<(usize, String), TryRecvError> {
         self.heads.try_recv()
     }
@@ -370,7 +370,7 @@ fn serve(mut stream: TcpStream, number: usize, said: &Sender<(usize, String)>, a
     }
 }
 
-/// Reads byte by byte up to and with `end`; None when the stream ends before.
+/// Reads byte by byte up to and including `end`. Returns `None` if the stream ends first.
 pub(super) fn read_until(stream: &mut impl Read, end: &str) -> Option<String> {
     let mut read = Vec::new();
     let mut byte = [0u8; 1];
@@ -383,19 +383,19 @@ pub(super) fn read_until(stream: &mut impl Read, end: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&read).into_owned())
 }
 
-/// What comes until the end; a reset after the answer is an end too.
+/// Reads until the connection is closed or reset.
 pub(super) fn read_all(stream: &mut impl Read) -> String {
     let mut all = Vec::new();
     let _ = stream.read_to_end(&mut all);
     String::from_utf8_lossy(&all).into_owned()
 }
 
-/// An origin's plain answer.
+/// Responds with status 200 and the body `ok`.
 pub(super) fn ok(_: &str, stream: &mut TcpStream) -> bool {
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").is_ok()
 }
 
-/// An origin that sends back what it receives.
+/// Responds with the request body.
 pub(super) fn echo(head: &str, stream: &mut TcpStream) -> bool {
     let length = field(head, "content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
@@ -404,16 +404,16 @@ pub(super) fn echo(head: &str, stream: &mut TcpStream) -> bool {
     stream.write_all(&[head.as_bytes(), &body].concat()).is_ok()
 }
 
-/// An origin that answers with more than fits anywhere.
+/// Responds with an endless body.
 pub(super) fn vast(_: &str, stream: &mut TcpStream) -> bool {
     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n");
     let block = vec![b'x'; 1 << 20];
-    // Ends when the proxy lets go of the connection.
+    // The loop ends when the proxy closes the connection.
     while stream.write_all(&block).is_ok() {}
     false
 }
 
-/// An origin that never answers.
+/// Never responds.
 pub(super) fn silent(_: &str, _: &mut TcpStream) -> bool {
     true
 }
@@ -434,13 +434,13 @@ pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     tokio::task::LocalSet::new().block_on(&runtime.enable_all().build().unwrap(), future)
 }
 
-/// Runs a client that awaits, on two threads so that a claim may be polled beside it.
+/// Runs an async client on two worker threads, so that the test can block while it polls.
 pub(super) fn with_runtime<F: Future>(future: F) -> F::Output {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(2).enable_all().build().unwrap().block_on(future)
 }
 
-/// Polls a claim until it holds.
+/// Polls a condition until it holds, and panics after `PATIENCE`.
 pub(crate) fn eventually(what: &str, mut claim: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !claim() {

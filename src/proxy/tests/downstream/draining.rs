@@ -29,17 +29,20 @@ fn drain_completes_running_request_with_connection_close() {
         std::thread::sleep(Duration::from_millis(200));
         ok("", stream)
     }
+
     let origin = Origin::start(slow);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let at = proxy.handle.addresses()[0];
     let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
+
     let (ended, drained) = channel();
     std::thread::spawn(move || {
         block_on(proxy.drain(PATIENCE));
         let _ = ended.send(());
     });
+
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 200, "{answer}");
     assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");

@@ -54,10 +54,11 @@ pub(crate) async fn whole(mut body: RecvStream) -> Result<(String, Option<Header
 fn http2_request_is_translated_for_http1_target() {
     let origin = Origin::start(ok);
     let mut rule = forward(&[origin.address]);
-    // A rule sees what the target sees.
+    // The rule matches the joined cookie header that the target receives.
     let headers = vec![("cookie".to_string(), "a=1; b=2; c=3".to_string())];
     rule.alternatives = vec![Alternative { headers, ..Alternative::default() }];
     let proxy = TestProxy::start(rule);
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = get("http://shop.example:81/x?y=z");
@@ -70,6 +71,7 @@ fn http2_request_is_translated_for_http1_target() {
         assert!(answer.headers().get("connection").is_none());
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
     });
+
     assert!(proxy.shown().contains("protocol=\"http/2\"} 1"), "{}", proxy.shown());
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /x?y=z HTTP/1.1\r\n"), "{head}");
@@ -110,8 +112,10 @@ fn slow_http2_stream_does_not_block_others() {
         }
         ok(head, stream)
     }
+
     let origin = Origin::start(slow);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let slow = ask(&sender, get("http://a/slow"));
@@ -139,8 +143,10 @@ fn forwards_http2_body_with_or_without_content_length() {
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         stream.write_all(answer.as_bytes()).is_ok()
     }
+
     let origin = Origin::start(echo);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (length, seen) in [(Some("5"), "query"), (None, "query")] {
@@ -169,6 +175,7 @@ fn reset_http2_upload_is_not_forwarded_as_complete() {
         came.send(()).unwrap();
         read_all(&mut stream)
     });
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let request = Request::post("http://a/").version(Version::HTTP_2).body(()).unwrap();
@@ -189,8 +196,10 @@ fn forbidden_trailers_are_stripped_for_http2_client() {
                       grpc-status: 0\r\ncontent-length: 9\r\nset-cookie: a=1\r\n\r\n";
         stream.write_all(answer.as_bytes()).is_ok()
     }
+
     let origin = Origin::start(trailing);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let answer = ask(&sender, get("http://a/")).await.unwrap();
@@ -206,6 +215,7 @@ fn forbidden_trailers_are_stripped_for_http2_client() {
 fn http2_host_header_must_match_authority() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (host, code) in [("A.example", 200), ("b.example", 400), ("a.example:81", 400)] {
@@ -217,6 +227,7 @@ fn http2_host_header_must_match_authority() {
         let connect = Request::connect("a.example:443").version(Version::HTTP_2).body(()).unwrap();
         assert_eq!(ask(&sender, connect).await.unwrap().status(), 405);
     });
+
     let (_, head) = origin.next();
     assert_eq!(head.matches("\r\nhost: ").count(), 1, "{head}");
     assert!(origin.is_left_alone());
@@ -269,6 +280,7 @@ fn refusal(client: &mut TcpStream) -> (u8, u32) {
 fn malformed_http2_request_is_rejected() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let line = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
     let mut cases: Vec<Vec<(&str, &str)>> = Vec::new();
     for field in [
@@ -289,6 +301,7 @@ fn malformed_http2_request_is_rejected() {
     cases.push(line.iter().copied().chain([(":path", "/other")]).collect());
     cases.push([line[0], line[1], (":path", "no-slash"), line[3]].to_vec());
     cases.push([line[0], line[1], (":path", "/a b"), line[3]].to_vec());
+
     for case in cases {
         let mut client = proxy.client();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
@@ -301,6 +314,7 @@ fn malformed_http2_request_is_rejected() {
         };
         assert!(refused, "RFC 9113 8.1.1: {case:?}: {kind} {code}");
     }
+
     assert!(origin.is_left_alone());
 }
 
@@ -312,6 +326,7 @@ fn http2_preface_is_rejected_after_http1_request() {
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut client, "\r\n\r\nok").unwrap()), 200);
     origin.next();
+
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
     client.write_all(&frame(4, 0, 0, &[])).unwrap();
     assert_eq!(read_all(&mut client), "", "no settings come back");

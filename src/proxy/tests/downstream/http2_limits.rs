@@ -35,11 +35,13 @@ async fn watched(proxy: &TestProxy) -> (SendRequest<Bytes>, JoinHandle<Result<()
 fn http2_rapid_reset_flood_closes_connection() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let mut client = raw::connect(&proxy);
     // It ignores the GOAWAY, and writes until the connection is closed.
     let is_closed = (1..2_000_000)
         .step_by(2)
         .any(|stream| client.write_all(&raw::cancelled_request(stream)).is_err());
+
     assert!(is_closed, "CVE-2023-44487: nobody minds");
     eventually("nothing is left of them", || {
         proxy.metrics.in_flight.get() == 0 && proxy.metrics.connections.get() == 0
@@ -60,7 +62,7 @@ fn cancelling_slow_http2_streams_keeps_connection_open() {
                 streams.push(ready.send_request(get("http://a/"), true).unwrap());
             }
             eventually("all are under way", || in_flight() == 110);
-            // The subject itself: a second of patience.
+            // The delay is under test: the client waits for a second before it cancels.
             tokio::time::sleep(Duration::from_millis(1_050)).await;
             drop(streams);
             eventually("all are given up", || in_flight() == 0);
@@ -78,9 +80,11 @@ fn stalled_http2_stream_is_reset_without_closing_connection() {
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", 4 << 20);
         stream.write_all(answer.as_bytes()).is_ok() && stream.write_all(&[b'x'; 4 << 20]).is_ok()
     }
+
     let origin = Origin::start(large);
     let bounds = Bounds { stalled: SHORT, ..Bounds::default() };
     let proxy = TestProxy::impatient(forward(&[origin.address]), bounds);
+
     run(async {
         let sender = connect(&proxy, Builder::new().initial_window_size(1_000)).await;
         let answer = ask(&sender, get("http://a/large")).await.unwrap();
@@ -94,9 +98,11 @@ fn stalled_http2_stream_is_reset_without_closing_connection() {
             }
         };
         assert!(cut.is_reset() && taken <= 1_000, "T11: {cut}, {taken} bytes");
+
         let answer = ask(&sender, get("http://a/small")).await.unwrap();
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
     });
+
     eventually("nothing is left of it", || proxy.metrics.in_flight.get() == 0);
 }
 
@@ -104,13 +110,15 @@ fn stalled_http2_stream_is_reset_without_closing_connection() {
 fn http2_stream_waiting_for_target_is_not_reset() {
     fn dripping(_: &str, stream: &mut TcpStream) -> bool {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nab");
-        // The subject itself: longer than a client may hold an answer up.
+        // The delay is under test: it exceeds the timeout for stalled clients.
         std::thread::sleep(SHORT * 3);
         stream.write_all(b"cd").is_ok()
     }
+
     let origin = Origin::start(dripping);
     let bounds = Bounds { stalled: SHORT, head: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     run(async {
         let sender = connect(&proxy, &Builder::new()).await;
         let answer = ask(&sender, get("http://a/")).await.unwrap();
@@ -123,12 +131,14 @@ fn idle_http2_connection_is_closed_with_goaway() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     run(async {
         let (sender, connection) = watched(&proxy).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let ended = tokio::time::timeout(PATIENCE, connection).await.expect("an end in time");
         ended.unwrap().unwrap();
     });
+
     let mut rude: Vec<TcpStream> = (0..8).map(|_| proxy.client()).collect();
     for rude in &mut rude {
         rude.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
@@ -178,20 +188,24 @@ fn upload_after_early_response_keeps_http2_connection_open() {
         let answered = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").is_ok();
         answered && (head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some())
     }
+
     let origin = Origin::start(early);
     let bounds = Bounds { head: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     run(async {
         let sender = connect(&proxy, &Builder::new()).await;
         let request = Request::post("http://a/").version(Version::HTTP_2).body(()).unwrap();
         let mut ready = sender.clone().ready().await.unwrap();
         let (answer, mut body) = ready.send_request(request, false).unwrap();
         assert_eq!(answer.await.unwrap().status(), 200);
+
         for _ in 0..12 {
-            // The subject itself: a client that takes its time.
+            // The delay is under test: the client uploads slowly.
             tokio::time::sleep(SHORT / 3).await;
             body.send_data(Bytes::from_static(b"slow"), false).unwrap();
         }
+
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         body.send_data(Bytes::new(), true).unwrap();
         eventually("it is over", || proxy.metrics.in_flight.get() == 0);
@@ -222,28 +236,32 @@ fn incomplete_http2_headers_time_out() {
     let origin = Origin::start(ok);
     let bounds = Bounds { head_transfer: SHORT, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
-    // HEADERS without END_HEADERS; the same behind a byte of its field; HEADERS that end too soon.
+
+    // Two HEADERS frames without END_HEADERS, and one that is truncated.
     let begun: [&[u8]; 3] = [
         &[0, 0, 1, 1, 0, 0, 0, 0, 1, 0x82],
         &[0, 0, 2, 1, 0, 0, 0, 0, 1, 0x82, 0x86],
         &[0, 0, 9, 1, 5, 0, 0, 0, 1, 0x82],
     ];
+
     for begun in begun {
         let mut client = proxy.client();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
         client.write_all(begun).unwrap();
         let mut sending = client.try_clone().unwrap();
         let trickling = std::thread::spawn(move || {
-            // The subject itself: something comes all the time.
+            // The delay is under test: data keeps trickling in.
             while begun[2] != 9 && sending.write_all(&[0, 0, 1, 9, 0, 0, 0, 0, 1, 0x84]).is_ok() {
                 std::thread::sleep(SHORT / 2);
             }
         });
+
         let mut all = Vec::new();
         let ended = client.read_to_end(&mut all);
         assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "{begun:?}");
         trickling.join().unwrap();
     }
+
     eventually("all are gone", || proxy.metrics.connections.get() == 0);
     assert!(origin.is_left_alone());
 }
@@ -254,6 +272,7 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
         let whole = head.starts_with("GET") || read_until(stream, "\r\n0\r\n\r\n").is_some();
         whole && ok(head, stream)
     });
+
     let far = "127.0.0.1:1".parse().unwrap();
     let distance: Distance = Arc::new(|to: &TargetAddress| match to.port {
         1 => Duration::from_secs(3_600),
@@ -266,9 +285,10 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
     slow.timeouts.request = PATIENCE * 30;
     slow.alternatives = vec![Alternative { methods: vec!["PUT".into()], ..Alternative::default() }];
     assert!(proxy.put("slow", slow).is_empty());
+
     run(async {
         let sender = connect(&proxy, &Builder::new()).await;
-        // From here on the client knows the proxy's limits.
+        // After the first response, the client knows the proxy's limits.
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let begin = async |method: &str| {
             let request = Request::builder().method(method).uri("http://a/");
@@ -276,6 +296,7 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
             let mut ready = sender.clone().ready().await.unwrap();
             ready.send_request(request, false).unwrap()
         };
+
         let data = Bytes::from(vec![b'x'; 1 << 20]);
         let mut stalled = Vec::new();
         for _ in 0..127 {
@@ -283,6 +304,7 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
             body.send_data(data.clone(), false).unwrap();
             stalled.push((answer, body));
         }
+
         let (answer, mut body) = begin("POST").await;
         body.send_data(data.clone(), true).unwrap();
         // The client first sends megabytes of the other uploads.
@@ -316,17 +338,20 @@ fn requests_over_http2_stream_limit_are_all_served() {
 #[test]
 fn drain_lets_http2_streams_finish_after_goaway() {
     fn slow(_: &str, stream: &mut TcpStream) -> bool {
-        // The subject itself: longer than the drain takes to be told.
+        // The delay is under test: the drain starts before the response.
         std::thread::sleep(SHORT * 2);
         ok("", stream)
     }
+
     let origin = Origin::start(slow);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     run(async {
         let (sender, connection) = watched(&proxy).await;
         let mut ready = sender.clone().ready().await.unwrap();
         let (answer, _) = ready.send_request(get("http://a/"), true).unwrap();
         tokio::task::spawn_blocking(move || origin.next()).await.unwrap();
+
         let draining = tokio::spawn(proxy.drain(PATIENCE));
         let answer = answer.await.unwrap();
         assert!(answer.headers().get("connection").is_none(), "RFC 9113 8.2.2");

@@ -118,6 +118,7 @@ pub(crate) fn noise(length: usize) -> Vec<u8> {
 fn http3_request_is_translated_for_http1_target() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
+
     run(async {
         let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         for _ in 0..3 {
@@ -129,6 +130,7 @@ fn http3_request_is_translated_for_http1_target() {
             assert_eq!((response.status().as_u16(), &body[..]), (200, &b"ok"[..]));
             assert!(response.headers().contains_key("date"));
             assert!(!response.headers().contains_key("alt-svc"), "it is there already");
+
             let (_, head) = origin.next();
             assert!(head.starts_with("GET /x?y=z HTTP/1.1\r\n"), "{head}");
             assert_eq!(field(&head, "host"), Some("shop.example"), "{head}");
@@ -137,6 +139,7 @@ fn http3_request_is_translated_for_http1_target() {
             assert_eq!(field(&head, "x-forwarded-proto"), Some("https"), "{head}");
             assert_eq!(field(&head, "transfer-encoding"), None, "no body: {head}");
         }
+
         let (response, ..) = client.ask(get("https://blog.example/"), b"").await.unwrap();
         assert_eq!(response.status(), StatusCode::MISDIRECTED_REQUEST);
     });
@@ -169,17 +172,20 @@ fn http3_forwards_streamed_bodies_and_trailers() {
         let body = "5\r\nworld\r\n0\r\nx-sum: 7\r\n\r\n";
         stream.write_all(format!("{head}{body}").as_bytes()).is_ok()
     }
+
     let (origin, wardrobe) = (Origin::start(chunked), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
+
     run(async {
         let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let mut request = Request::post("https://shop.example/").body(()).unwrap();
         request.headers_mut().insert("te", "trailers".parse().unwrap());
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         stream.send_data(Bytes::from_static(b"hello")).await.unwrap();
-        // Too long for a body that is received as a whole before.
+        // Wait so long that the proxy streams the body instead of buffering it.
         tokio::time::sleep(Duration::from_millis(80)).await;
         stream.finish().await.unwrap();
+
         assert_eq!(stream.recv_response().await.unwrap().status(), 200);
         let (body, trailers) = whole(&mut stream).await.unwrap();
         assert_eq!(body, b"world");
@@ -202,8 +208,10 @@ fn http3_supports_bidirectional_streaming() {
         }
         false
     }
+
     let (origin, wardrobe) = (Origin::start(duplex), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 1);
+
     run(async {
         let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
         let request = Request::post("https://shop.example/").body(()).unwrap();
@@ -217,6 +225,7 @@ fn http3_supports_bidirectional_streaming() {
             let mut data = stream.recv_data().await.unwrap().expect("the same message");
             assert_eq!(data.copy_to_bytes(data.remaining()), message);
         }
+
         stream.finish().await.unwrap();
         assert_eq!(whole(&mut stream).await.unwrap().0, b"");
     });

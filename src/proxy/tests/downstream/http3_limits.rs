@@ -68,7 +68,8 @@ fn http3_protocol_violation_closes_connection() {
             to.write_all(bytes).await.unwrap();
             assert_eq!(code(&client).await, expected, "{bytes:?}");
         }
-        // The control stream is open already; one of a push is for servers.
+
+        // A second control stream is invalid, and only servers may open push streams.
         for first in [0, 1] {
             let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
             let mut to = client.connection.open_uni().await.unwrap();

@@ -90,8 +90,10 @@ fn drain_completes_running_http3_requests() {
         std::thread::sleep(Duration::from_millis(1_500));
         ok("", stream)
     }
+
     let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
     let proxy = proxy(&origin, &wardrobe, 2);
+
     run(async {
         let (busy, idle) = (
             Client::connect(&wardrobe, proxy.handle.addresses()[0]).await,
@@ -99,6 +101,7 @@ fn drain_completes_running_http3_requests() {
         );
         let asked = tokio::spawn(async move { busy.get().await });
         origin.next();
+
         let begun = std::time::Instant::now();
         proxy.drain(PATIENCE).await;
         assert_eq!(asked.await.unwrap(), 200);
@@ -125,9 +128,11 @@ fn hot_restart_under_load_drops_no_http3_requests() {
         std::thread::sleep(Duration::from_millis(20));
         ok("", stream)
     }
+
     let (origin, wardrobe) = (Origin::start(slow), Arc::new(Wardrobe::new()));
     let mut running = proxy(&origin, &wardrobe, 2);
     let address = running.handle.addresses()[0];
+
     run(async {
         let done = CancellationToken::new();
         let clients = (0..8).map(|_| {
@@ -137,7 +142,7 @@ fn hot_restart_under_load_drops_no_http3_requests() {
                 while !done.is_cancelled() {
                     let client = Client::connect(&wardrobe, address).await;
                     connections += 1;
-                    // Until the proxy says that it goes: then the next connection.
+                    // Send requests until the proxy announces its shutdown, then reconnect.
                     while !done.is_cancelled() {
                         match client.ask(get("https://shop.example/"), b"").await {
                             Ok((response, ..)) => assert_eq!(response.status(), 200),
@@ -151,11 +156,13 @@ fn hot_restart_under_load_drops_no_http3_requests() {
             })
         });
         let clients: Vec<_> = clients.collect();
+
         for _ in 0..3 {
             tokio::time::sleep(Duration::from_millis(300)).await;
             let next = successor(&running, &origin, &wardrobe);
             std::mem::replace(&mut running, next).drain(PATIENCE).await;
         }
+
         done.cancel();
         for client in clients {
             let (answered, connections) = client.await.unwrap();

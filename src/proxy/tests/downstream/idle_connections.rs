@@ -33,11 +33,13 @@ fn idle_connection_is_reusable_after_freeing_its_buffers() {
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
         wait_for_idle(&proxy, 1);
     }
-    // Half a head wakes it up, and is not lost when it comes to rest over it.
+
+    // A partial head wakes the connection up, and is kept during the pause.
     client.write_all(&ASK[..20]).unwrap();
     std::thread::sleep(SHORT * 4);
     client.write_all(&ASK[20..]).unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some());
+
     assert_eq!(proxy.metrics.connections.get(), 1, "one connection all the time");
     drop(client);
     wait_for_idle(&proxy, 0);
@@ -76,14 +78,17 @@ fn unread_upload_is_never_parsed_as_request() {
     fn early(head: &str, stream: &mut TcpStream) -> bool {
         ok(head, stream)
     }
+
     let origin = Origin::start(early);
     let proxy = start_proxy(&origin);
     let mut client = proxy.client();
+
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 99999\r\n\r\nhalf").unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some(), "answered before it is whole");
     origin.next();
     std::thread::sleep(SHORT * 4);
     assert_eq!(proxy.metrics.resting.get(), 0, "its body is not over");
+
     // The proxy may have closed the connection by now.
     let _ = client.write_all(b"GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n");
     let _ = client.shutdown(Shutdown::Write);
@@ -100,11 +105,13 @@ fn connection_becomes_idle_after_request_with_body() {
         let end = if head.contains("chunked") { "0\r\n\r\n" } else { "body" };
         read_until(stream, end).is_some() && ok(head, stream)
     }
+
     let origin = Origin::start(reading);
     let proxy = start_proxy(&origin);
     let mut client = proxy.client();
+
     let chunked = "transfer-encoding: chunked\r\n\r\n4\r\nbody\r\n0\r\n\r\n";
-    // Some clients say an empty line more (RFC 9112, section 2.2).
+    // Some clients send an extra empty line (RFC 9112, section 2.2).
     for rest in ["content-length: 4\r\n\r\nbody", chunked, "content-length: 4\r\n\r\nbody\r\n"] {
         client.write_all(format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
@@ -119,6 +126,7 @@ fn trickling_request_headers_time_out_with_408() {
     let bounds = Bounds { rest: SHORT, head_transfer: SHORT * 4, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let post = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n{}";
+
     for before in ["", "GET / HTTP/1.1\r\nhost: a\r\n\r\n", post] {
         let mut client = proxy.client();
         client.write_all(before.as_bytes()).unwrap();
@@ -127,6 +135,7 @@ fn trickling_request_headers_time_out_with_408() {
             wait_for_idle(&proxy, 1);
             assert!(origin.next().1.starts_with(&before[..4]));
         }
+
         let mut sending = client.try_clone().unwrap();
         let trickling = std::thread::spawn(move || {
             let endless = std::iter::repeat(&b"x"[..]);
@@ -134,10 +143,11 @@ fn trickling_request_headers_time_out_with_408() {
                 if sending.write_all(some).is_err() {
                     return;
                 }
-                // The subject itself: something comes all the time.
+                // The delay is under test: data keeps trickling in.
                 std::thread::sleep(SHORT / 5);
             }
         });
+
         let answer = read_all(&mut client);
         assert_eq!(status(&answer), 408, "{before}: {answer}");
         assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");
@@ -145,6 +155,7 @@ fn trickling_request_headers_time_out_with_408() {
         trickling.join().unwrap();
         eventually("it is gone", || proxy.metrics.connections.get() == 0);
     }
+
     assert!(origin.is_left_alone());
     let counted = |line: &str| line.contains("code_class=\"4xx\"") && line.ends_with(" 3");
     assert!(proxy.shown().lines().any(counted), "{}", proxy.shown());
@@ -158,7 +169,7 @@ fn idle_timeout_applies_only_between_requests() {
     let mut client = proxy.client();
     for _ in 0..2 {
         client.write_all(&ASK[..20]).unwrap();
-        // The subject itself: longer than a connection may be silent.
+        // The delay is under test: it exceeds the idle timeout.
         std::thread::sleep(SHORT * 6);
         client.write_all(&ASK[20..]).unwrap();
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
@@ -174,11 +185,13 @@ fn idle_connection_is_closed_after_timeout() {
     let short = SHORT * 6;
     let bounds = Bounds { rest: SHORT, head: short, head_transfer: short, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     let (mut silent, mut asked, mut slow) = (proxy.client(), proxy.client(), proxy.client());
     asked.write_all(ASK).unwrap();
     slow.write_all(&ASK[..20]).unwrap();
     let begun = Instant::now();
     assert!(read_until(&mut asked, "\r\n\r\nok").is_some());
+
     for client in [&mut silent, &mut asked, &mut slow] {
         let said = read_all(client);
         assert!(said.is_empty() || status(&said) == 408, "{said}");

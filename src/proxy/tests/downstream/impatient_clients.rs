@@ -94,18 +94,19 @@ fn paused_download_survives_until_its_memory_is_needed() {
         forward(&[origin.address]),
         Setup { bounds, shedding: shedding.clone(), ..Setup::default() },
     );
+
     let (mut old, mut new) = (proxy.client(), connect(&proxy));
     old.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     new.write_all(&request(1)).unwrap();
+
     for left in [1, 0] {
         eventually("one has stalled for long", || shedding.stalls.end_longest(10 * short));
         eventually("it has ended", || proxy.metrics.in_flight.get() == left);
     }
-    assert_eq!(
-        [Cut::Memory, Cut::ClientStalled, Cut::Unresponsive]
-            .map(|cut| proxy.metrics.cuts.count(cut)),
-        [2, 0, 0]
-    );
+
+    assert_eq!(proxy.metrics.cuts.count(Cut::Memory), 2);
+    assert_eq!(proxy.metrics.cuts.count(Cut::ClientStalled), 0);
+    assert_eq!(proxy.metrics.cuts.count(Cut::Unresponsive), 0);
     assert!(proxy.shown().contains("tradewind_terminations_total{reason=\"memory\"} 2"));
 }
 
@@ -118,6 +119,7 @@ fn memory_pressure_ends_paused_downloads_but_spares_quiet_streams() {
         }
         std::future::pending().await
     });
+
     // A node of this size always has room for three stalls.
     let mut shedding = Shedding::default();
     static USED: AtomicU64 = AtomicU64::new(22 << 20);
@@ -126,17 +128,20 @@ fn memory_pressure_ends_paused_downloads_but_spares_quiet_streams() {
     let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
     let proxy = TestProxy::set_up(forward_by(Scheme::H2c, &[origin.address]), setup);
     let ended = || proxy.metrics.cuts.count(Cut::Memory);
+
     with_runtime(async {
         let (sender, mut streams) = (http2::connect(&proxy, &Builder::new()).await, Vec::new());
         for path in ["events"; 20].into_iter().chain(["video"]) {
             streams.push(ask(&sender, get(&format!("http://a/{path}"))).await.unwrap());
         }
-        // Its client takes what its window allows, and never opens that again.
+
+        // The client reads one window of data and never sends a window update.
         let (video, mut received) = (streams.last_mut().unwrap().body_mut(), 0);
         while received < 65_535 {
             received += video.data().await.unwrap().unwrap().len();
         }
         eventually("the first download has stalled", || shedding.stalls.count() > 0);
+
         let mut clients: Vec<TcpStream> = (0..8).map(|_| connect(&proxy)).collect();
         clients.iter_mut().for_each(|client| client.write_all(&request(1)).unwrap());
         eventually("six downloads have ended", || {
@@ -151,6 +156,7 @@ fn small_frames_for_paused_client_are_coalesced_in_order() {
     let messages = || {
         (0..20_000).map(|number| format!("{number:>0$}", if number == 9_000 { 5_000 } else { 1 }))
     };
+
     let origin = Origin2::start(move |connection, request: Request<_>, mut respond| async move {
         assert_eq!(connection, 0, "the connection is never replaced");
         let mut body = respond.send_response(Response::new(()), false).unwrap();
@@ -164,14 +170,17 @@ fn small_frames_for_paused_client_are_coalesced_in_order() {
         body.send_trailers(HeaderMap::from_iter([("x-path".parse().unwrap(), path)])).unwrap();
     });
     let proxy = origin.proxy();
+
     with_runtime(async {
         let mut builder = Builder::new();
         builder.initial_window_size(1_000).data_frame_budget(usize::MAX);
         let sender = http2::connect(&proxy, &builder).await;
+
         let mut paused = ask(&sender, get("http://a/paused")).await.unwrap().into_body();
         let other = ask(&sender, get("http://a/other")).await.unwrap().into_body();
         let expected: String = messages().collect();
         assert!(whole(other).await.unwrap().0 == expected);
+
         let mut pieces = Vec::new();
         while let Some(piece) = paused.data().await {
             let piece = piece.unwrap();

@@ -21,6 +21,14 @@ fn proxy(lingering: Duration) -> (TestProxy, Origin) {
     (TestProxy::within(rule, Bounds { lingering, ..Bounds::default() }), origin)
 }
 
+/// A proxy that responds with `here` and never reads a body.
+fn responding_proxy() -> TestProxy {
+    let mut rule = forward(&[]);
+    let respond = Respond { status: 200, headers: Vec::new(), body: "here".to_string() };
+    rule.action = Action::Respond(respond);
+    TestProxy::start(rule)
+}
+
 /// Sends more than any buffer on the way holds.
 fn send(client: &mut TcpStream) -> std::io::Result<()> {
     (0..256).try_for_each(|_| client.write_all(&[b'x'; 64 << 10]))
@@ -47,15 +55,14 @@ fn lingering_close_delivers_error_response_to_uploading_client() {
 
 #[test]
 fn connection_stays_open_only_if_unread_body_can_be_discarded() {
-    let mut rule = forward(&[]);
-    let respond = Respond { status: 200, headers: Vec::new(), body: "here".to_string() };
-    rule.action = Action::Respond(respond);
-    let proxy = TestProxy::start(rule);
+    let proxy = responding_proxy();
+
     let post = "POST / HTTP/1.1\r\nhost: a\r\n";
     let small = format!("{post}content-length: 4\r\n\r\nbody");
     let chunked = format!("{post}transfer-encoding: chunked\r\n\r\n4\r\nbody\r\n0\r\n\r\n");
     let expecting = format!("{post}expect: 100-continue\r\ncontent-length: 4\r\n\r\n");
     let slow = format!("{post}content-length: 4\r\n\r\n");
+
     for (request, stays) in [
         (&small, true),
         (&chunked, true),
@@ -75,9 +82,15 @@ fn connection_stays_open_only_if_unread_body_can_be_discarded() {
             assert_eq!(read_all(&mut client), "");
         }
     }
+}
+
+#[test]
+fn gateway_error_keeps_connection_open_after_small_body() {
+    let small = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 4\r\n\r\nbody";
     let full = Origin::start(silent);
     let mut rule = forward(&[full.address]);
     rule.limits.max_in_flight = Some(0);
+
     for rule in [forward(&["127.0.0.1:1".parse().unwrap()]), rule] {
         let proxy = TestProxy::start(rule);
         let mut client = proxy.client();
@@ -89,7 +102,14 @@ fn connection_stays_open_only_if_unread_body_can_be_discarded() {
             assert!(!answer.contains("connection: close"), "it is taken in: {answer}");
         }
     }
+}
+
+#[test]
+fn duplicate_host_header_closes_keep_alive_connection() {
+    let proxy = responding_proxy();
+
     let said = proxy.raw("GET / HTTP/1.0\r\nhost: a\r\nhost: b\r\nconnection: keep-alive\r\n\r\n");
+
     assert_eq!((status(&said), field(&said, "connection")), (400, Some("close")), "{said}");
 }
 

@@ -136,7 +136,7 @@ pub(super) fn reset(stream: TcpStream) {
     rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).unwrap();
 }
 
-/// Each direction ends by itself, and a reset stays one.
+/// Checks that each direction closes independently, and that a reset arrives as a reset.
 fn assert_fin_and_reset_propagate(node: &PassthroughNode) {
     let hello = node.hello(DB);
     let (mut client, mut server) = node.establish(&hello);
@@ -148,9 +148,11 @@ fn assert_fin_and_reset_propagate(node: &PassthroughNode) {
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert_eq!(answer, "answer");
+
     let record = node.record();
     assert_eq!((record.protocol, record.outcome), (PASSED_TLS, RecordedOutcome::Tunnelled));
     assert_eq!((record.received, record.sent), (hello.len() as u64 + 8, 7));
+
     let ((client, server), (other_client, other_server)) =
         (node.establish(&hello), node.establish(&hello));
     for (resetting, mut other) in [(client, server), (other_server, other_client)] {
@@ -168,7 +170,7 @@ fn passthrough_propagates_fin_and_reset() {
 }
 
 #[test]
-fn relay_carries_raw_tls_only_for_passthrough_rules() {
+fn passthrough_over_relay_propagates_fin_and_reset() {
     let mut sin = None;
     let node = PassthroughNode::start(|data, setup| {
         data["targets"][0]["region"] = json!("sin");
@@ -177,8 +179,14 @@ fn relay_carries_raw_tls_only_for_passthrough_rules() {
         proxy.put("db", rule(data));
         setup.relaying = knowing(&[address(proxy)], &Arc::default());
     });
+
     assert_fin_and_reset_propagate(&node);
-    let url = format!("https://{}", node.target.local_addr().unwrap());
+}
+
+#[test]
+fn relay_refuses_passthrough_for_http_rule() {
+    let target = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", target.local_addr().unwrap());
     let for_requests = json!({ "targets": [{ "url": url, "region": "sin", "via": "region" }] });
     let mut other = relay(forward(&[closed_port()]), &Arc::default());
     other.put("db", rule(&for_requests));
@@ -186,6 +194,7 @@ fn relay_carries_raw_tls_only_for_passthrough_rules() {
         data["targets"] = for_requests["targets"].clone();
         setup.relaying = knowing(&[address(&other)], &Arc::default());
     });
+
     assert_eq!(node.refused().status, 502);
 }
 
@@ -231,18 +240,25 @@ fn https_request_for_passthrough_host_returns_421() {
     });
     let head = node.get(WWW, DB);
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
+
     with_runtime(async {
         let at = node.proxy.handle.addresses()[0];
         let quic = http3::Client::try_connect(&node.wardrobe, at, DB).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{DB}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
     });
+
     assert!(node.origin.is_left_alone());
     assert_eq!(status(&node.get(WWW, WWW)), 200);
+}
+
+#[test]
+fn cleartext_request_ignores_passthrough_rule() {
     let plain = PassthroughNode::start(|data, setup| {
         data["filters"] = json!([{ "passthrough": {} }, { "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]);
         setup.certificates = None;
     });
+
     let upgrade = "connection: upgrade, close\r\nupgrade: tradewind-tcp";
     assert_eq!(
         status(&plain.proxy.raw(&format!("GET / HTTP/1.1\r\nhost: {DB}\r\n{upgrade}\r\n\r\n"))),
@@ -256,6 +272,7 @@ fn most_specific_host_decides_between_passthrough_and_termination() {
     let mut node =
         PassthroughNode::start(|data, _| data["match"]["hosts"] = json!(["*.shop.example"]));
     let (mut client, mut server) = node.open(&node.hello(WWW));
+
     let serving =
         |host: &str| rule(&json!({ "match": { "hosts": [host] }, "respond": { "status": 204 } }));
     for alternative in [
@@ -266,12 +283,16 @@ fn most_specific_host_decides_between_passthrough_and_termination() {
         node.proxy.put("www", rule(&plain));
         node.open(&node.hello(WWW));
     }
+
     node.proxy.put("www", serving(WWW));
     assert_eq!(status(&node.get(WWW, WWW)), 204);
+
     node.proxy.put("www", serving("*.shop.example"));
     node.open(&node.hello(WWW));
+
     node.proxy.put("db", serving(DB));
     assert_eq!(status(&node.get(DB, DB)), 204);
+
     server.write_all(b"still here\n").unwrap();
     assert!(read_until(&mut client, "here\n").is_some());
 }
@@ -303,6 +324,7 @@ fn passthrough_cannot_bypass_site_filters_or_maintenance() {
         node.proxy.put("other", rule(&data));
         assert_eq!(node.refused().status, expected, "{data}");
     }
+
     let redirect = json!({ "redirect": { "host": WWW } });
     let filters =
         json!([{ "access": { "allow": local } }, { "rateLimit": { "rate": "1/h" } }, redirect]);
@@ -336,16 +358,19 @@ fn passthrough_ejects_non_tls_target_but_tolerates_alerts() {
             data["targets"].as_array_mut().unwrap().push(json!({ "url": url, "priority": 1 }));
             data["health"] = json!({ "outlier": { "consecutive": 1 } });
         });
+
         let hello = node.hello(DB);
         let (mut client, mut server) = node.open(&hello);
         if client_leaves {
             client.shutdown(Shutdown::Write).unwrap();
             read_all(&mut server);
         }
+
         server.write_all(answer.as_bytes()).unwrap();
         drop(server);
         assert_eq!(read_all(&mut client), answer);
         drop(client);
+
         assert_eq!(node.record().status, status, "{answer:?}");
         if status == 502 {
             node.target = standby;
@@ -410,6 +435,7 @@ fn unanswered_client_hello_fails_over_to_standby() {
                 setup.relaying = knowing(&[address(proxy)], &Arc::default());
             }
         });
+
         let (hello, mut client) = (node.hello(DB), node.proxy.client());
         client.write_all(&[&hello[..], b"early data"].concat()).unwrap();
         let mut primary = node.accept(&hello);
@@ -417,10 +443,12 @@ fn unanswered_client_hello_fails_over_to_standby() {
             primary.shutdown(Shutdown::Write).unwrap();
         }
         assert_eq!(read_all(&mut primary), "");
+
         let _listening = std::mem::replace(&mut node.target, standby);
         let mut server = node.accept(&hello);
         answer(&mut client, &mut server);
         assert_eq!(read_until(&mut server, "data").unwrap(), "early data");
+
         node.establish(&hello);
         assert_eq!(node.record().attempts, 1, "the primary is ejected");
     }
@@ -491,12 +519,14 @@ fn passthrough_bytes_are_counted_once_while_connection_is_open() {
     let shows =
         |name: &str, value| node.proxy.shown().contains(&format!("{name}{labels} {value}\n"));
     let reported = || Vec::from_iter(node.proxy.metrics.tunnels.take().iter().map(|it| it.open));
+
     let hello = node.hello(DB);
     let open = node.establish(&hello);
     eventually("the answer is counted", || shows("response_body_bytes_total", 1));
     assert!(shows("passed_connections", 1) && shows("request_body_bytes_total", hello.len()));
     assert_eq!(node.proxy.metrics.tunnels.take()[0].received, hello.len() as u64);
     assert_eq!(reported(), [1]);
+
     drop(open);
     node.record();
     assert!(shows("passed_connections", 0) && shows("request_body_bytes_total", hello.len()));

@@ -126,11 +126,13 @@ fn requests_match_only_rules_and_sites_of_their_port() {
         relaying: knowing(&[address(&sin)], &Arc::default()),
         ..Setup::default()
     };
+
     // All seeds share the node, so rules move between ports while their responses are cached.
     let mut proxy = TestProxy::set_up(nothing(), setup);
     let (mut statuses, mut hits) = (BTreeSet::new(), 0);
     for seed in seeds(40, 1_000) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+
         let rules: [RandomMatch; RULES] = std::array::from_fn(|_| RandomMatch::new(rng));
         for (index, drawn) in rules.iter().enumerate() {
             let mut target =
@@ -149,12 +151,14 @@ fn requests_match_only_rules_and_sites_of_their_port() {
             sin.put(&index.to_string(), rule(&data));
             proxy.put(&index.to_string(), rule(&data));
         }
+
         let site = RandomMatch::new(rng);
         let filters = json!([{ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }]);
         proxy.put(
             "lock",
             rule(&json!({ "site": {}, "match": site.matching(), "filters": filters })),
         );
+
         for (port, host) in PORTS.into_iter().flat_map(|port| HOSTS.map(|host| (port, host))) {
             let head = ask_somehow(&proxy, &wardrobe, port, host, rng);
             let case = format!("seed {seed}: {host} at {port}, {rules:?}, {site:?}: {head}");
@@ -171,6 +175,7 @@ fn requests_match_only_rules_and_sites_of_their_port() {
             hits += usize::from(field(&head, "cache-status").is_some_and(|it| it.contains("hit")));
         }
     }
+
     assert!(statuses.len() == 3 && hits > 0, "{statuses:?}, {hits} hits");
 }
 
@@ -239,14 +244,17 @@ fn named_port_can_be_restricted_to_one_protocol() {
     };
     let data = json!({ "match": { "ports": ["default", "plain", "secure"] }, "respond": {} });
     let proxy = TestProxy::set_up(rule(&data), setup);
+
     let in_clear = ["plain", "secure", "default"]
         .map(|port| status(&ask(proxy.client_at(port), "/", HOSTS[0])));
     assert_eq!(in_clear, [200, 400, 308]);
     assert_eq!(proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
+
     assert_eq!(
         status(&ask(secured(&wardrobe, HOSTS[0], proxy.client_at("secure")), "/", HOSTS[0])),
         200
     );
+
     let mut plain = proxy.client_at("plain");
     plain.write_all(b"\x16\x03\x01\0\0").unwrap();
     assert_eq!(status(&read_all(&mut plain)), 400);

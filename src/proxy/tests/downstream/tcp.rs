@@ -104,16 +104,19 @@ fn tcp_proxy_propagates_fin_and_reset() {
         client.write_all(b"last").unwrap();
         drop(client);
         assert_eq!(read_all(&mut server), "last");
+
         let record = node.record();
         assert_eq!(
             (record.is_tcp, record.port, record.received, record.sent),
             (true, Some("ssh"), 4, 8)
         );
+
         let (one, other) = (node.establish(), node.establish());
         for (resetting, mut peer) in [(one.0, one.1), (other.1, other.0)] {
             reset(resetting);
             assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
         }
+
         eventually("nothing is open", || node.proxy.metrics.in_flight.get() == 0);
         let shown = node.proxy.shown();
         assert!(
@@ -219,21 +222,29 @@ fn tcp_target_gets_proxy_header_before_client_sends_data() {
 }
 
 #[test]
-fn tcp_rule_applies_site_filters_and_rejects_loops() {
+fn tcp_rule_applies_filters_of_sites_without_hosts() {
     let mut node = Node::start(false, |_, _| ());
     let password = json!([{ "basicAuth": { "usersFile": "staff" } }]);
+
     for filters in
         [json!([{ "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]), password.clone()]
     {
         node.proxy.put("site", rule(&json!({ "site": {}, "filters": filters })));
         assert_eq!(node.refused(), 403);
     }
+
     for matching in [json!({ "hosts": [BROKER] }), json!({ "ports": ["default"] })] {
         node.proxy
             .put("site", rule(&json!({ "site": {}, "match": matching, "filters": password })));
         node.establish();
         assert_eq!(node.record().status, 101);
     }
+}
+
+#[test]
+fn tcp_rule_refuses_to_connect_to_own_node() {
+    let mut node = Node::start(false, |_, _| ());
+
     for own in [node.proxy.handle.named_ports()[0].address, address(&node.proxy)] {
         let mut node_itself = json!({ "match": { "ports": ["ssh"] }, "filters": [{ "tcp": {} }] });
         node_itself["targets"] = json!([format!("tcp://{own}")]);
@@ -252,6 +263,7 @@ fn tcp_rule_terminates_tls_by_sni_or_port() {
                 data["match"] = json!({ "hosts": [BROKER] });
             }
         });
+
         let mut client = node.secured(port, BROKER, &["h2", "mqtt"]);
         client.write_all(b"publish").unwrap();
         assert_eq!(client.conn.alpn_protocol(), Some(&b"mqtt"[..]));
@@ -261,6 +273,7 @@ fn tcp_rule_terminates_tls_by_sni_or_port() {
         assert_eq!(received, "publish");
         server.write_all(b"done\n").unwrap();
         assert_eq!(read_until(&mut client, "\n").unwrap(), "done\n");
+
         let mut browser = node.secured("default", "www.shop.example", &[]);
         write!(browser, "GET / HTTP/1.1\r\nhost: {BROKER}\r\n\r\n").unwrap();
         let expected = if port == "default" { 421 } else { 404 };

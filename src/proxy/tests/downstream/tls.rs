@@ -139,7 +139,7 @@ fn https_request_is_forwarded_with_https_scheme() {
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
     for alpn in [&[][..], &["http/1.1"], &["http/1.1", "h2"]] {
-        // The order is the server's to choose; who offers h2 gets it.
+        // The server's preference applies, so a client that offers h2 gets it.
         let mut stream = connect(&proxy, wardrobe.client(alpn), "shop.example");
         if alpn.contains(&"h2") {
             assert_eq!(stream.conn.alpn_protocol(), Some(&b"h2"[..]));
@@ -219,7 +219,7 @@ fn sni_selects_certificate() {
         let stream = connect(&proxy, wardrobe.client(&[]), name);
         assert_eq!(shown(&stream), wardrobe.shown[index], "{name}");
     }
-    // Nobody is shown the wrong certificate and takes it.
+    // For other names, the client rejects the certificate that it gets.
     for name in ["other.example", "a.b.shop.example", "127.0.0.1"] {
         let name = ServerName::try_from(name.to_string()).unwrap();
         let connection = ClientConnection::new(wardrobe.client(&[]), name.clone()).unwrap();
@@ -234,6 +234,7 @@ fn request_for_host_of_other_certificate_returns_421() {
     let origin = Origin::start(ok);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
+
     let mut shop = connect(&proxy, wardrobe.client(&[]), "shop.example");
     for (host, code) in [
         ("shop.example", 200),
@@ -249,7 +250,8 @@ fn request_for_host_of_other_certificate_returns_421() {
         origin.next();
     }
     assert!(origin.is_left_alone());
-    // Whoever names nobody gets the first certificate, and what no other is for.
+
+    // Without SNI, a client gets the first certificate and may request hosts that no other covers.
     let mut config = Arc::unwrap_or_clone(wardrobe.client(&[]));
     config.enable_sni = false;
     let mut nameless = connect(&proxy, Arc::new(config), "first.example");
@@ -280,9 +282,11 @@ fn certificates_reload_without_dropping_connections() {
     let mut wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
     let mut before = connect(&proxy, wardrobe.client(&[]), "shop.example");
+
     let directory = wardrobe.directory.path();
     assert!(!wardrobe.certificates.reload().unwrap(), "nothing has changed");
-    // Half of a renewal: the chain is new, the key is not.
+
+    // A partial renewal: the chain is new, but the key is not.
     let old = std::fs::read(directory.join("1-shop.key")).unwrap();
     let new = write(directory, "1-shop.crt", &["shop.example"], true);
     let key = std::fs::read(directory.join("1-shop.key")).unwrap();
@@ -291,11 +295,13 @@ fn certificates_reload_without_dropping_connections() {
     assert!(refused.contains("1-shop.crt"), "{refused}");
     let still = connect(&proxy, wardrobe.client(&[]), "shop.example");
     assert_eq!(shown(&still), wardrobe.shown[1], "the last good ones stay");
+
     wardrobe.shown[2] = write(directory, "2-blog.pem", &["blog.example"], false);
     assert!(wardrobe.certificates.reload().is_err());
     let blog = connect(&proxy, wardrobe.client(&[]), "blog.example");
     assert_eq!(shown(&blog), wardrobe.shown[2], "others are renewed meanwhile");
-    // The other half.
+
+    // Complete the renewal.
     std::fs::write(directory.join("1-shop.key"), key).unwrap();
     assert!(wardrobe.certificates.reload().unwrap());
     wardrobe.shown[1] = new;
@@ -303,6 +309,7 @@ fn certificates_reload_without_dropping_connections() {
     assert_eq!(shown(&after), wardrobe.shown[1]);
     assert_eq!(status(&exchange(&mut after, "shop.example")), 200);
     assert_eq!(status(&exchange(&mut before, "a.shop.example")), 200, "as it was shown");
+
     std::fs::remove_dir_all(directory).unwrap();
     for _ in 0..2 {
         assert!(wardrobe.certificates.reload().is_err());
@@ -317,20 +324,24 @@ fn failed_tls_handshakes_are_closed_and_counted() {
     let wardrobe = Wardrobe::new();
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
     let proxy = wardrobe.proxy_within(&origin, bounds);
+
     let mut silent = proxy.client();
     let mut slow = proxy.client();
     slow.write_all(&[22, 3, 1, 1, 0]).unwrap();
     let stranger = connect(&proxy, wardrobe.client(&["h2"]), "shop.example");
     assert!(read_all(&mut silent).is_empty());
     assert!(!read_all(&mut slow).contains("HTTP"));
+
     let answer = proxy.raw("GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n");
     assert_eq!(status(&answer), 400, "clear text is not served here");
     assert!(answer.contains("https://"), "{answer}");
+
     stranger.sock.shutdown(std::net::Shutdown::Both).unwrap();
     let name = ServerName::try_from("shop.example").unwrap();
     let connection = ClientConnection::new(wardrobe.client(&["spdy/3"]), name).unwrap();
     let mut odd = StreamOwned::new(connection, proxy.client());
     assert!(odd.conn.complete_io(&mut odd.sock).is_err(), "RFC 7301 3.2: nothing in common");
+
     eventually("nothing is left of them", || proxy.metrics.connections.get() == 0);
     assert_eq!(proxy.metrics.failed_handshakes.load(Relaxed), 4, "all but the stranger");
     assert!(origin.is_left_alone());
@@ -347,15 +358,18 @@ fn websocket_works_over_tls() {
         assert_eq!(heard.as_deref(), Some("you there"));
         false
     }
+
     let origin = Origin::start(agree);
     let wardrobe = Wardrobe::new();
     let proxy = wardrobe.proxy(&origin);
+
     let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
     let ask = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: upgrade\r\n\
                upgrade: websocket\r\n\r\nyou ";
     stream.write_all(ask.as_bytes()).unwrap();
     let head = read_until(&mut stream, "hello").unwrap();
     assert_eq!(status(&head), 101, "{head}");
+
     stream.write_all(b"there").unwrap();
     assert_eq!(read_all(&mut stream), " bye");
 }
@@ -384,10 +398,11 @@ fn invalid_certificate_file_is_reported_by_name() {
     let chain = good.find("-----BEGIN CERTIFICATE").unwrap();
     std::fs::write(at("keyless.pem"), &good[chain..]).unwrap();
     std::fs::write(at("garbled.pem"), good.replace("MII", "MJJ")).unwrap();
+
     for file in ["empty.pem", "keyless.pem", "garbled.pem", "absent.pem"] {
         let refused = Certificates::read(vec![at(file)]).map(|_| ()).unwrap_err();
         assert!(refused.to_string().contains(file), "{refused}");
-        // Beside a usable file it is a warning, until it is repaired.
+        // If another file is usable, this is only a warning until the file is repaired.
         let certificates = Certificates::read(vec![at(file), at("good.pem")]).unwrap();
         assert_eq!(certificates.choose(Some("a.example")).unwrap().file(), at("good.pem"));
         assert_eq!(certificates.warnings(std::time::SystemTime::now()), [refused.to_string()]);
@@ -397,6 +412,7 @@ fn invalid_certificate_file_is_reported_by_name() {
         assert_eq!(certificates.choose(Some("b.example")).unwrap().file(), at(file));
         assert_eq!(certificates.warnings(std::time::SystemTime::now()), [""; 0]);
     }
+
     let none = tempfile::tempdir().unwrap();
     assert!(Certificates::read(vec![none.path().to_path_buf()]).is_err());
 }
@@ -461,7 +477,7 @@ fn reports_expiry_time_of_each_certificate() {
         .map(|year| write_valid(&directory, &format!("{year}.pem"), "a.example", [2000, year]));
     let certificates = Certificates::read(files.to_vec()).unwrap();
     let expiries: Vec<u64> = certificates.expiries().into_values().collect();
-    // From 2050 on certificates have their times in another form.
+    // From 2050 on, certificates encode their times in another format.
     assert_eq!(expiries, [978_307_200, 2_493_072_000, 2_524_608_000]);
 }
 
@@ -505,6 +521,7 @@ fn self_signed_certificate_is_served_only_while_fleet_has_none() {
             ClientConnection::new(careless.clone(), "shop.example".try_into().unwrap());
         connection.unwrap().complete_io(&mut proxy.client()).is_err()
     };
+
     assert!(is_refused());
     certificates.set_fleet_has_none(true);
     let mut stream = connect(&proxy, careless.clone(), "shop.example");
@@ -512,6 +529,7 @@ fn self_signed_certificate_is_served_only_while_fleet_has_none() {
     assert!(
         certificates.expiries().is_empty() && !certificates.covers("fallback.tradewind.invalid")
     );
+
     certificates.set_fleet_has_none(false);
     assert!(is_refused());
 }

@@ -80,28 +80,35 @@ fn client_headers_filter_sends_original_address_and_port() {
     }
 }
 
+/// The status of the response to `request` from a rule with this filter.
+fn status_with(filter: &serde_json::Value, setup: Setup, request: &str) -> u16 {
+    let data = json!({ "filters": [filter], "respond": {} });
+    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    status(&TestProxy::set_up(rule, setup).raw(request))
+}
+
 #[test]
 fn peer_address_condition_ignores_forwarding_headers() {
-    let status_with = |filter: &serde_json::Value, setup: Setup, request: &str| {
-        let data = json!({ "filters": [filter], "respond": {} });
-        status(
-            &TestProxy::set_up(rule_data_from_json("one", &data).unwrap().rule, setup).raw(request),
-        )
-    };
-    let (visitor, cdn) = (["203.0.113.9"], ["127.0.0.0/8"]);
+    let (client, cdn) = (["203.0.113.9"], ["127.0.0.0/8"]);
+
     for (condition, expected) in [
         (json!({ "peerAddress": cdn }), 200),
-        (json!({ "peerAddress": visitor }), 403),
+        (json!({ "peerAddress": client }), 403),
         (json!({ "clientAddress": cdn }), 403),
-        (json!({ "peerAddress": cdn, "clientAddress": visitor }), 200),
-        (json!({ "peerAddress": visitor, "clientAddress": visitor }), 403),
+        (json!({ "peerAddress": cdn, "clientAddress": client }), 200),
+        (json!({ "peerAddress": client, "clientAddress": client }), 403),
         (json!({ "peerAddress": cdn, "clientAddress": cdn }), 403),
         (json!({ "not": [{ "peerAddress": cdn }] }), 403),
     ] {
         let filter = json!({ "access": { "allow": [condition] } });
         assert_eq!(status_with(&filter, trusting(cdn[0]), ASK), expected, "{condition}");
     }
+}
+
+#[test]
+fn peer_address_condition_uses_address_from_proxy_protocol() {
     let filter = json!({ "access": { "allow": [{ "peerAddress": ["198.51.100.0/24"] }] } });
+
     for (announced, expected) in [("198.51.100.7", 200), ("192.0.2.7", 403)] {
         let proxy_protocol_peers = vec![Network::parse("127.0.0.1").unwrap()];
         let setup = Setup { proxy_protocol_peers, ..trusting("198.51.100.0/24") };

@@ -95,6 +95,7 @@ fn endless_http3_upload_is_stopped_after_early_response() {
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();
         assert_eq!(response.unwrap().status(), 401);
+
         let sending = async {
             loop {
                 if let Err(error) = stream.send_data(Bytes::from(vec![0; 64 << 10])).await {
@@ -105,6 +106,7 @@ fn endless_http3_upload_is_stopped_after_early_response() {
         let error = timeout(PATIENCE, sending).await.expect("the upload is stopped");
         let StreamError::RemoteTerminate { code, .. } = error else { panic!("{error}") };
         assert_eq!(code, Code::H3_NO_ERROR);
+
         let next = client.ask(post("https", Some(0)), &[]).await;
         assert!(next.is_ok(), "Chromium would repeat the upload if the connection were closed");
     });

@@ -66,13 +66,16 @@ fn declared_trailers_are_forwarded_in_both_directions() {
                       x-down: 2\r\nset-cookie: a=b\r\n\r\n";
         stream.write_all(answer.as_bytes()).is_ok()
     }
+
     let origin = Origin::start(echo);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let answer = proxy.raw(
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close, te\r\nte: trailers\r\n\
          trailer: x-up, host\r\ntransfer-encoding: chunked\r\n\r\n\
          5\r\nquery\r\n0\r\nx-up: 1\r\nhost: b\r\n\r\n",
     );
+
     assert_eq!(field(&answer, "trailer"), Some("x-down"), "RFC 9110 6.6.2: {answer}");
     assert!(answer.ends_with("2\r\nok\r\n0\r\nx-down: 2\r\n\r\n"), "{answer}");
     assert_eq!(field(&origin.next().1, "trailer"), Some("x-up"));
@@ -125,15 +128,18 @@ fn bodiless_responses_keep_correct_framing() {
         };
         stream.write_all(answer).is_ok()
     }
+
     let origin = Origin::start(bodiless);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let cases = [
         ("HEAD /", 200, Some("1234")),
         ("HEAD /chunked", 200, None),
         ("GET /204", 204, None),
-        // hyper leaves out what it may leave out here; a wrong length it must not say.
+        // hyper may omit the length here, but it must not send a wrong one.
         ("GET /304", 304, None),
     ];
+
     for (what, code, length) in cases {
         let request = format!("{what} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         let answer = proxy.raw(&request);
@@ -141,6 +147,7 @@ fn bodiless_responses_keep_correct_framing() {
         assert_eq!(field(&answer, "content-length"), length, "RFC 9110 8.6, {what}: {answer}");
         assert!(answer.ends_with("\r\n\r\n"), "{what} has no body: {answer}");
     }
+
     let connections: Vec<usize> = cases.iter().map(|_| origin.next().0).collect();
     assert_eq!(connections, [0; 4], "each left the connection clean");
 }
@@ -156,11 +163,14 @@ fn truncated_response_is_not_forwarded_as_complete() {
         let _ = stream.write_all(answer);
         false
     }
+
     let origin = Origin::start(cut);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let answer = proxy.raw("GET /chunked HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(answer.contains("first"), "{answer}");
     assert!(!answer.contains("\r\n0\r\n"), "RFC 9112 8: no false end: {answer}");
+
     let answer = proxy.raw("GET /length HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(field(&answer, "content-length"), Some("100"));
     assert!(answer.ends_with("first"), "{answer}");
@@ -172,11 +182,14 @@ fn close_delimited_response_reaches_client_complete() {
         let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nold but whole");
         false
     }
+
     let origin = Origin::start(old);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let answer = proxy.get();
     assert!(answer.contains("old but whole"), "{answer}");
     assert!(answer.ends_with("0\r\n\r\n"), "chunked anew, with an end: {answer}");
+
     let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
     let answer = read_all(&mut client);
@@ -303,9 +316,11 @@ fn connection_is_reused_after_body_with_trailers() {
         let answer = if head.starts_with("GET") { answer } else { plain };
         read && stream.write_all(answer.as_bytes()).is_ok()
     }
+
     let get = "GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
     let post = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\
                 transfer-encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\nx-sum: 1\r\n\r\n";
+
     for (sides, request) in [("the answer", get), ("the request", post)] {
         let origin = Origin::start(trailed);
         let proxy = TestProxy::start(forward(&[origin.address]));

@@ -45,6 +45,7 @@ fn local_response_to_head_has_no_body() {
     let mut elsewhere = maintenance();
     elsewhere.hosts = vec![tradewind_model::rule::HostPattern::Exact("only".to_string())];
     assert!(proxy.put("one", elsewhere).is_empty());
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for host in ["only", "nobody"] {
@@ -58,6 +59,7 @@ fn local_response_to_head_has_no_body() {
             assert_eq!((nothing.as_str(), body.is_empty()), ("", false), "{host}");
         }
     });
+
     for host in ["only", "nobody"] {
         let ask = |method| {
             proxy.raw(&format!("{method} / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"))

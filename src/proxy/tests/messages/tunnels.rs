@@ -40,6 +40,7 @@ pub(crate) fn shouting(_: &str, stream: &mut TcpStream) -> bool {
 fn websocket_carries_data_until_both_sides_close() {
     let origin = Origin::start(shouting);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let mut client = proxy.client();
     client.write_all(format!("{ASK}early").as_bytes()).unwrap();
     let head = read_until(&mut client, "\r\n\r\n").unwrap();
@@ -47,14 +48,17 @@ fn websocket_carries_data_until_both_sides_close() {
     assert_eq!(field(&head, "upgrade"), Some("websocket"), "RFC 9110 15.2.2: {head}");
     assert_eq!(field(&head, "connection"), Some("upgrade"), "{head}");
     assert_eq!(field(&head, "sec-websocket-accept"), Some("a"), "{head}");
+
     let (_, seen) = origin.next();
     assert_eq!(field(&seen, "upgrade"), Some("websocket"), "{seen}");
     assert_eq!(field(&seen, "connection"), Some("upgrade"), "{seen}");
     assert_eq!(field(&seen, "sec-websocket-key"), Some("k"), "{seen}");
+
     assert!(read_until(&mut client, "EARLY").is_some(), "what came behind the request");
     client.write_all(b"and more").unwrap();
     assert!(read_until(&mut client, "AND MORE").is_some());
     assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
+
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(&mut client), "bye", "one side's end is not the other's");
     eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
@@ -112,6 +116,7 @@ fn agreeing(head: &str, stream: &mut TcpStream) -> bool {
 fn upgrade_tunnels_any_protocol_except_http2() {
     let origin = Origin::start(agreeing);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let cases = [
         // `kubectl exec`, `docker attach`, `docker exec`.
         ("POST", "upgrade: SPDY/3.1", "content-length: 0\r\n\r\n", "SPDY/3.1", "SPDY/3.1"),
@@ -122,6 +127,7 @@ fn upgrade_tunnels_any_protocol_except_http2() {
         ("GET", "upgrade: h2c\r\nupgrade: WebSocket", "\r\n", "websocket", "websocket"),
         ("POST", "upgrade: websocket, tcp", "\r\n", "tcp", "tcp"),
     ];
+
     for (method, upgrade, rest, offered, chosen) in cases {
         let mut client = proxy.client();
         let head = format!("{method} /x HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\n{upgrade}");
@@ -130,14 +136,17 @@ fn upgrade_tunnels_any_protocol_except_http2() {
         assert_eq!(status(&answer), 101, "{upgrade}: {answer}");
         assert_eq!(field(&answer, "upgrade"), Some(chosen), "RFC 9110 7.8: {answer}");
         assert_eq!(field(&answer, "connection"), Some("upgrade"), "{answer}");
+
         let (_, seen) = origin.next();
         assert_eq!(field(&seen, "upgrade"), Some(offered), "{seen}");
         assert_eq!(field(&seen, "connection"), Some("upgrade"), "{seen}");
+
         let body = if rest.ends_with("{}") { "{}EARLY" } else { "EARLY" };
         assert_eq!(read_until(&mut client, "EARLY").as_deref(), Some(body), "{upgrade}");
         client.write_all(b"more").unwrap();
         assert!(read_until(&mut client, "MORE").is_some());
         assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
+
         client.shutdown(Shutdown::Both).unwrap();
         eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
     }
@@ -192,9 +201,11 @@ fn unsolicited_protocol_switch_returns_502() {
         );
         true
     }
+
     let origin = Origin::start(eager);
     let answer = TestProxy::start(forward(&[origin.address])).get();
     assert_eq!(status(&answer), 502, "{answer}");
+
     let origin = Origin::start(other);
     let mut client = TestProxy::start(forward(&[origin.address])).client();
     client.write_all(ASK.as_bytes()).unwrap();
@@ -225,7 +236,7 @@ fn idle_tunnel_times_out() {
     client.write_all(ASK.as_bytes()).unwrap();
     assert!(read_until(&mut client, "\r\n\r\n").is_some());
     for _ in 0..6 {
-        // The subject itself: longer than the idle time in all, never at a stretch.
+        // The delay is under test: only the sum of the pauses exceeds the idle timeout.
         std::thread::sleep(Duration::from_millis(50));
         client.write_all(b"x").unwrap();
         assert!(read_until(&mut client, "X").is_some(), "it lives as long as it moves");
@@ -347,24 +358,28 @@ fn websocket_works_over_http2_extended_connect() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
+
     with_runtime(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
-        // The server's settings come with its first answer at the latest.
+        // The server's settings arrive no later than its first response.
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
         assert!(sender.is_extended_connect_protocol_enabled(), "RFC 8441 section 3");
+
         let mut sender = sender.ready().await.unwrap();
         let (answer, mut up) = sender.send_request(extended("/chat", "websocket"), false).unwrap();
         let answer = answer.await.unwrap();
         assert_eq!(answer.status(), 200, "RFC 8441 section 5");
         assert_eq!(answer.headers()["sec-websocket-protocol"], "chat");
         assert!(!answer.headers().contains_key("sec-websocket-accept"));
+
         up.send_data(Bytes::from_static(b"one "), false).unwrap();
         let mut down = answer.into_body();
         let mut heard = Vec::new();
         while heard.len() < 8 {
             heard.extend_from_slice(&down.data().await.unwrap().unwrap());
         }
-        // Longer than a connection without streams may last: the tunnel is one.
+
+        // This exceeds the idle timeout, which does not apply because the tunnel is a stream.
         tokio::time::sleep(Duration::from_millis(600)).await;
         assert_eq!(proxy.metrics.in_flight.get(), 1, "a tunnel is under way");
         up.send_data(Bytes::from_static(b"two"), true).unwrap();
@@ -373,6 +388,7 @@ fn websocket_works_over_http2_extended_connect() {
         }
         assert_eq!(String::from_utf8_lossy(&heard), "one one twotwobye");
     });
+
     eventually("the tunnel is over", || proxy.metrics.in_flight.get() == 0);
     origin.next();
     let (_, head) = origin.next();

@@ -20,6 +20,7 @@ fn unsafe_characters_in_request_uri_are_percent_encoded() {
     let origin = Origin::start(ok);
     let proxy = TestProxy::start(forward(&[origin.address]));
     let mut client = proxy.client();
+
     let cases: [(&[u8], &str); 8] = [
         (b"/search?q=\"a\"<b>`c`", "/search?q=%22a%22%3Cb%3E%60c%60"),
         (b"/<a>/`b`?c", "/%3Ca%3E/%60b%60?c"),
@@ -30,6 +31,7 @@ fn unsafe_characters_in_request_uri_are_percent_encoded() {
         (b"/\"a?\"", "/%22a?%22"),
         (b"http://a/?<", "/?%3C"),
     ];
+
     for cut in [0, 1, 9, 13, 30] {
         for (target, seen) in cases {
             let line =
@@ -37,10 +39,11 @@ fn unsafe_characters_in_request_uri_are_percent_encoded() {
             let (first, second) = line.split_at(cut);
             client.write_all(first).unwrap();
             if cut > 0 {
-                // So that it is read in two pieces; where it is not, nothing is lost.
+                // Encourage two separate reads. The test also passes if there is only one.
                 std::thread::sleep(std::time::Duration::from_millis(2));
             }
             client.write_all(second).unwrap();
+
             let answer = read_until(&mut client, "\r\n\r\nok").unwrap();
             assert_eq!(status(&answer), 200, "{seen}: {answer}");
             let (_, head) = origin.next();
@@ -57,6 +60,7 @@ fn uri_encoding_leaves_bodies_and_pipelined_requests_intact() {
     let mut client = proxy.client();
     let body = "GET /\"<a>\" HTTP/1.1\r\nx: \"\r\n\r\n".repeat(2_400);
     let head = format!("POST /?\"a HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n", body.len());
+
     for (fields, apart) in [(fields(3), false), (fields(200), false), (fields(3), true)] {
         client.write_all(format!("{head}{fields}\r\n").as_bytes()).unwrap();
         if apart {
@@ -72,6 +76,7 @@ fn uri_encoding_leaves_bodies_and_pipelined_requests_intact() {
             origin.next();
         }
     }
+
     let one = |path: &str| format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n");
     let ahead = format!("{}{}", one("/?\"1"), one("/2").repeat(120));
     client.write_all(ahead.as_bytes()).unwrap();
@@ -103,8 +108,10 @@ fn forwards_thousand_headers_in_both_directions() {
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n{fields}\r\n{seen:4}");
         stream.write_all(answer.as_bytes()).is_ok()
     }
+
     let origin = Origin::start(many);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     let mut client = proxy.client();
     for sent in [1_000, 99, 100, 101, 1_500] {
         let ask = format!("GET / HTTP/1.1\r\nhost: a\r\n{}\r\n", fields(sent));
@@ -116,6 +123,7 @@ fn forwards_thousand_headers_in_both_directions() {
         assert_eq!(String::from_utf8_lossy(&seen), format!("{sent:4}"));
         origin.next();
     }
+
     run(async {
         let sender = connect(&proxy, Builder::new().max_header_list_size(1 << 20)).await;
         let mut request = get("http://a/");
@@ -129,14 +137,17 @@ fn forwards_thousand_headers_in_both_directions() {
     });
 }
 
+/// Responds with more headers than the proxy accepts.
+fn endless(head: &str, stream: &mut TcpStream) -> bool {
+    let fields = if head.contains("/long") { fields(20_000) } else { "a:\r\n".repeat(30_000) };
+    stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n").as_bytes()).is_ok()
+}
+
 #[test]
-fn oversized_request_and_response_headers_are_rejected() {
-    fn endless(head: &str, stream: &mut TcpStream) -> bool {
-        let fields = if head.contains("/long") { fields(20_000) } else { "a:\r\n".repeat(30_000) };
-        stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n").as_bytes()).is_ok()
-    }
+fn oversized_request_headers_return_431() {
     let origin = Origin::start(endless);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     for fields in [fields(5_000), "a:\n".repeat(20_000), fields(20_000)] {
         let mut client = proxy.client();
         // The proxy may have refused it before all of it is written.
@@ -145,6 +156,13 @@ fn oversized_request_and_response_headers_are_rejected() {
         assert_eq!(status(&answer), 431, "{} bytes: {answer}", fields.len());
     }
     assert!(origin.is_left_alone());
+}
+
+#[test]
+fn oversized_response_headers_return_502() {
+    let origin = Origin::start(endless);
+    let proxy = TestProxy::start(forward(&[origin.address]));
+
     for path in ["/long", "/short"] {
         let answer =
             proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));

@@ -69,10 +69,12 @@ fn proxy_header_is_optional_for_nodes_but_required_for_clients() {
     let certificates = Some(wardrobe.certificates.clone());
     let setup = Setup { relaying, proxy_protocol_peers, certificates, ..Setup::default() };
     let relay = TestProxy::set_up(rule.clone(), setup);
+
     for header in ["", "PROXY TCP4 203.0.113.9 127.0.0.1 5555 7600\r\n"] {
         let (balancer, _) = balancer(0, address(&relay), header);
         assert_eq!(status(&post(&first(rule.clone(), &[balancer]), "whole")), 200, "{header}");
     }
+
     let before = relay.metrics.missing_proxy_headers.load(Relaxed);
     let client = ClientConnection::new(wardrobe.client(&[]), "shop.example".try_into().unwrap());
     assert!(client.unwrap().complete_io(&mut relay.client()).is_err());

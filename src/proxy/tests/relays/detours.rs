@@ -103,11 +103,13 @@ fn transit_relay_connects_only_directly_to_known_regions() {
             with_runtime(probe_detour(&fra, region, ("iad", address(through)), Large, None));
         result.map(|(answer, _)| answer.node.to_string())
     };
+
     let iad = transit(&known, &Arc::default(), |_| ());
     assert_eq!(probe(&iad, "sin"), Ok("sin1".to_owned()));
     for region in ["gru", "iad", "", &address(&sin).to_string()] {
         assert_eq!(probe(&iad, region), Err(RequestFailure::ConnectRefused), "{region}");
     }
+
     let own_detour = paths(closed_port(), address(&iad), RelayState::Serving, true);
     for unwilling in [
         transit(&[], &Arc::default(), |it| it.relays = own_detour),
@@ -115,8 +117,10 @@ fn transit_relay_connects_only_directly_to_known_regions() {
     ] {
         assert_eq!(probe(&unwilling, "sin"), Err(RequestFailure::ConnectRefused));
     }
+
     let drained = transit(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
     assert!(probe(&drained, "sin").is_ok(), "it is the last resort");
+
     let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), Large, None));
     assert_eq!(mislabelled.err(), Some(RequestFailure::TlsCertificate));
 }
@@ -134,11 +138,13 @@ fn websocket_over_detour_closes_on_certificate_revocation() {
             paths(closed_port(), address(&iad), RelayState::Serving, true),
             &revoked[2],
         );
+
         let mut client = fra.client();
         write!(client, "{ASK}").unwrap();
         assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 101);
         client.write_all(b"to and fro\n").unwrap();
         assert!(read_until(&mut client, "FRO\n").is_some());
+
         revoked[informed].store(true, Relaxed);
         assert_eq!(read_all(&mut client), "", "{informed}");
         drop(client);
@@ -155,12 +161,15 @@ fn full_transit_relay_refuses_request_but_stays_reachable() {
     let relays = paths(closed_port(), address(&iad), RelayState::Serving, true);
     relays.load().of_region("sin")[0].replace_state(RelayState::Unreachable);
     let fra = in_fra(&origin, relays.clone(), &Arc::default());
+
     assert_eq!(status(&post(&fra, "one too many")), 503);
     assert!(relays.load().of_region("sin")[1].is_reachable());
+
     let prober = node("fra", &Arc::default());
     assert!(
         with_runtime(probe_detour(&prober, "sin", ("iad", address(&iad)), Large, None)).is_ok()
     );
+
     tunnels.lock().unwrap().remove("gru1");
     assert_eq!(status(&post(&fra, "the next one")), 200);
 }

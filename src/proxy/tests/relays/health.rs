@@ -103,17 +103,21 @@ fn node_learns_target_health_by_polling_relay() {
         let status = if IS_HEALTHY.load(Relaxed) { 203 } else { 503 };
         write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").is_ok()
     }
+
     let (primary, backup) = (Origin::start(unsteady), Origin::start(echo));
     let rule = checked(&[&primary, &backup], Balance::First, OFTEN);
     let mut relay = relay(rule.clone(), &Arc::default());
     let _prober = start_prober(&mut relay, node("sin", &Arc::default()));
     let node = PollingNode::start(rule, &[address(&relay)]);
+
     IS_HEALTHY.store(false, Relaxed);
     node.wait_until_down(&[true, false]);
     assert_eq!(relayed(&relay), 0, "polls are not counted as requests");
+
     let body = "x".repeat(1 << 20);
     assert!(post(&node.proxy, &body).ends_with(&body));
     assert_eq!(relayed(&relay), 1);
+
     IS_HEALTHY.store(true, Relaxed);
     node.wait_until_down(&[false, false]);
     assert_eq!(status(&node.proxy.get()), 203);

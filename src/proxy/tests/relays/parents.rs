@@ -149,7 +149,8 @@ fn second_node_gets_cache_hit_from_parent() {
 #[test]
 fn parent_cache_hit_is_excluded_from_target_stats() {
     let (_origin, _parent, nodes) = fleet(&json!({}));
-    let sampled = nodes.map(|node| {
+
+    let [miss, hit] = nodes.map(|node| {
         assert_eq!(status(&node.get("/", "")), 200);
         let routes = node.proxy.state.published().load_full();
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
@@ -160,7 +161,14 @@ fn parent_cache_hit_is_excluded_from_target_stats() {
             figures.latencies != Default::default() || figures.responses != Default::default();
         (cell.is_sampled(node.proxy.clock.now()), is_counted)
     });
-    assert_eq!(sampled, [(true, true), (false, false)]);
+
+    let (is_miss_sampled, is_miss_counted) = miss;
+    assert!(is_miss_sampled);
+    assert!(is_miss_counted);
+
+    let (is_hit_sampled, is_hit_counted) = hit;
+    assert!(!is_hit_sampled);
+    assert!(!is_hit_counted);
 }
 
 #[test]

@@ -42,12 +42,15 @@ fn target_is_ejected_only_after_all_relays_fail() {
         [NOBODY, NOBODY, SERVER].map(|last| resolved(relay(rule.clone(), &Arc::default()), last));
     // Each node has its own order of the relays.
     let nodes = [(); 4].map(|()| first(rule.clone(), &relays.each_ref().map(address)));
+
     for node in &nodes {
         assert!((0..8).all(|_| at(&post(node, "")) == SERVER) && !is_ejected(node));
     }
     assert!(!relays.iter().any(is_ejected), "no node has asked a broken relay twice");
+
     resolve(&mut relays[2], &[NOBODY]);
     assert!((0..8).all(|_| status(&post(&nodes[0], "")) == 502) && is_ejected(&nodes[0]));
+
     resolve(&mut relays[0], &[SERVER]);
     assert!((0..3).any(|_| status(&post(&nodes[0], "")) == 200));
     assert!((0..8).all(|_| at(&post(&nodes[0], "")) == SERVER));
@@ -82,11 +85,13 @@ fn target_stays_healthy_while_relay_can_reach_it() {
     let relay = resolved(relay(rule.clone(), &Arc::default()), SERVER);
     let node = resolved(first(rule, &[address(&relay)]), 3);
     assert_eq!(at(&node.get()), 3);
+
     let check = checks(&node)[0].check.clone();
     let round = ProbeRound { check: check.clone(), number: 1, clock: node.clock };
     block_on(round.run_shared(async |_| Some(Err(RequestFailure::ConnectTimeout.into()))));
     let [any_relay, _] = unconnected_relays();
     let report = |fails: bool| check.apply_reports(&[(&any_relay, fails)], &[], node.clock.now());
+
     report(false);
     assert_eq!(at(&node.get()), SERVER);
     report(true);

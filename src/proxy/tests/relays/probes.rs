@@ -152,6 +152,7 @@ fn probe_falls_back_to_ping_for_older_relay() {
     let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
     config.alpn_protocols = vec![RELAY_ALPN.to_vec()];
     let fra = node("fra", &Arc::default());
+
     block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -166,9 +167,11 @@ fn probe_falls_back_to_ping_for_older_relay() {
             }
             (listener, connection)
         });
+
         let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
         assert_eq!(answer.is_draining, None);
         let (_, kept) = probe(&fra, "sin", address, Large, Some(kept)).await.unwrap();
+
         freeze.send(()).unwrap();
         let _still_open = serving.await.unwrap();
         tokio::time::pause();
@@ -189,6 +192,7 @@ fn prefers_serving_relay_over_draining_or_unreachable() {
     let relaying = knowing(&addresses, &states);
     let table = relaying.relays.load_full();
     let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
+
     while let Some(expected) = proxies.pop() {
         // The relay that was dropped before may still serve for a moment.
         eventually("the best relay that runs gets the requests", || {
@@ -229,12 +233,14 @@ fn only_idempotent_request_fails_over_from_silent_relay() {
             Origin::start(|head, stream| IS_FROZEN.swap(false, Relaxed) || ok(head, stream));
         let mut rule = only_from_sin(&[origin.address]);
         rule.timeouts.request = Duration::from_secs(if expected == 200 { 9 } else { 6 });
+
         let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
         let links = relays.each_ref().map(|proxy| Link::to(proxy.handle.addresses()[0]));
         let addresses = links.each_ref().map(|link| link.address);
         let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
         let table = relaying.relays.load_full();
         let first = TestProxy::set_up(rule, Setup { relaying, ..Setup::default() });
+
         let request = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| first.raw(&request));

@@ -158,6 +158,7 @@ fn relay_forwards_request_unchanged() {
     let origin = Origin::start(ok);
     let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
     let proxy = first(only_from_sin(&[origin.address]), &[address(&relay)]);
+
     let answer = proxy.raw(
         "GET /a?b=c HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\nx-own: 1\r\n\
          x-forwarded-for: 6.6.6.6\r\ntradewind-target: http://127.0.0.1:1\r\n\
@@ -165,6 +166,7 @@ fn relay_forwards_request_unchanged() {
     );
     assert!(status(&answer) == 200 && answer.ends_with("\r\n\r\nok"), "{answer}");
     assert!(!answer.to_lowercase().contains("tradewind-"), "{answer}");
+
     let (_, seen) = origin.next();
     assert!(seen.starts_with("GET /a?b=c HTTP/1.1\r\n"), "{seen}");
     for (name, value) in [
@@ -180,6 +182,7 @@ fn relay_forwards_request_unchanged() {
     ] {
         assert_eq!(field(&seen, name), value, "{name}: {seen}");
     }
+
     assert_eq!(status(&proxy.get()), 200);
     assert_eq!(origin.next().0, 0, "both connections are kept");
     let shown = proxy.shown();
@@ -213,6 +216,7 @@ fn target_failure_behind_relay_is_attributed_to_target() {
     let proxy = first(rule, &[address(&relay)]);
     assert!(post(&proxy, "whole").ends_with("\r\n\r\nwhole"), "the next target gets it");
     assert!(proxy.shown().contains("outcome=\"connect_error\"} 1"), "{}", proxy.shown());
+
     let proxy = first(only_from_sin(&[gone]), &[address(&relay)]);
     let answer = proxy.get();
     assert_eq!(status(&answer), 502, "{answer}");
@@ -343,26 +347,33 @@ fn certificate_renewal_replaces_relay_connection_gracefully() {
 #[test]
 fn relay_streams_large_bodies_in_both_directions() {
     const LENGTH: usize = 24 << 20;
-    let (origin, endless) = (Origin::start(echo), Origin::start(vast));
+    let origin = Origin::start(echo);
     let rule = only_from_sin(&[origin.address]);
-    let relay_of = |rule: Rule| relay(rule, &Arc::default());
-    let relay = relay_of(rule.clone());
+    let relay = relay(rule.clone(), &Arc::default());
     let proxy = first(rule, &[address(&relay)]);
+
     let mut client = proxy.client();
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {LENGTH}\r\n\r\n");
     let body: Vec<u8> = (0..LENGTH).map(|at| (at / 251) as u8).collect();
     client.write_all(&[head.as_bytes(), &body].concat()).unwrap();
+
     assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
     let mut back = vec![0; LENGTH];
     client.read_exact(&mut back).unwrap();
     assert!(back == body);
-    // A client that reads nothing of an endless response holds it up.
+}
+
+#[test]
+fn relay_ends_unread_download_when_client_disconnects() {
+    let endless = Origin::start(vast);
     let rule = only_from_sin(&[endless.address]);
-    let relay = relay_of(rule.clone());
+    let relay = relay(rule.clone(), &Arc::default());
     let proxy = first(rule, &[address(&relay)]);
+
     let mut idle = proxy.client();
     idle.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut idle, "\r\n\r\n").unwrap()), 200);
+
     drop(idle);
     eventually("the relay lets go of it", || relay.metrics.in_flight.get() == 0);
 }
@@ -408,11 +419,12 @@ fn idempotent_requests_survive_relay_crash() {
     let rule = only_from_sin(&[origin.address]);
     let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
     let proxy = first(rule, &relays.each_ref().map(address));
+
     let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                // As long as it takes, but not for ever if the test fails.
+                // Run until the test is over, but not forever if it fails.
                 for _ in 0..50_000 {
                     if is_over.load(Relaxed) {
                         break;
@@ -423,9 +435,10 @@ fn idempotent_requests_survive_relay_crash() {
                 }
             });
         }
+
         let mut relays = relays.into_iter();
         eventually("there is traffic", || answered.load(Relaxed) > 60);
-        // Whichever has the requests: the other one is new after that.
+        // Stop the relay that has the traffic, so that the unused one must take over.
         let served = |relay: &TestProxy| relay.metrics.relayed.load(Relaxed) > 0;
         let (busy, idle): (Vec<TestProxy>, Vec<TestProxy>) = relays.by_ref().partition(served);
         assert_eq!((busy.len(), idle.len()), (1, 1), "a thread stays with its relay");
@@ -433,6 +446,7 @@ fn idempotent_requests_survive_relay_crash() {
         eventually("the other one relays", || idle[0].metrics.relayed.load(Relaxed) > 60);
         is_over.store(true, Relaxed);
     });
+
     assert!(!proxy.shown().contains("outcome=\"connect_error\""), "{}", proxy.shown());
 }
 

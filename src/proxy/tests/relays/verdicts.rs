@@ -44,15 +44,21 @@ fn is_down_at(check: &HostCheck, now: Moment) -> bool {
 fn target_is_down_only_while_all_relays_report_failure() {
     let check = check();
     let [one, other] = unconnected_relays();
-    for fails in [[true, true], [true, false], [true, true], [false, true], [false, false]] {
-        check.apply_reports(&[(&one, fails[0]), (&other, fails[1])], &[], at(0));
-        assert_eq!(check.is_down(), fails == [true, true]);
-        assert_eq!([&one, &other].map(|relay| check.fails_at(relay, at(0))), fails);
+
+    for (one_fails, other_fails) in
+        [(true, true), (true, false), (true, true), (false, true), (false, false)]
+    {
+        check.apply_reports(&[(&one, one_fails), (&other, other_fails)], &[], at(0));
+
+        assert_eq!(check.is_down(), one_fails && other_fails);
+        assert_eq!(check.fails_at(&one, at(0)), one_fails);
+        assert_eq!(check.fails_at(&other, at(0)), other_fails);
     }
 
     check.apply_reports(&[(&one, true)], &[], at(0));
     assert!(check.is_down(), "a relay without a report has no vote");
-    assert!(is_down_at(&check, at(14)) && !is_down_at(&check, at(15)));
+    assert!(is_down_at(&check, at(14)));
+    assert!(!is_down_at(&check, at(15)));
 }
 
 #[test]

@@ -128,7 +128,7 @@ async fn upload_is_flushed_before_waiting_for_more_data() {
 #[tokio::test]
 async fn early_response_is_read_after_write_error() {
     let (mut connection, stream, sender) = uploading().await;
-    // The target has answered and left; that nothing more goes out shows first.
+    // The target has responded and closed the connection, but the write error is seen first.
     (stream.0.borrow_mut().cut, stream.0.borrow_mut().quiet) = (true, true);
     send(&sender, "hello").await;
     assert!(poll_status(&mut connection).await.is_none(), "it may have said why");
@@ -144,8 +144,11 @@ async fn write_error_without_response_fails_request() {
     send(&sender, "hello").await;
     assert!(matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended))));
     assert!(connection.take_unsent().is_none(), "something was sent");
+}
 
-    // Nothing was sent over a stale connection: there is nothing to wait for.
+#[tokio::test]
+async fn stale_connection_fails_immediately_with_body_unsent() {
+    // Nothing was sent, so there is no response to wait for.
     let stream = MockStream::default();
     (stream.0.borrow_mut().cut, stream.0.borrow_mut().quiet) = (true, true);
     let (mut connection, _sender) = upload(&stream);

@@ -58,6 +58,7 @@ fn failing_host_does_not_affect_others_sharing_health_check() {
                 "health": { "active": { "path": "/", "interval": "1h" } },
             }))
         };
+
         let mut proxy = TestProxy::start(of_host("a"));
         for host in ["b", "c", "d"].iter().chain(further) {
             proxy.put(host, of_host(host));
@@ -65,6 +66,7 @@ fn failing_host_does_not_affect_others_sharing_health_check() {
         let routes = proxy.state.published().load_full();
         let all: Vec<_> =
             routes.routes().map(|it| it.payload.upstreams[0].check.clone().unwrap()).collect();
+
         let _prober = start_prober(&mut proxy, Relaying::default());
         eventually("all checks have a result", || all.iter().all(|check| !check.is_unchecked()));
         assert_eq!(

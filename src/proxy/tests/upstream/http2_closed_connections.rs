@@ -45,6 +45,7 @@ fn http2_close_before_settings_fails_all_waiting_requests() {
         told.recv_timeout(PATIENCE).unwrap();
         drop((stream, listener));
     });
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let asked = (0..2).map(|_| {
@@ -60,6 +61,7 @@ fn http2_close_before_settings_fails_all_waiting_requests() {
             assert_eq!(answer.await.unwrap(), 502);
         }
     });
+
     target.join().unwrap();
     assert!(!proxy.shown().contains("outcome=\"aborted\""), "{}", proxy.shown());
 }
@@ -72,6 +74,7 @@ fn unresponsive_http2_connection_is_not_reused() {
         }
         fine(at, request, respond).await;
     }
+
     let origin = Origin2::start(deaf);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.per_try = SHORT;
@@ -79,6 +82,7 @@ fn unresponsive_http2_connection_is_not_reused() {
     let ask = |path: &str| {
         proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
     };
+
     for (path, code, at) in [("/", 200, 0), ("/", 200, 0), ("/dead", 504, 0), ("/", 200, 1)] {
         assert_eq!(status(&ask(path)), code, "{path}");
         assert_eq!(origin.next().0, at, "{path}");
@@ -89,27 +93,30 @@ fn unresponsive_http2_connection_is_not_reused() {
 fn early_http2_response_survives_connection_close() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = proxy(&listener);
+
     let target = std::thread::spawn(move || {
         let mut stream = accepted(&listener);
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         let acknowledged = [0, 0, 0, 4, 1, 0, 0, 0, 0];
-        // :status 413, content-length 2 (RFC 7541, appendix A), then the content and its end.
+        // :status 413, content-length 2 (RFC 7541, appendix A), then the complete body.
         let head = [0, 0, 9, 1, 4, 0, 0, 0, 1, 8, 3, b'4', b'1', b'3', 0x0f, 0x0d, 1, b'2'];
         let content = [0, 0, 2, 0, 1, 0, 0, 0, 1, b'n', b'o'];
-        // The head of the request is there by then.
+        // Wait until the request head has arrived.
         let mut seen = [0; 256];
         let mut read = 0;
         while read < 200 {
             read += stream.read(&mut seen).unwrap();
         }
+
         let all = [&settings[..], &acknowledged, &head, &content].concat();
-        // In one piece with the end of the connection.
+        // Send the response in the same packet as the FIN.
         #[cfg(target_os = "linux")]
         socket2::SockRef::from(&stream).set_tcp_cork(true).unwrap();
         stream.write_all(&all).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
         while stream.read(&mut seen).is_ok_and(|read| read > 0) {}
     });
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = get("http://a/");
@@ -122,5 +129,6 @@ fn early_http2_response_survives_connection_close() {
         let (said, _) = whole(answer.into_body()).await.expect("no reset");
         assert_eq!(said, "no");
     });
+
     target.join().unwrap();
 }

@@ -56,11 +56,13 @@ fn serve(mut stream: TcpStream, connection: usize, told: &Sender<Seen>) -> Optio
 fn bodiless_http2_request_does_not_overtake_earlier_body() {
     let (address, seen) = start();
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
-    // One thread: what is sent together arrives together.
+
+    // Use one thread, so that requests that are sent together arrive together.
     block_on(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
-        // Behind its first answer the target has said how many it allows.
+        // After the first response, the proxy knows the target's stream limit.
         assert!(ask(&sender, get("http://a/")).await.is_ok());
+
         let mut sender = sender.ready().await.unwrap();
         let mut answers = Vec::new();
         for number in 0..40 {
@@ -72,11 +74,13 @@ fn bodiless_http2_request_does_not_overtake_earlier_body() {
             }
             answers.push(answer);
         }
+
         for answer in answers {
             let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap();
             assert_eq!(answer.unwrap().status(), 200);
         }
     });
+
     let seen: Vec<Seen> = seen.try_iter().collect();
     assert_eq!(seen.iter().filter(|seen| seen.kind == DATA).count(), 20);
     assert_in_order(&seen);

@@ -79,14 +79,17 @@ fn stalled_http2_upload_times_out_after_complete_response() {
     let (origin, ends) = stalling_origin(true);
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
     let mut proxy = TestProxy::within(rule(&origin, PATIENCE * 2), bounds);
+
     let (patient, waiting) = begin(&proxy);
     assert_eq!(in_flight(&proxy), 1, "the request is not gone yet");
+
     proxy.put("one", rule(&origin, SHORT));
     let (_client, writer) = begin(&proxy);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
     writer.join().unwrap();
+
     assert_eq!(in_flight(&proxy), 1, "it is over; the other rule had more patience");
     assert!(ends.try_recv().is_err(), "and its stream goes on");
     patient.shutdown(Shutdown::Both).unwrap();
@@ -112,7 +115,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
         let mut body = request.into_body();
         if body.data().await.unwrap().unwrap() == "listen" {
             for _ in 0..MESSAGES {
-                // The subject itself: a side that is silent for three times the idle time.
+                // The delay is under test: the client is silent for three idle timeouts.
                 tokio::time::sleep(SHORT / 4).await;
                 sending.send_data(Bytes::from_static(b"."), false).unwrap();
             }
@@ -123,6 +126,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
         }
         sending.send_data(Bytes::from_static(b"end"), true).unwrap();
     });
+
     let proxy = TestProxy::start(rule(&origin, SHORT));
     with_runtime(async {
         for first in ["listen", "speak"] {
@@ -132,6 +136,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
             let (answer, mut saying) = sender.send_request(call, false).unwrap();
             saying.send_data(Bytes::from_static(first.as_bytes()), false).unwrap();
             let mut heard = answer.await.unwrap().into_body();
+
             if first == "speak" {
                 for _ in 0..MESSAGES {
                     tokio::time::sleep(SHORT / 4).await;
@@ -139,6 +144,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
                 }
                 saying.send_data(Bytes::new(), true).unwrap();
             }
+
             let mut all = Vec::new();
             while let Some(said) = heard.data().await {
                 all.extend_from_slice(&said.expect(first));

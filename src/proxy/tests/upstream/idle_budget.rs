@@ -102,6 +102,7 @@ fn idle_limit_evicts_only_unused_connections_of_either_protocol() {
     let mut proxy = proxy(for_method("GET", forward(&[http1.address])), MaxIdle::Fixed(1), 1);
     proxy.put("slow", for_method("DELETE", forward_by(Scheme::H2c, &[slow.address])));
     proxy.put("http2", for_method("OPTIONS", forward_by(Scheme::H2c, &[http2.address])));
+
     let mut waiting = send(&proxy, "DELETE");
     slow.next();
     for (evicted, method) in [(0, "OPTIONS"), (0, "OPTIONS"), (1, "GET"), (2, "OPTIONS")] {
@@ -110,6 +111,7 @@ fn idle_limit_evicts_only_unused_connections_of_either_protocol() {
         eventually("one connection is idle", || counted() == (1, evicted));
     }
     assert_eq!([(); 3].map(|()| http2.next().0), [0, 0, 1], "it was reused until it was closed");
+
     release.send_replace(true);
     expect_ok(&mut waiting);
 }

@@ -158,6 +158,7 @@ fn pool_honours_keep_alive_timeout_of_target() {
         let (pool, to) = pool(Scheme::Http, port(&listener));
         let mut lease = open(&pool, &to).await;
         let (mut target, _): (_, SocketAddr) = listener.accept().await.unwrap();
+
         // As Node.js says it.
         let answer = "HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nKeep-Alive: timeout=5\r\n\
                       Content-Length: 0\r\n\r\n";
@@ -169,6 +170,7 @@ fn pool_honours_keep_alive_timeout_of_target() {
         target.write_all(answer.as_bytes()).await.unwrap();
         let answered = timeout(PATIENCE, poll_fn(|cx| lease.poll_head(cx))).await.unwrap();
         assert!(answered.is_ok());
+
         let answered_at = Instant::now();
         lease.give_back();
         let after = |ms| answered_at + Duration::from_millis(ms);

@@ -23,6 +23,7 @@ fn malformed_response_returns_502() {
         let _ = stream.write_all(answer.as_bytes());
         false
     }
+
     let origin = Origin::start(odd);
     for path in ["/lengths", "/length", "/head", "/name", "/nothing"] {
         let proxy = TestProxy::start(forward(&[origin.address]));
@@ -109,8 +110,9 @@ fn connection_with_unfinished_upload_is_not_reused() {
     let mut rule = forward(&[origin.address]);
     rule.balance = Balance::RoundRobin;
     let proxy = TestProxy::start(rule);
+
     let mut client = proxy.client();
-    // More than all buffers on the way take in: some of it stays unsent.
+    // The body is larger than all buffers on the way, so a part of it stays unsent.
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
     client.write_all(head.as_bytes()).unwrap();
     let writer = {
@@ -124,11 +126,14 @@ fn connection_with_unfinished_upload_is_not_reused() {
             }
         })
     };
+
     assert!(read_until(&mut client, "early").is_some(), "the early answer comes through");
     assert_eq!(origin.next().0, 0);
+
     let answer = proxy.get();
     assert!(answer.ends_with("early"), "{answer}");
     assert_eq!(origin.next().0, 1, "on a connection of its own");
+
     let _ = client.shutdown(std::net::Shutdown::Both);
     let _ = client.read(&mut [0u8; 1]);
     writer.join().unwrap();
@@ -140,11 +145,13 @@ fn early_413_is_forwarded_despite_connection_reset() {
         let _ = stream.read(&mut [0u8; 1]);
         let refusal = "HTTP/1.1 413 Too Much\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
         let _ = stream.write_all(refusal.as_bytes());
-        // What is unread makes this a reset.
+        // Closing with unread data causes a reset.
         false
     }
+
     let origin = Origin::start(refuse);
     let proxy = TestProxy::start(forward(&[origin.address]));
+
     for round in 0..20 {
         let mut client = proxy.client();
         let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);

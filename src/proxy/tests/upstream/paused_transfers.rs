@@ -122,6 +122,7 @@ fn stalled_uploads_over_relay_do_not_block_other_uploads() {
         }
         echo(head, stream)
     });
+
     let (relay, proxy) = relayed(&origin);
     let upload = |bytes: usize| {
         let mut client = proxy.client();
@@ -131,6 +132,7 @@ fn stalled_uploads_over_relay_do_not_block_other_uploads() {
         assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
         read_mib(&mut client, (bytes / MIB) as u64);
     };
+
     // A fast upload must not leave large windows to the streams after it.
     upload(32 * MIB);
     with_runtime(async {
@@ -142,6 +144,7 @@ fn stalled_uploads_over_relay_do_not_block_other_uploads() {
             tokio::spawn(response);
             tokio::spawn(send_endlessly(body, sent.clone()));
         }
+
         eventually("the uploads fill the buffers", || sent.load(Relaxed) >= STALLED * MIB / 2);
         upload(32 * MIB);
         assert_eq!(relay.metrics.connections.get(), 1, "all share one connection");
@@ -157,6 +160,7 @@ fn relay_handshake_continues_after_request_times_out() {
     let slow_link = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = first(rule, &[slow_link.local_addr().unwrap()]);
     assert_ne!(status(&proxy.get()), 200, "nothing has reached the relay yet");
+
     let (mut near, _) = slow_link.accept().unwrap();
     near.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut far = relay.client();

@@ -196,10 +196,12 @@ fn unprocessed_request_is_resent_after_goaway() {
         },
     );
     let proxy = TestProxy::start(target.rule());
+
     for number in 0..8 {
         let answer = post(&proxy, &format!("order {number}"));
         assert_eq!(status(&answer), 200, "{answer}");
     }
+
     let mut left = 0;
     for number in 0..8 {
         let (mut reaction, mut body) = (Reaction::Leave, Vec::new());
@@ -209,6 +211,7 @@ fn unprocessed_request_is_resent_after_goaway() {
         }
         assert_eq!(body, format!("order {number}").as_bytes());
     }
+
     assert!(left > 3, "the fault happened {left} times");
     assert_blameless(&proxy);
     assert!(proxy.state.retry_budgets(100, proxy.clock.now()).is_empty(), "nothing was spent");
@@ -242,13 +245,15 @@ fn unreplayable_request_is_left_for_client_to_retry() {
     let target = Target::start(true, |_, _| Reaction::Leave);
     let shedding = Shedding::beyond(10, Buffers::of(0)).into();
     let proxy = TestProxy::set_up(target.rule(), Setup { shedding, ..Setup::default() });
+
     let kept = 64 << 10;
     let answer = post(&proxy, &"x".repeat(kept + 1));
     assert_eq!(status(&answer), 503, "{answer}");
     assert!(field(&answer, "retry-after").is_some(), "{answer}");
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
-        // A status of gRPC would say the same, but callers repeat what was refused by themselves.
+        // A gRPC status would mean the same, but clients retry refused streams automatically.
         for request in [Request::post("http://a/").body(()).unwrap(), call("/s/M")] {
             let mut sender = sender.clone().ready().await.unwrap();
             let (answer, mut sending) = sender.send_request(request, false).unwrap();
@@ -257,6 +262,7 @@ fn unreplayable_request_is_left_for_client_to_retry() {
             assert_eq!(refused.reason(), Some(Reason::REFUSED_STREAM), "RFC 9113 8.7");
         }
     });
+
     assert_eq!(target.got.try_iter().count(), 3, "each was sent once");
     assert_blameless(&proxy);
     assert_eq!(status(&post(&proxy, &"x".repeat(kept))), 502, "refused four times");

@@ -33,9 +33,19 @@ fn role_check_routes_requests_only_to_primary() {
     assert!(read_all(&mut client).ends_with("ok"));
 
     eventually("all have a result", || checks.iter().all(|it| !it.is_unchecked()));
-    let states = Vec::from_iter(checks.iter().map(|it| (it.is_down(), it.has_other_role())));
-    assert_eq!(states, [(true, true), (true, false), (false, false)]);
-    assert!(!checks[0].failure().unwrap().to_string().contains("slave"), "answers are never shown");
+    let [replica_check, dead_check, primary_check] = &checks[..] else {
+        panic!("expected three checks")
+    };
+    assert!(replica_check.is_down());
+    assert!(replica_check.has_other_role());
+    assert!(dead_check.is_down());
+    assert!(!dead_check.has_other_role());
+    assert!(!primary_check.is_down());
+    assert!(!primary_check.has_other_role());
+    assert!(
+        !replica_check.failure().unwrap().to_string().contains("slave"),
+        "answers are never shown"
+    );
 }
 
 #[test]

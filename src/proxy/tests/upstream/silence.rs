@@ -97,6 +97,7 @@ fn timeout_on_dead_connection_evicts_other_idle_connections() {
     });
     let link = Link::to(origin.address);
     let proxy = TestProxy::start(impatient(forward(&[link.address])));
+
     let clients = [(); 2].map(|()| {
         let mut client = proxy.client();
         client
@@ -109,6 +110,7 @@ fn timeout_on_dead_connection_evicts_other_idle_connections() {
         client.write_all(b"0\r\n\r\n").unwrap();
         read_until(&mut client, "\r\n\r\nok").unwrap();
     }
+
     link.cut();
     assert_eq!([(); 2].map(|()| status(&proxy.get())), [504, 200]);
 }
@@ -148,20 +150,24 @@ fn cancellation_or_timeout_does_not_affect_other_streams() {
         }
         std::future::pending().await
     });
+
     let mut rule = impatient(only_from_sin(&[origin.address]));
     let Action::Forward(targets) = &mut rule.action else { panic!() };
     targets[0].address.scheme = Scheme::H2c;
     let sin = relay(rule.clone(), &Arc::default());
     let fra = first(rule, &[address(&sin)]);
+
     let (mut listening, mut leaving) = (fra.client(), fra.client());
     listening.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     read_until(&mut listening, "first").unwrap();
+
     leaving.write_all(b"DELETE / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     let shared = origin.next().0;
     assert_eq!(origin.next().0, shared);
     drop(leaving);
     assert_eq!(status(&post(&fra, "payment")), 504);
     assert_eq!(origin.next().0, shared);
+
     NEXT_EVENT.notify_one();
     assert!(read_until(&mut listening, "second").is_some());
 }

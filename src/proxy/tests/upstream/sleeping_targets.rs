@@ -95,13 +95,19 @@ fn waiting_request_uses_updated_targets_and_access_rules() {
 }
 
 #[test]
-fn wait_for_target_is_limited_by_queue_size_and_timeout() {
-    let mut data = waiting_for(closed_port());
+fn request_returns_502_when_wait_queue_is_full() {
+    let data = waiting_for(closed_port());
     let full = TestProxy::start(rule(&data));
     stats(&full).waiting.store(10_000, Relaxed);
-    assert_eq!(status(&read_all(&mut post(&full))), 502);
 
+    assert_eq!(status(&read_all(&mut post(&full))), 502);
+}
+
+#[test]
+fn waiting_for_target_times_out_with_502() {
+    let mut data = waiting_for(closed_port());
     data["waitForTarget"] = json!("10ms");
+
     assert_eq!(status(&read_all(&mut post(&TestProxy::start(rule(&data))))), 502);
 }
 

@@ -46,6 +46,7 @@ fn stalled_upload_is_aborted_under_memory_pressure() {
         let _open = (request, respond);
         std::future::pending().await
     });
+
     for (scheme, origin, head, expected) in [
         (Scheme::Http, http1.address, upload("/", 1 << 30), 503),
         (Scheme::H2c, http2.address, upload("/", 1 << 30), 503),
@@ -59,12 +60,14 @@ fn stalled_upload_is_aborted_under_memory_pressure() {
         if expected != 503 {
             client.peek(&mut [0]).unwrap();
         }
+
         let mut sender = client.try_clone().unwrap();
         std::thread::spawn(move || while sender.write_all(&[0; 1 << 16]).is_ok() {});
         eventually(&head, || {
             shedding.stalls.end_longest(Duration::from_millis(200));
             proxy.metrics.cuts.count(Cut::Memory) == 1 && proxy.metrics.in_flight.get() == 0
         });
+
         assert_eq!(status(&read_until(&mut client, "\r\n").unwrap()), expected, "{head}");
         assert_eq!(shedding.stalls.count(), 0);
         let _ = client.shutdown(std::net::Shutdown::Both);

@@ -125,12 +125,15 @@ fn http2_target_receives_fixed_length_and_chunked_bodies() {
         let mut sending = respond.send_response(response, false).unwrap();
         sending.send_data(Bytes::from(body), true).unwrap();
     }
+
     let origin = Origin2::start(echo);
     let proxy = origin.proxy();
+
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n";
     let answer = proxy.raw(&format!("{head}content-length: 5\r\n\r\nquery"));
     assert_eq!(field(&answer, "x-length"), Some("5"), "{answer}");
     assert!(answer.contains("query"), "{answer}");
+
     let chunked = "transfer-encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\n\r\n";
     let answer = proxy.raw(&format!("{head}{chunked}"));
     assert_eq!(field(&answer, "x-length"), Some("5"), "it is short: {answer}");
@@ -152,12 +155,14 @@ fn reset_http2_response_is_not_forwarded_as_complete() {
             }
         }
     });
+
     let proxy = origin.proxy();
     let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "part\r\n").is_some());
     came.notify_one();
     assert_eq!(read_all(&mut client), "", "RFC 9112 8: no false end");
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut body = ask(&sender, get("http://a/")).await.unwrap().into_body();
@@ -171,7 +176,7 @@ fn reset_http2_response_is_not_forwarded_as_complete() {
 fn early_http2_response_survives_stream_reset() {
     let origin = Origin2::start(fine);
     let proxy = origin.proxy();
-    // Whoever answers without waiting for the body resets the stream without an error.
+    // A server that responds without reading the body resets the stream with NO_ERROR.
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
     let mut client = proxy.client();
     client.write_all(head.as_bytes()).unwrap();
@@ -239,9 +244,11 @@ fn proxy_errors_map_to_grpc_statuses() {
         while body.data().await.is_some() {}
         std::future::pending::<()>().await;
     }
+
     let origin = Origin2::start(silent);
     let proxy = origin.proxy();
     let refused = TestProxy::start(forward_by(Scheme::H2c, &["127.0.0.1:1".parse().unwrap()]));
+
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut request = call("/s/M");
@@ -253,12 +260,14 @@ fn proxy_errors_map_to_grpc_statuses() {
         assert_eq!(answer.headers()["content-type"], "application/grpc");
         assert!(answer.headers().contains_key("proxy-status"));
         assert!(answer.into_body().is_end_stream(), "trailers at once");
+
         let sender = connect(&refused, &h2::client::Builder::new()).await;
         let answer = ask(&sender, call("/s/M")).await.unwrap();
         assert_eq!(answer.headers()["grpc-status"], "14", "unavailable");
         let answer = ask(&sender, get("http://a/")).await.unwrap();
         assert_eq!(answer.status(), 502, "who does not speak gRPC hears HTTP");
     });
+
     assert!(proxy.shown().contains("code_class=\"5xx\""), "counted as what it was");
 }
 
@@ -286,7 +295,7 @@ fn request_burst_shares_one_http2_connection() {
 #[test]
 fn respects_concurrent_stream_limit_of_target() {
     async fn slow(at: usize, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
-        // The subject itself: the origin refuses a third while two take their time.
+        // The delay is under test: the origin refuses a third stream while two are open.
         tokio::time::sleep(Duration::from_millis(20)).await;
         fine(at, request, respond).await;
     }
@@ -319,12 +328,14 @@ fn opens_new_connection_when_stream_limit_is_reached() {
             fine(at, request, respond).await;
         }
     });
+
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
-        // With its answer the target has said what it allows.
+        // After the first response, the proxy knows the target's stream limit.
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         assert_eq!(origin.next().0, 0);
+
         let mut waiting = Vec::new();
         for number in 0..2 {
             let sender = sender.clone();
@@ -333,6 +344,7 @@ fn opens_new_connection_when_stream_limit_is_reached() {
             }));
             assert_eq!(origin.next().0, number, "nobody waits behind another");
         }
+
         gate.close();
         for answer in waiting {
             assert_eq!(answer.await.unwrap(), 200);
@@ -352,6 +364,7 @@ fn retries_refused_stream_but_not_reset_stream() {
             _ => fine(0, request, respond).await,
         }
     }
+
     let origin = Origin2::start(moody);
     let proxy = origin.proxy();
     let ask = |method: &str, path: &str| {
@@ -359,12 +372,15 @@ fn retries_refused_stream_but_not_reset_stream() {
             "{method} {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
         ))
     };
+
     assert_eq!(status(&ask("GET", "/")), 200);
     assert_eq!(status(&ask("POST", "/refused")), 200, "RFC 9113 8.7: nobody has looked at it");
+
     for method in ["POST", "GET"] {
         let answer = ask(method, "/reset");
         assert_eq!(status(&answer), 502, "{answer}");
     }
+
     assert_eq!(status(&ask("GET", "/")), 200);
     let seen: Vec<Seen> = (0..6).map(|_| origin.next()).collect();
     let paths: Vec<&str> = seen.iter().map(|(_, request)| request.uri().path()).collect();
@@ -384,7 +400,7 @@ fn http2_connection_is_replaced_after_goaway() {
                 let (stream, _) = listener.accept().await.unwrap();
                 tokio::spawn(async move {
                     let mut connection = h2::server::handshake(stream).await.unwrap();
-                    // One request for each connection, then farewell.
+                    // Serve one request on each connection, then send GOAWAY.
                     if let Some(Ok((request, respond))) = connection.accept().await {
                         connection.graceful_shutdown();
                         fine(0, request, respond).await;
@@ -394,6 +410,7 @@ fn http2_connection_is_replaced_after_goaway() {
             }
         });
     });
+
     let proxy = TestProxy::start(forward_by(Scheme::H2c, &[address]));
     for _ in 0..10 {
         let answer = proxy

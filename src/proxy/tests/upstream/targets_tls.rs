@@ -131,6 +131,7 @@ fn target_certificate_must_be_trusted_and_match_hostname() {
     write(directory.path(), "other.pem", &["elsewhere.example"], false);
     let here = [at("here.pem")];
     let good = Origin::start(serving(&here[0], None, &["http/1.1"]));
+
     for host in ["localhost", "127.0.0.1"] {
         let proxy = proxy(good.rule(host), &here, None);
         for _ in 0..2 {
@@ -138,7 +139,8 @@ fn target_certificate_must_be_trusted_and_match_hostname() {
             assert_eq!(field(&good.heads.recv_timeout(PATIENCE).unwrap(), "host"), Some("a"));
         }
     }
-    // An authority that nobody believes, and a name that is not the target's.
+
+    // Untrusted certificates, and a trusted one for the wrong name.
     let impostor = Origin::start(serving(&at("other.pem"), None, &[]));
     for (rule, believed) in [
         (good.rule("localhost"), vec![]),
@@ -161,6 +163,7 @@ fn pinned_certificate_without_names_requires_matching_key() {
     write(directory.path(), "other.pem", &[], false);
     let other = directory.path().join("other.pem");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         for (configured, shown, key, expected) in [
             (&nameless, &nameless, &nameless, 200),
@@ -188,9 +191,11 @@ fn connections_are_pooled_per_tls_server_name() {
     write(directory.path(), "here.pem", &["shop.internal", "blog.internal"], false);
     let here = [directory.path().join("here.pem")];
     let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
+
     let mut proxy = proxy(origin.rule("127.0.0.1"), &here, None);
     let answer = proxy.get();
     assert_eq!(status(&answer), 502, "the certificate has no address: {answer}");
+
     for name in ["shop.internal", "blog.internal"] {
         assert!(proxy.put(name, origin.known_as(name)).is_empty());
     }
@@ -202,6 +207,7 @@ fn connections_are_pooled_per_tls_server_name() {
             assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "{answer}");
         }
     }
+
     let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!((rows.len(), rows[0].samples), (1, 3), "one row for the address");
 }
@@ -249,6 +255,7 @@ fn retries_without_sni_when_target_rejects_name() {
             (hello.server_name() != Some("blog.example")).then(|| self.0.resolve(hello))?
         }
     }
+
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.example"], false);
     let mut config = serving(&directory.path().join("here.pem"), None, &["http/1.1"]);
@@ -256,8 +263,10 @@ fn retries_without_sni_when_target_rejects_name() {
     let origin = Origin::start(config);
     let unverified = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
     let proxy = proxy(at_address(&origin, json!({}), &unverified), &[], None);
+
     assert_eq!(asked_for(&proxy, "blog.example"), "1 of nobody");
     assert_eq!(asked_for(&proxy, "blog.example"), "2 of nobody");
+
     (0..260).for_each(|number| drop(asked_for(&proxy, &format!("n{number}.example"))));
     assert_eq!(asked_for(&proxy, "n259.example"), "2 of n259.example");
     assert_eq!(asked_for(&proxy, "blog.example"), "1 of nobody");
@@ -274,6 +283,7 @@ fn grpc_call_offers_only_http2_unless_target_refuses() {
             self.0.resolve(hello)
         }
     }
+
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -281,6 +291,7 @@ fn grpc_call_offers_only_http2_unless_target_refuses() {
     let noting = Arc::new(Noting(config.cert_resolver, Mutex::default()));
     config.cert_resolver = noting.clone();
     let only_http1 = ServerConfig::clone(&config);
+
     let call_at = |config| {
         let origin = Origin::start(config);
         let mut rule = origin.rule("localhost");
@@ -294,8 +305,10 @@ fn grpc_call_offers_only_http2_unless_target_refuses() {
             !ask(&client, call("/s/M")).await.unwrap().headers().contains_key("asked")
         })
     };
+
     assert!(call_at(config), "the connection of the page is not used");
     assert_eq!(*noting.1.lock().unwrap(), ["h2 http/1.1", "h2"]);
+
     let mut config = only_http1;
     config.alpn_protocols.pop();
     assert!(!call_at(config));
@@ -334,13 +347,14 @@ fn http1_only_target_is_not_offered_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["shop.internal"], false);
     let here = [directory.path().join("here.pem")];
-    // It would speak HTTP/2 with everybody who offers it, and could not.
+    // The origin accepts HTTP/2 if it is offered, but cannot speak it.
     let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
     let any = origin.known_as("shop.internal");
     let mut kept_to_http1 = any.clone();
     if let Action::Forward(targets) = &mut kept_to_http1.action {
         targets[0].http1_only = true;
     }
+
     let mut proxy = proxy(kept_to_http1.clone(), &here, None);
     let ask = |proxy: &TestProxy| {
         proxy.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n")
@@ -351,8 +365,10 @@ fn http1_only_target_is_not_offered_http2() {
         assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "one connection: {answer}");
         origin.heads.recv_timeout(PATIENCE).unwrap();
     }
+
     proxy.put("one", any);
     assert_eq!(status(&ask(&proxy)), 502, "another rule does not share its connections");
+
     proxy.put("one", kept_to_http1);
     assert_eq!(status(&ask(&proxy)), 200);
     origin.heads.recv_timeout(PATIENCE).unwrap();
@@ -385,7 +401,7 @@ fn connection_to_target_ends_with_close_notify() {
     let (origin, here, target) = once(directory.path(), |stream, _| {
         let answer = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok";
         stream.write_all(answer.as_bytes()).unwrap();
-        // An end without a word is an error to rustls.
+        // rustls reports an error if the connection ends without close_notify.
         stream.read(&mut [0])
     });
     let proxy = proxy(origin.rule("localhost"), &here, None);
@@ -449,7 +465,7 @@ fn websocket_uses_http1_even_if_target_supports_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
-    // It would speak HTTP/2 with everybody who offers it, and could not.
+    // The origin accepts HTTP/2 if it is offered, but cannot speak it.
     let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
     let proxy = proxy(origin.rule("localhost"), &here, None);
     let mut client = proxy.client();
@@ -464,7 +480,7 @@ fn ntlm_uses_http1_even_if_target_supports_http2() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
-    // It would speak HTTP/2 with everybody who offers it, and could not.
+    // The origin accepts HTTP/2 if it is offered, but cannot speak it.
     let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
     let proxy = proxy(origin.rule("localhost"), &here, None);
     let mut client = proxy.client();
@@ -520,6 +536,7 @@ fn negotiates_http2_with_target_via_alpn() {
 
     use super::targets::fine;
     use crate::tests::test_proxy::with_runtime as run;
+
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "here.pem", &["localhost"], false);
     let here = [directory.path().join("here.pem")];
@@ -529,6 +546,7 @@ fn negotiates_http2_with_target_via_alpn() {
     let acceptor =
         tokio_rustls::TlsAcceptor::from(Arc::new(serving(&here[0], None, &["h2", "http/1.1"])));
     let (said, seen) = channel();
+
     std::thread::spawn(move || {
         run(async move {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
@@ -553,16 +571,19 @@ fn negotiates_http2_with_target_via_alpn() {
             }
         });
     });
+
     let mut rule = forward_by(Scheme::Https, &[address]);
     if let Action::Forward(targets) = &mut rule.action {
         targets[0].address.host = "localhost".to_string();
     }
     let proxy = proxy(rule, &here, None);
+
     let mut client = proxy.client();
     let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     client.write_all(ask.as_bytes()).unwrap();
     let declined = read_until(&mut client, "\r\n\r\nno").unwrap();
     assert_eq!(status(&declined), 403, "over a connection that nobody else wants");
+
     for _ in 0..3 {
         let answer = proxy.raw("GET /x HTTP/1.0\r\n\r\n");
         assert_eq!(status(&answer), 200, "{answer}");
