@@ -248,6 +248,7 @@ mod tests {
                 &[times.first_nodes, times.merge, times.founding],
             ),
         ];
+
         for (claim, times) in rising {
             assert!(times.is_sorted_by(|one, next| one < next), "{claim}: {times:?}");
         }

@@ -476,6 +476,7 @@ mod tests {
         assert!(access.log_in(&form, "other").is_err());
         let cookie = access.log_in(&form, "secret").unwrap();
         assert!(cookie.ends_with("; Secure") && !cookie.contains("secret"), "{cookie}");
+
         let cookie = cookie.split(';').next().unwrap();
         let is_open = |method: &str, path: &str, origin: Option<&str>| {
             let mut request = Request::builder().method(method).uri(path);
@@ -488,10 +489,12 @@ mod tests {
             assert_eq!(access.check_signature_or_token(&request, false).is_ok(), is_open);
             is_open
         };
+
         assert!(is_open("GET", "/v1/fleet", None) && is_open("GET", "/v1/history?rule=a", None));
         for path in ["/metrics", "/v1/rules", "/v1/configuration", "/v1/fleets", "/v1/status"] {
             assert!(!is_open("GET", path, None), "{path}");
         }
+
         let own = Some("https://fleet.example");
         assert!(is_open("POST", "/v1/nodes/fra1/drain", own));
         assert!(is_open("POST", "/v1/rules/shop/rollback?to=2", own));
@@ -499,6 +502,7 @@ mod tests {
             assert!(!is_open("POST", path, own), "{path}");
         }
         assert!(!is_open("DELETE", "/v1/configuration/shop", own));
+
         for other in
             [None, Some("https://evil.example"), Some("https://fleet.example:8443"), Some("null")]
         {

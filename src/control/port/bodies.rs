@@ -131,17 +131,20 @@ mod tests {
             let body = StreamBody::new(ReceiverStream::new(frames));
             async move { memory.read(body, 4_000).await }
         });
+
         for _ in 0..2 {
             sender.send(Ok(Frame::data(Bytes::from(vec![1; 1_000])))).await.unwrap();
         }
         drop(sender);
         let (bytes, held) = first.await.unwrap().unwrap();
         assert_eq!((bytes.len(), memory.free.available_permits()), (2_000, 1));
+
         assert_eq!(memory.read(body(1_025), 4_000).await.unwrap_err(), BodyReadError::Full);
         assert_eq!(
             memory.read(body(4_001), 4_000).await.unwrap_err(),
             BodyReadError::TooLarge(4_000)
         );
+
         drop(held);
         assert_eq!(memory.free.available_permits(), 3);
     }

@@ -420,6 +420,7 @@ mod tests {
                 }
             }
         }
+
         let sources = [
             "src/control/port/page/mod.rs",
             "src/orchestrator/http/router.rs",
@@ -434,6 +435,7 @@ mod tests {
                 served.insert(parts.collect::<Vec<_>>().join("/"));
             }
         }
+
         let listed = rights().map(|(_, path, _)| (*path).to_owned());
         let listed: BTreeSet<String> = listed.filter(|path| !path.starts_with("/grpc.")).collect();
         assert_eq!(listed, served);
@@ -451,17 +453,20 @@ mod tests {
             ("node", known(Role::Node)),
             ("purger", known(Role::Purger)),
         ];
+
         let mut rows = std::collections::BTreeMap::<_, Vec<String>>::new();
         for (method, path, right) in rights() {
             let allowed = callers.iter().filter(|(_, caller)| caller.has(*right));
             let names: Vec<&str> = allowed.map(|(name, _)| *name).collect();
             rows.entry((names.len(), names)).or_default().push(format!("`{method} {path}`"));
         }
+
         let mut table = String::from("| allowed callers | requests |\n|---|---|\n");
         for ((count, names), requests) in rows.iter().rev() {
             let names = if *count == 0 { "none of these".to_owned() } else { names.join(", ") };
             table.push_str(&format!("| {names} | {} |\n", requests.join(" <br>")));
         }
+
         let path = repository_path("docs/reference/permissions.md");
         let manual = std::fs::read_to_string(&path).unwrap();
         let from = manual.find("| allowed callers |").unwrap();
@@ -487,7 +492,12 @@ mod tests {
         assert_eq!(required(&Method::HEAD, "/v1/configuration/shop"), Right::Read);
         assert_eq!(required(&Method::GET, "/v1/configuration/"), Right::Operate);
         assert_eq!(required(&Method::PUT, "/v1/configuration"), Right::Operate);
+    }
+
+    #[test]
+    fn rule_writes_are_limited_by_role_and_prefix() {
         assert!(!Caller::Trusted.may_write("tradewind.revoked.node.fra1"), "it would revoke");
+
         let writer = limited(Role::Writer);
         assert!(!writer.may_write("blog") && writer.may_write("shop-a"));
         assert!(!known(Role::Reader).may_write("blog"));

@@ -373,7 +373,7 @@ mod tests {
             && answer.starts_with(b"HTTP/1.1 200 OK")
     }
 
-    /// How long until the other side ends the connection, whatever it says before.
+    /// Returns the time until the server closes the connection, ignoring any data that it sends.
     fn time_until_closed(stream: &mut TcpStream) -> Duration {
         let begun = Instant::now();
         let mut rest = Vec::new();
@@ -434,6 +434,7 @@ mod tests {
     fn enforces_per_client_and_total_connection_limits() {
         let bounds = PortBounds { connections: 8, per_source: 4, ..PortBounds::default() };
         let server = TestServer::start(bounds);
+
         let mut held: Vec<TcpStream> = (0..4).map(|_| server.client()).collect();
         assert!(held.iter_mut().all(gets_response));
         assert_eq!(
@@ -441,19 +442,24 @@ mod tests {
             0,
             "one too many is closed at once"
         );
+
         let limiter = ConnectionLimiter::new(bounds);
         let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
         let permits: Vec<_> = (0..8).filter_map(|_| limiter.admit(3, at(1)).ok()).collect();
         assert_eq!(permits.len(), 4);
+
         let mapped: SocketAddr = "[::ffff:10.0.0.1]:1".parse().unwrap();
         assert!(limiter.admit(3, mapped).is_err(), "the same source as an IPv6 address");
         let [one, other, far] = ["2001:db8::1", "2001:db8::ffff:2", "2001:db8:0:1::1"]
             .map(|address| source_of(address.parse().unwrap()));
         assert!(one == other && one != far, "a /64 is one source");
+
         let others: Vec<_> = (2..9).filter_map(|host| limiter.admit(3, at(host)).ok()).collect();
         assert_eq!(others.len(), 4, "and all together are bounded");
+
         drop((permits, others));
         assert!(limiter.sources.lock().unwrap().is_empty());
+
         held.pop();
         let begun = Instant::now();
         while !server.responds() {

@@ -109,22 +109,30 @@ mod tests {
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
                           application/openmetrics-text;version=0.0.1;q=0.5,\
                           text/plain;version=1.0.0;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
-        let both = [DefaultFormat::Text, DefaultFormat::OpenMetrics];
-        for (accept, expected) in [
-            (prometheus, [true, true]),
-            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", [false, false]),
-            ("text/plain, application/openmetrics-text", [false, true]),
-            ("text/plain;q=0, */*;q=0.1", [false, true]),
-            ("application/openmetrics-text", [true, true]),
-            ("application/json", [false, true]),
-        ] {
+        let selects_openmetrics = |accept: &str, default| {
             let headers = HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]);
-            assert_eq!(
-                both.map(|usual| prefers_openmetrics(&headers, usual)),
-                expected,
-                "{accept}"
-            );
+            prefers_openmetrics(&headers, default)
+        };
+
+        for accept in [prometheus, "application/openmetrics-text"] {
+            assert!(selects_openmetrics(accept, DefaultFormat::Text), "{accept}");
+            assert!(selects_openmetrics(accept, DefaultFormat::OpenMetrics), "{accept}");
         }
-        assert_eq!(both.map(|it| prefers_openmetrics(&HeaderMap::new(), it)), [false, true]);
+
+        let text_first = "text/plain;version=0.0.4;q=1,*/*;q=0.1";
+        assert!(!selects_openmetrics(text_first, DefaultFormat::Text));
+        assert!(!selects_openmetrics(text_first, DefaultFormat::OpenMetrics));
+
+        // Without a preference, the default format applies.
+        for accept in [
+            "text/plain, application/openmetrics-text",
+            "text/plain;q=0, */*;q=0.1",
+            "application/json",
+        ] {
+            assert!(!selects_openmetrics(accept, DefaultFormat::Text), "{accept}");
+            assert!(selects_openmetrics(accept, DefaultFormat::OpenMetrics), "{accept}");
+        }
+        assert!(!prefers_openmetrics(&HeaderMap::new(), DefaultFormat::Text));
+        assert!(prefers_openmetrics(&HeaderMap::new(), DefaultFormat::OpenMetrics));
     }
 }

@@ -272,6 +272,7 @@ mod tests {
     #[test]
     fn token_can_write_rules_only_for_permitted_hosts() {
         let ready = "ready: {}, match: { hosts: [a.example], any: [{ path: { exact: /ready } }] }";
+
         for (hosts, rule, expected) in [
             (&[][..], for_host("bank.example"), false),
             (&[], "respond: {}".to_owned(), false),
@@ -300,6 +301,7 @@ mod tests {
     fn restricted_token_needs_permission_to_use_pool() {
         let adding = "pool: { name: prod/shop }, targets: [{ url: 'http://10.0.0.1' }]";
         let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
+
         for hosts in [&[][..], &[UNCLAIMED], &["shop.example"]] {
             for (pools, expected) in [
                 (&[][..], true),
@@ -320,6 +322,7 @@ mod tests {
                 }
             }
         }
+
         let other_host = "match: { hosts: [bank.example] }, targets: [{ pool: prod/shop }]";
         assert!(is_refused(&["shop.example", "pool:*"], "shop-a", Some(other_host)));
         assert!(is_refused(&["shop.example", "pool:prod/*"], "shop-pool", None));
@@ -347,6 +350,7 @@ mod tests {
             format!("match: {{ hosts: [shop.example], ports: [{port}] }}, respond: {{}}")
         };
         let tcp = "match: { ports: [ssh] }, filters: [{ tcp: {} }], targets: ['tcp://10.0.0.1:22']";
+
         for hosts in ["*", UNCLAIMED, "shop.example"] {
             assert!(!is_refused(&[hosts], "shop-a", Some(&at("default"))));
             for (port, expected) in
@@ -361,6 +365,7 @@ mod tests {
                 }
             }
         }
+
         let for_all_teams = "match: { ports: [ssh] }, site: {}";
         assert!(is_refused(&["shop.example", "port:ssh"], "shop-a", Some(for_all_teams)));
     }
@@ -396,6 +401,7 @@ mod tests {
                 rule("owner", &format!("match: {{ hosts: ['{named}'] }}, {action}: {{}}")),
                 rule("shop-wide", &for_host("*.wide.org")),
             ];
+
             let refused =
                 is_refused_beside(&further, &[UNCLAIMED], "shop-eu", Some(&for_host(written)));
             assert_eq!(refused, expected, "{written} beside {action} for {named}");

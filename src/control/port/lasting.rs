@@ -104,17 +104,20 @@ mod tests {
                 }
                 sender.closed().await;
             });
+
             let may_read = Arc::new(AtomicBool::new(true));
             let asked = may_read.clone();
             let end = HeaderMap::from_iter([(http::header::ETAG, "end".parse().unwrap())]);
             let inner = StreamBody::new(ReceiverStream::new(frames));
             let body = Lasting::new(inner, Box::new(move || asked.load(Relaxed)), Some(end));
+
             let begun = Instant::now();
             tokio::spawn(async move {
                 tokio::time::sleep(CHECK_INTERVAL * 5).await;
                 may_read.store(false, Relaxed);
             });
             let whole = body.collect().await.unwrap();
+
             assert!(whole.trailers().is_some_and(|end| end.contains_key("etag")));
             let took = begun.elapsed();
             assert!(took >= CHECK_INTERVAL * 5 && took <= CHECK_INTERVAL * 7, "{took:?}");

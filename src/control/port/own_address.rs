@@ -137,11 +137,14 @@ mod tests {
         assert_eq!(own.at("::ffff:10.0.0.2".parse().unwrap()), Some(at("10.0.0.2:7500")));
         assert_eq!(own.at("fd00::2".parse().unwrap()), None, "it has no IPv6");
         assert_eq!(own.towards(at("127.0.0.1:7501")), Some(at("127.0.0.1:7500")));
+
         let both = OwnAddress::new(None, at("[::]:7500"), false);
         assert_eq!(both.at("fd00::2".parse().unwrap()), Some(at("[fd00::2]:7500")));
         assert_eq!(both.at([10, 0, 0, 2].into()), Some(at("10.0.0.2:7500")));
+
         let six = OwnAddress::new(None, at("[::]:7500"), true);
         assert_eq!(six.at([10, 0, 0, 2].into()), None);
+
         for own in [own, both, six] {
             assert!(!own.somewhere().ip().is_unspecified(), "{own:?}");
             assert!(own.is_own(own.somewhere()) && !own.is_own(at("127.0.0.1:7501")));

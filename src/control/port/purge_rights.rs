@@ -86,10 +86,12 @@ mod tests {
         assert!(purge.covers_host("eu.shop.example") && !purge.covers_host("bank.example"));
         assert!(purge.covers_rule("shop-web") && !purge.covers_rule("bank-web"));
         assert_eq!(purge.author, "shop");
+
         assert!(limited(Role::Purger, &own, &["eu.shop.example"]).is_ok());
         for foreign in ["shop.example", "*.example", "bank.example"] {
             assert!(limited(Role::Operator, &own, &["eu.shop.example", foreign]).is_err());
         }
+
         let purge = limited(Role::Writer, &[UNCLAIMED], &["bank.example"]).unwrap();
         assert!(!purge.covers_rule("bank-web"));
         assert!(limited(Role::Writer, &["*", "pool:prod/*"], &["bank.example"]).is_ok());

@@ -131,6 +131,7 @@ mod tests {
         let (proof, holder) = proof.split_once('.').unwrap();
         let later = end.parse::<u64>().unwrap() + 60;
         let other = BASE64_URL_SAFE_NO_PAD.encode("bert");
+
         for changed in [
             format!("{name}={later}.{proof}.{holder}"),
             format!("{name}={end}.{proof}.{other}"),

@@ -382,14 +382,17 @@ mod tests {
         let fresh =
             CertifiedPeer { identity, expires: WallTime(60), expired: None, key: key.public() };
         let old = CertifiedPeer { expired: Some(fresh.expires), ..fresh.clone() };
+
         let caller = |peer: &CertifiedPeer, heard: u64, revoked: Option<u64>| {
             let state = State(key.public(), WallTime(heard), revoked.map(WallTime));
             PortAuthenticator::new(None).with_cluster(state).caller(None, Some(peer), false)
         };
         let is_node = |caller: Result<Caller, _>| caller.is_ok_and(|one| one.has(Right::Node));
+
         assert!(is_node(caller(&fresh, u64::MAX, None)));
         assert!(is_node(caller(&fresh, u64::MAX, Some(4))), "issued after the revocation");
         assert!(caller(&fresh, u64::MAX, Some(5)).is_err());
+
         assert!(is_node(caller(&old, 0, None)), "it could not be renewed");
         let late = caller(&old, u64::MAX, None).unwrap();
         assert!(late.has(Right::Renew) && !late.has(Right::Node) && !late.has(Right::Read));

@@ -356,11 +356,13 @@ mod tests {
             results: vec![result(Outcome::Written), result(Outcome::Retired)],
             position: Position { epoch: Epoch(2), revision: Revision(48) },
         };
+
         for print in [Some(WritePrint([7; 32])), None] {
             let remembered = Remembered { answer: answer.clone(), print };
             assert_eq!(decode_remembered(&encode_remembered(&remembered)), Ok(remembered));
         }
-        // As an earlier release kept it.
+
+        // The format that earlier releases stored.
         let bare = apply_response(&answer).encode_to_vec();
         assert_eq!(decode_remembered(&bare), Ok(Remembered { answer, print: None }));
         assert!(decode_remembered(&[7, 7, 7]).is_err());
@@ -382,7 +384,9 @@ mod tests {
             write_id: "with space".into(),
             dry_run: false,
         };
+
         let problems = write_from_apply(request, ReadState::of_new_rules()).unwrap_err();
+
         let pointers: Vec<&str> = problems.list().iter().map(|p| p.pointer.as_str()).collect();
         for pointer in [
             "/writes/0/put/id",

@@ -96,9 +96,11 @@ mod tests {
             headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         assert_eq!(note_from_headers(&headers), note);
+
         let note = note.with_origin(Some(EditOrigin { base: 47, written: WallTime(9) }));
         let record = samples::record("shop", 48, Some(b"x".to_vec()));
         assert_eq!(decode_noted(&encode_noted(&record, &note)), Ok((record.clone(), note)));
+
         // As earlier releases wrote it, and as they read it.
         let bare = encode_record(&record);
         assert_eq!(decode_noted(&bare), Ok((record.clone(), CommitNote::default())));

@@ -191,15 +191,19 @@ mod tests {
             change(&mut message);
             read_heartbeat(message).ok()
         };
+
         assert_eq!(changed(|_| {}), Some(heartbeat.clone()));
+
         assert_eq!(changed(|it| it.prefix.clear()), None);
         assert_eq!(changed(|it| it.prefix = "a\"".to_owned()), None);
         assert_eq!(changed(|it| it.kind = "nomad".to_owned()), None);
         assert_eq!(changed(|it| it.fingerprint.truncate(31)), None);
         assert_eq!(changed(|it| it.timeout_ms = 999), None);
         assert_eq!(changed(|it| it.timeout_ms = 86_400_001), None);
+
         assert!(changed(|it| it.timeout_ms = 1_000).is_some());
         assert!(changed(|it| it.timeout_ms = 86_400_000).is_some());
+
         let many = changed(|it| it.warnings = vec![it.warnings[0].clone(); 99]).unwrap();
         assert_eq!(many.warnings.len(), MAX_WARNINGS);
         let long = changed(|it| it.failure = "x".repeat(9_999)).unwrap().heartbeat;

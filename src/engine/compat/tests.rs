@@ -51,6 +51,7 @@ fn legacy_problem_preserves_fields_of_finding() {
 fn legacy_traffic_summaries_reveal_failing_rule() {
     let rules = Rules::from([(id("shop"), (version(1), Arc::new(released_rule())))]);
     let mut traffic = FleetTraffic::default();
+
     for second in 0..40 {
         let requests = Requests { answered: 10, failed: if second < 30 { 0 } else { 10 } };
         let rule = RuleTraffic {
@@ -61,13 +62,16 @@ fn legacy_traffic_summaries_reveal_failing_rule() {
             targets: Vec::new(),
         };
         let summary = TrafficSummary { total: requests, rules: vec![rule], ..Default::default() };
+
         traffic.heard(&node(), "fra", &summary, s(second));
         if second < 30 {
             assert_eq!(traffic.failing_since(&id("shop")), None);
         }
     }
+
     let problems =
         traffic_problems(&Overview::new(&traffic, &rules, s(40)), &traffic, &rules, s(40));
+
     assert_eq!((problems[0].kind, problems[0].since), ("rule_fails", Some(s(30))));
     assert_eq!(traffic.failing_since(&id("shop")), Some(s(30)));
     assert_eq!(traffic.latest_rules(s(40))[&id("shop")], Requests { answered: 20, failed: 20 });
@@ -143,6 +147,7 @@ fn paused_legacy_rollout_reverts_on_high_error_rate() {
         let rules = vec![(id("shop"), groups(&[failed]))];
         decide(&rollout, &Situation { rules, ..Situation::default() })
     };
+
     assert_eq!(with(0), Decision::Wait("paused".to_owned()));
     assert!(matches!(with(50), Decision::Revert(_)));
 }

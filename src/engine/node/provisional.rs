@@ -112,12 +112,14 @@ mod tests {
             };
             let keep = StoredState { neighbours: vec![peer(4)], ..StoredState::default() };
             let mut engine = Engine::provisional(config, keep, 7, Moment::START);
+
             let resolved = Input::Resolved { seeds: vec![peer(3)], fixed: vec![peer(3)] };
             assert_eq!(contacts(&mut engine, 0, resolved), [""; 0]);
             for second in 1..100 {
                 assert_eq!(contacts(&mut engine, second, Input::Tick), [""; 0]);
             }
             assert!(engine.is_provisional() && engine.neighbours().is_empty());
+
             let contacted = contacts(&mut engine, 100, Input::Certified);
             assert!(contacted.contains(&"http://one:7400".to_owned()), "{contacted:?}");
             assert!(contacted.contains(&peer(3).to_string()), "{contacted:?}");

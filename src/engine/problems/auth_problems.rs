@@ -110,6 +110,7 @@ mod tests {
         };
         let reported =
             [of(AuthFault::UnusableFile, "staff"), of(AuthFault::StaleKeys, "https://id")];
+
         let mut traffic = FleetTraffic::default();
         let mut report = |node: &str, problems: &[AuthProblem]| {
             let summary = TrafficSummary { auth_problems: problems.to_vec(), ..Default::default() };
@@ -122,13 +123,16 @@ mod tests {
             );
             auth_problems(&traffic, Moment::START)
         };
+
         report("a", &reported);
         let problems = report("b", &reported[..1]);
+
         let [missing, stale] = &problems[..] else { panic!("{problems:?}") };
         assert!(missing.text().starts_with("2 nodes (a, b): rule shop: "), "{}", missing.text());
         assert!(missing.text().ends_with("(staff: the cause)"), "{}", missing.text());
         assert_eq!((missing.severity, &missing.node), (Severity::Error, &None));
         assert_eq!((stale.severity, stale.node.is_some()), (Severity::Warning, true));
+
         report("a", &[]);
         assert_eq!(report("b", &[]), []);
     }

@@ -142,10 +142,12 @@ mod tests {
     #[test]
     fn clock_skew_is_blamed_on_outlier() {
         assert_eq!(text(&[("a", 900), ("b", -4_000)]), None);
+
         let one = text(&[("a", 0), ("b", 0), ("c", 60_000)]).unwrap();
         assert_eq!(one, "60 s ahead of this orchestrator: the clock of c");
         let one = text(&[("a", -9_000)]).unwrap();
         assert_eq!(one, "9 s behind this orchestrator: the clock of a");
+
         let month = -30 * 86_400_000;
         assert_eq!(
             text(&[("a", month), ("b", month), ("c", month + 20)]).unwrap(),

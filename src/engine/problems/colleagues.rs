@@ -115,19 +115,24 @@ mod tests {
         colleagues.named(urls.iter(), at(10));
         urls.iter().for_each(|url| colleagues.heard(url, ""));
         assert!(colleagues.findings(at(60)).is_empty());
-        // The first one is killed: its lease lasts longer than its answers. The other one ends.
+
+        // The first peer is killed and stops responding before its lease expires.
+        // The second one shuts down cleanly.
         colleagues.lost(&urls[0], at(60));
         assert!(colleagues.findings(at(61)).is_empty(), "it may be restarted");
+
         colleagues.lost(&urls[1], at(69));
         colleagues.named([].into_iter(), at(70));
         let problems = colleagues.findings(at(3_600));
         assert_eq!(problems.len(), 1, "{problems:?}");
         assert_eq!(problems[0].text(), "the orchestrator http://a:1 does not answer");
         assert_eq!((problems[0].since, colleagues.silent(at(3_600))), (Some(at(60)), 1));
+
         colleagues.named(urls[..1].iter(), at(4_000));
         colleagues.heard(&urls[0], "its disk is full");
         let problems = colleagues.findings(at(4_001));
         assert_eq!(problems[0].text(), "the orchestrator http://a:1: its disk is full");
+
         colleagues.heard(&urls[0], "");
         assert!(colleagues.findings(at(4_002)).is_empty());
     }

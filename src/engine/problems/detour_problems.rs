@@ -77,6 +77,7 @@ mod tests {
             let detours = vec![DetourLink { region, through, rtt, direct_rtt, is_only_path }];
             NodeLinks { detours, ..NodeLinks::default() }
         });
+
         let found = |nodes: &[&NodeLinks]| {
             let degraded = Finding::new(
                 Severity::Warning,
@@ -88,8 +89,10 @@ mod tests {
             add_detours(&mut problems, nodes.iter().map(|links| ("fra", *links)));
             Vec::from_iter(problems.into_iter().map(|it| (it.severity, it.text())))
         };
+
         let text = "fra reaches sin only through iad (310 ms)";
         assert_eq!(found(&[&faster, &only, &faster]), [(Severity::Warning, text.to_owned())]);
+
         let text = "fra reaches sin faster through iad (310 ms instead of 460 ms)";
         assert_eq!(found(&[&faster])[1..], [(Severity::Notice, text.to_owned())]);
     }

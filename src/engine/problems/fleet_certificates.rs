@@ -232,11 +232,13 @@ mod tests {
             begins: WallTime(0),
             ends: WallTime(90 * DAY),
         };
+
         let lines = |state: &ManagedName, certificate: Option<&FleetCertificate>, day: u64| {
             let names = [(state, certificate)].into_iter();
             let problems = certificate_problems(names, true, WallTime(day * DAY));
             problems.iter().map(|found| found.line()).collect::<Vec<_>>()
         };
+
         let elsewhere = name("it leads to 198.51.100.7, which is not a node");
         assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");
         assert_eq!(
@@ -248,14 +250,17 @@ mod tests {
             ]
         );
         assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
+
         let exposed = ManagedName { revoke: true, ..elsewhere.clone() };
         let exposed = lines(&exposed, Some(&certificate), 10);
         assert!(
             exposed[0].contains("may be exposed, and is not replaced: it leads"),
             "{exposed:?}"
         );
+
         let late = lines(&elsewhere, Some(&certificate), 80);
         assert!(late[0].starts_with("the certificate for shop.example.com expires in 10 days: it"));
+
         let over = lines(&name(""), Some(&certificate), 92);
         assert!(over[0].contains("expired 2 days ago: no orchestrator has renewed it"), "{over:?}");
     }

@@ -61,6 +61,7 @@ mod tests {
             requests,
             is_dry_run: client == "b",
         };
+
         for node in ["n1", "n2"] {
             let summary = TrafficSummary {
                 window: Duration::from_secs(2),
@@ -69,6 +70,7 @@ mod tests {
             };
             traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, None, now);
         }
+
         let texts: Vec<String> =
             refused_clients(&traffic, now).into_iter().map(|it| it.text()).collect();
         assert_eq!(

@@ -85,6 +85,7 @@ mod tests {
             let node = Hello { rule_format, ..hello(&format!("n{rule_format}")) };
             followers.hello(node, Moment::START);
         }
+
         for (claim, format, expected) in [
             ("realm_access.roles", 1, Some("at 2 nodes (n1, n2), because")),
             ("scope", 2, Some("at n2, because")),
@@ -95,6 +96,7 @@ mod tests {
             let newer_claim = is_compared_differently(claim).then(|| claim.to_owned());
             let outline = Outline { newer_claim, format, ..Outline::default() };
             let rule = Held { id: RuleId::parse("api").unwrap(), created: WallTime(0), outline };
+
             let problems = refused_tokens([&rule].into_iter(), &followers);
             assert_eq!(problems.len(), usize::from(expected.is_some()), "{claim}: {problems:?}");
             assert!(expected.is_none_or(|part| problems[0].text().contains(part)), "{problems:?}");

@@ -111,20 +111,24 @@ fn warns_when_change_removes_authentication_from_host() {
         let found = removed_protection(changes, others, ServedHosts::default);
         found.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
     };
+
     let before = protected("a.shop b.shop", "anna");
     let to = |after: Option<Outline>| [change("app", Some(before.clone()), after)];
     let mut conditional = before.clone();
     conditional.protections[0].when.push(Bytes::from("/admin"));
     let narrower = Outline { alternatives: vec![Bytes::from("/admin")], ..before.clone() };
     let weaker = [rule("a.shop b.shop"), conditional, narrower, only_in("fra", before.clone())];
+
     for after in weaker.map(Some).into_iter().chain([None]) {
         let text = warned(&to(after.clone()), &[]);
         assert!(text.contains("authentication from requests of 2 hosts"), "{after:?}: {text}");
         assert_eq!(warned(&to(after), &[site("*.shop")]), "");
     }
+
     assert!(warned(&to(Some(protected("a.shop", "anna"))), &[]).ends_with("of b.shop"));
     assert!(warned(&to(None), &[site("a.shop"), protected("b.shop", "ben")]).ends_with("b.shop"));
     assert_eq!(warned(&to(Some(protected("*.shop", "ben"))), &[]), "");
+
     let renamed = [change("old", Some(site("a")), None), change("new", None, Some(site("a")))];
     assert_eq!(warned(&renamed, &[]), "");
 }
@@ -152,6 +156,7 @@ fn reports_hosts_left_unprotected_on_old_nodes() {
         outline,
     });
     let held: Vec<Held> = held.collect();
+
     let open = |node: (&str, u32, &[&str])| {
         let problems = open_hosts(&held.iter().collect::<Vec<_>>(), &fleet(&[node]));
         problems.into_iter().map(|problem| problem.text()).collect::<Vec<_>>()
@@ -159,10 +164,12 @@ fn reports_hosts_left_unprotected_on_old_nodes() {
     let hosts = |texts: Vec<String>| {
         texts.iter().map(|text| text.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")
     };
+
     assert_eq!(hosts(open(("n0", 0, &[]))), "blog shop wiki");
     assert_eq!(hosts(open(("n1", 1, &["blog"]))), "blog shop");
     assert_eq!(hosts(open(("n1", 1, &["headers"]))), "", "the second site applies then");
     assert_eq!(hosts(open(("n2", 2, &["blog"]))), "", "it answers 503");
+
     let text = "shop is open at n1: it lacks the authentication of site staff, because the earlier \
                 release there applies only the older site headers";
     assert_eq!(open(("n1", 1, &[])), [text]);
@@ -210,6 +217,7 @@ fn site_applies_to_rules_with_overlapping_hosts_and_nodes() {
         ("far", only_in("sin", rule("x.a.shop"))),
     ];
     let index = SiteIndex::new(sites.map(|(name, site)| (id(name), scope(site))));
+
     let cases: [(Outline, &[&str]); 5] = [
         (only_in("fra", rule("x.a.shop y.a.shop")), &["exact", "narrow", "wide", "all"]),
         (only_in("SIN", rule("x.a.shop")), &["exact", "far", "narrow", "wide", "all"]),
@@ -217,6 +225,7 @@ fn site_applies_to_rules_with_overlapping_hosts_and_nodes() {
         (rule("shop"), &["all"]),
         (rule(""), &["exact", "far", "narrow", "wide", "all"]),
     ];
+
     for (rule, expected) in cases {
         let rule = scope(rule);
         let found: Vec<&str> = index.sites_of(&rule).iter().map(|(id, _)| id.as_str()).collect();

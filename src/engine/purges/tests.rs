@@ -64,16 +64,19 @@ fn purges_are_batched_after_first_one() {
     let mut log = Log::new(1);
     log.issuer.submit(vec![tag("a")], false, 1).unwrap();
     assert_eq!(log.seal(0).unwrap().1, [1]);
+
     log.issuer.submit(vec![tag("b"); 600], true, 2).unwrap();
     log.issuer.submit(vec![tag("c"); 600], false, 3).unwrap();
     assert!(log.seal(0).is_none());
     assert_eq!(log.issuer.deadline(), Some(log.now + BATCH_INTERVAL));
+
     for expected in [(2, 1_000, true, vec![2]), (3, 200, false, vec![3])] {
         log.now = log.now + BATCH_INTERVAL;
         let (batch, requests) = log.seal(0).unwrap();
         assert_eq!((batch.number, batch.purges.len(), batch.is_awaited, requests), expected);
     }
     assert_eq!(log.issuer.deadline(), None);
+
     assert_eq!(log.issuer.submit(vec![tag(&"x".repeat(MAX_QUEUED_BYTES))], false, 4), Err(4));
 }
 
@@ -171,16 +174,25 @@ fn unacknowledged_purges_are_resent_after_delay() {
     let (mut log, mut cursor) = (Log::new(1), Cursor::default());
     log.issue(vec![tag("a")], 0);
     assert_eq!(cursor.next_page(&log.logs), None, "an earlier release gets no batches");
+
     let at = |second| Moment::START + Duration::from_secs(second);
     let nothing = PurgePositions::default();
-    let sent = [0, 1, 3, 4].map(|second| {
+    let mut sends_page = |second| {
         assert_eq!(cursor.reported(&nothing, &log.logs, at(second)), None);
         cursor.next_page(&log.logs).is_some()
-    });
-    assert_eq!(sent, [true, false, false, true]);
+    };
+
+    assert!(sends_page(0), "the first report triggers a page");
+    assert!(!sends_page(1), "the page may still be in flight");
+    assert!(!sends_page(3), "the retry interval has not passed yet");
+    assert!(sends_page(4), "the page is sent again");
+
     let mut node = Log::new(2);
     node.issue(vec![tag("b")], 0);
-    let asked =
-        [5, 6, 8].map(|second| cursor.reported(node.logs.positions(), &log.logs, at(second)));
-    assert_eq!(asked.map(|request| request.is_some()), [true, false, true]);
+    let mut requests_batch =
+        |second| cursor.reported(node.logs.positions(), &log.logs, at(second)).is_some();
+
+    assert!(requests_batch(5), "the node has a batch that the log lacks");
+    assert!(!requests_batch(6), "the retry interval has not passed yet");
+    assert!(requests_batch(8), "the batch is requested again");
 }

@@ -139,6 +139,7 @@ fn orchestrators_agree_on_conflicts_between_offline_edits() {
         let certificate = Some(AuthorCertificate::sign(cluster, node.clone(), edit.key, &key()));
         Override { node, certificate, written: WallTime(NOW.0 + ms), ..edit }.sign(&author(9))
     };
+
     for (node, ms, needs_decision) in [("iad1", 9, false), ("iad1", 1, true), ("fra2", 9, false)] {
         let edits = [edit("fra2", 2, 5), edit(node, 3, ms)];
         for (first, second) in [(0, 1), (1, 0)] {
@@ -159,7 +160,8 @@ fn uncertified_node_key_is_pinned_on_first_use() {
     let adoption = commits.adopt(&[open_mode("a", 3), open_mode("b", 4)], NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted; 2]);
     assert!(adoption.pinned);
-    // A hand-in travels in several messages: whoever comes in a later one counts as well.
+
+    // Overrides arrive in several messages, so a node in a later message is pinned too.
     let late = open_mode("c", 5);
     let pinned = open_mode("d", 3);
     let stolen = Override { id: id("e"), ..open_mode("e", 4) }.sign(&author(6));
@@ -254,10 +256,12 @@ fn by_anna(rule: &str, issuer: &PrivateKey) -> Override {
 fn override_requires_valid_writer_permissions() {
     let mut commits = commits();
     let written = by_anna("shop-a", &key());
+
     let adoption = commits.adopt(std::slice::from_ref(&written), NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert_eq!(adoption.filed[0].note.author(), "anna");
     assert_eq!(adoption.filed[0].node, Some(written.node.clone()));
+
     let other = by_anna("shop-b", &key());
     let mut late = by_anna("shop-d", &key());
     late.written = WallTime(NOW.0 + 1);
@@ -269,8 +273,10 @@ fn override_requires_valid_writer_permissions() {
         WriterKey { certificate: late.writer.clone().unwrap().certificate, key: author(5) }
             .sign(late.sign(&author(9))),
     ];
+
     let adoption = commits.adopt(&wrong, NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Refused; 4], "{:?}", adoption.settled);
+
     let revocation = revocation_of_person("anna").unwrap();
     let revoke = Write { marks: vec![revocation], ..Write::default() };
     commits.decide(&revoke, NOW).unwrap();

@@ -85,6 +85,7 @@ fn rule_shows_worst_certificate_state_of_its_hosts() {
     ];
     let first = files(&[("filed.test", 200), ("replaced.test", 99)], false);
     let states = fleet(&names, &[first, files(&[("filed.test", 105)], false)]);
+
     for (hosts, expected) in [
         ("www.a.test *.a.test new.a.test", Valid),
         ("a.test", Uncovered),
@@ -97,6 +98,7 @@ fn rule_shows_worst_certificate_state_of_its_hosts() {
     }
     assert_eq!(state(&states, ""), None);
     assert_eq!(state(&states, "marker.invalid"), None);
+
     let listed = states.worst_first();
     let listed: Vec<_> =
         listed.iter().map(|it| (&*it.name, it.node.as_ref().map(NodeId::as_str))).collect();

@@ -52,14 +52,18 @@ fn rule_version_increments_only_when_body_changes() {
     let mut commits = commits();
     let first = commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     assert_eq!(versions(&first), [(0, 1, Outcome::Written)]);
+
     let same = commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     assert_eq!(versions(&same), [(1, 1, Outcome::Unchanged)]);
     assert_eq!(same.answer.position.revision.0, 1);
+
     let both = commits.decide(&write(vec![put("a", "2"), put("b", "1")]), NOW).unwrap();
     assert_eq!(versions(&both), [(1, 2, Outcome::Written), (0, 1, Outcome::Written)]);
     assert_eq!(commits.ledger().head().revision.0, 2);
+
     let gone = commits.decide(&write(vec![retire("a")]), NOW).unwrap();
     assert_eq!(versions(&gone), [(2, 3, Outcome::Retired)]);
+
     let back = commits.decide(&write(vec![put("a", "2")]), NOW).unwrap();
     assert_eq!(versions(&back), [(0, 4, Outcome::Written)]);
 }
@@ -103,12 +107,15 @@ fn rejected_write_reports_all_errors_together() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1"), put("b", "1")]), NOW).unwrap();
     let before = *commits.ledger().signed();
+
     let stale = Intent { expected: Some(7), version: Version::new(1), ..put("a", "2") };
     let gone = Intent { expected: Some(3), ..retire("gone") };
     let same_but_stale = Intent { expected: Some(0), ..put("b", "1") };
     let intents =
         vec![stale, put("fine", "1"), retire("none"), gone, same_but_stale, put("a", "3")];
+
     let refused = commits.decide(&write(intents), NOW).unwrap_err();
+
     let highest = 1 + limits::VERSION_JUMP;
     assert_eq!(
         faults(&refused),
@@ -122,6 +129,7 @@ fn rejected_write_reports_all_errors_together() {
         ]
     );
     assert_eq!(*commits.ledger().signed(), before);
+
     let many = (0..limits::PROBLEMS + 5).map(|number| retire(&format!("r{number}"))).collect();
     let refused = commits.decide(&write(many), NOW).unwrap_err();
     assert_eq!(faults(&refused).len(), limits::PROBLEMS);
@@ -147,6 +155,7 @@ fn rejects_write_id_reused_for_different_write() {
     let named = |intents| Write { write_id: WriteId::parse("w1"), ..write(intents) };
     let first = commits.decide(&named(vec![put("a", "1"), put("b", "1")]), NOW).unwrap();
     let before = *commits.ledger().signed();
+
     for other in [
         vec![put("a", "1"), put("b", "2")],
         vec![put("a", "1")],
@@ -158,7 +167,8 @@ fn rejects_write_id_reused_for_different_write() {
         assert_eq!(refused, WriteError::OtherWrite(WriteId::parse("w1").unwrap()));
     }
     assert_eq!(*commits.ledger().signed(), before);
-    // A node repeats with what it has learned since.
+
+    // A node may retry with the version that it has learned in the meantime.
     let again = vec![Intent { expected: Some(1), ..put("a", "1") }, put("b", "1")];
     assert_eq!(commits.decide(&named(again), NOW).unwrap().answer, first.answer);
 }
@@ -208,21 +218,25 @@ proptest! {
     ) {
         let mut commits = commits();
         let mut highest = std::collections::BTreeMap::new();
+
         for (rule, body, expected) in writes {
             let rule = format!("r{rule}");
             let body = if body == 0 { Body::Retired } else { live(&body.to_string()) };
             let intent = Intent { expected, body, ..put(&rule, "") };
             let before = commits.ledger().position();
+
             let Ok(decision) = commits.decide(&write(vec![intent]), NOW) else {
                 prop_assert_eq!(commits.ledger().position(), before);
                 continue;
             };
+
             let result = &decision.answer.results[0];
             let last = highest.insert(rule, result.version).unwrap_or(0);
             let rises = result.version > last;
             prop_assert!(rises || (result.outcome == Outcome::Unchanged && result.version == last));
             prop_assert_eq!(rises, commits.ledger().position() > before);
         }
+
         prop_assert!(commits.ledger().is_intact());
     }
 }
@@ -235,6 +249,7 @@ fn revocation_survives_tombstone_pruning() {
     let revoke = Write { marks: vec![revocation.clone()], ..Write::default() };
     commits.decide(&revoke, NOW).unwrap();
     let revoked = commits.ledger().record(&revocation).unwrap().created;
+
     let names: Vec<String> = (0..=limits::RETIRED).map(|number| format!("ci-{number}")).collect();
     let later = WallTime(NOW.0 + 1_000);
     commits.decide(&write(names.iter().map(|name| put(name, "x")).collect()), later).unwrap();
@@ -243,6 +258,7 @@ fn revocation_survives_tombstone_pruning() {
     assert_eq!(decision.filed.len(), names.len(), "the history has no other changes");
     commits.decide(&write(vec![put("other", "x")]), later).unwrap();
     commits.decide(&write(vec![put("other", "y")]), later).unwrap();
+
     assert!(commits.ledger().record(&id("ci-0")).is_none(), "old deletions are forgotten");
     let kept = commits.ledger().record(&revocation).expect("it still refuses credentials");
     assert_eq!(kept.created, revoked, "and those that were made later still count");

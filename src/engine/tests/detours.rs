@@ -224,9 +224,11 @@ fn requests_detour_around_broken_link_until_repaired() {
         let ways = sim.run(7);
         assert!(!ways.contains(&"none".to_owned()), "{seed}: a standby would be used: {ways:?}");
         assert!(all_are(&sim.run(600), "iad"), "{seed}: {ways:?}");
+
         let [link] = &sim.detours.taken()[..] else { panic!("{seed}") };
         let millis = (link.rtt.as_millis(), link.direct_rtt.unwrap().as_millis());
         assert_eq!((&*link.through, link.is_only_path, millis), ("iad", true, (308, 160)));
+
         sim.links.insert(("fra", "sin"), 160);
         assert_eq!(changes(&sim.run(12)), 1, "{seed}");
         assert!(all_are(&sim.run(120), "sin") && sim.detours.taken().is_empty(), "{seed}");
@@ -330,11 +332,13 @@ fn idle_region_gets_no_detour_probes_until_link_fails() {
     sim.detour_probes = 0;
     sim.run(600);
     assert!((2..=3).contains(&sim.detour_probes), "{}", sim.detour_probes);
+
     sim.has_traffic = false;
     sim.run(70);
     sim.detour_probes = 0;
     sim.run(600);
     assert_eq!(sim.detour_probes, 0);
+
     // Its health reports need the detour, or no request would ever be sent there again.
     sim.links.remove(&("fra", "sin"));
     sim.run(70);
@@ -392,11 +396,13 @@ fn link_that_drops_large_packets_is_avoided_until_repaired() {
         sim.drops_large_packets = true;
         assert!(!sim.run(7).contains(&"none".to_owned()), "{seed}");
         assert!(all_are(&sim.run(120), "iad"), "{seed}");
+
         // No small probe clears the link during a pause.
         sim.has_traffic = false;
         sim.run(20 * seed);
         sim.has_traffic = true;
         assert!(all_are(&sim.run(10), "iad"), "{seed}");
+
         sim.drops_large_packets = false;
         sim.run(12);
         assert!(all_are(&sim.run(60), "sin"), "{seed}");
@@ -421,15 +427,18 @@ fn detour_is_marked_unreachable_when_transit_relay_dies() {
     sim.run(30);
     sim.links.remove(&("fra", "sin"));
     sim.run(15);
+
     let through_iad = |sim: &DetourSimulation| {
         let mut known = sim.detours.for_traffic(&sim.directory).into_iter();
         known.find(|it| it.id.region == "sin" && it.through_name == "iad1")
     };
     let taken = through_iad(&sim).filter(|it| it.is_taken).unwrap();
+
     sim.links.retain(|(one, other), _| ![*one, *other].contains(&"iad"));
     // The node notices the loss of the transit relay before a probe of the detour fails.
     sim.directory.request_failed(&taken.id.through, sim.moment());
     sim.run(6);
+
     assert_eq!(through_iad(&sim).unwrap().state, RelayState::Unreachable);
     assert!(all_are(&sim.run(60), "gru"));
     assert_eq!(through_iad(&sim), None);

@@ -53,6 +53,7 @@ fn traffic_is_summed_by_region_over_sliding_window() {
             at(second),
         );
     }
+
     let sums = Overview::of_rules(&traffic, &Rules::new(), at(130));
     let covered = sums.covered;
     assert_eq!(covered, WINDOW);
@@ -63,6 +64,7 @@ fn traffic_is_summed_by_region_over_sliding_window() {
     assert_eq!(traffic.recent_flows(&RuleId::parse("shop").unwrap(), at(130)).len(), 2);
     let troubled = traffic.nodes(at(130)).filter(|(_, node)| !node.troubled.is_empty());
     assert_eq!(troubled.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
+
     assert_eq!(Overview::of_rules(&traffic, &Rules::new(), at(145)).requests.answered, 0);
     assert_eq!(traffic.nodes(at(145)).count(), 0, "they are silent");
 }
@@ -92,6 +94,7 @@ fn hourly_history_shows_gaps_for_missing_reports() {
 fn target_is_unreachable_only_when_all_nodes_fail() {
     let mut traffic = FleetTraffic::default();
     let refused = |traffic: &FleetTraffic, now: u64| traffic.refused(at(now)).next().is_some();
+
     for second in 0..20 {
         let is_dead = (10..15).contains(&second);
         let (failed, state) =
@@ -99,6 +102,7 @@ fn target_is_unreachable_only_when_all_nodes_fail() {
         traffic.add_summary(&node("fra1"), "fra", &summary(10, failed, state), None, at(second));
         assert_eq!(refused(&traffic, second), is_dead && second > 10, "after {second} s");
     }
+
     for second in 20..30 {
         traffic.add_summary(
             &node("iad1"),

@@ -10,12 +10,15 @@ fn duplicate_node_name_is_distinguished_from_reconnect() {
     let mut followers = Followers::default();
     let node = NodeId::parse("a").unwrap();
     let twin = || Hello { key: PublicKey([2; 32]), ..hello("a") };
+
     let (old, _) = followers.hello(hello("a"), s(0)).unwrap();
     followers.hello(hello("a"), s(1)).unwrap();
     assert!(!followers.is_contested(&node, s(1)), "the same node on a new stream");
+
     followers.hello(twin(), s(2)).unwrap();
     assert!(followers.is_contested(&node, s(3)));
     assert!(!followers.is_contested(&node, s(100)), "the other one has gone");
+
     let (other, _) = followers.hello(twin(), s(101)).unwrap();
     followers.gone(&node, old, s(102));
     followers.gone(&node, other, s(102));
@@ -120,15 +123,18 @@ fn restarted_orchestrator_waits_for_three_nodes_or_five_seconds() {
     for node in ["a", "b", "c", "d"] {
         followers.remember(hello(node));
     }
+
     let mut gate = Gate::after_start(7, &followers, s(0));
     assert!(!gate.is_open(s(4)));
     assert!(gate.is_open(s(5)));
+
     for node in ["a", "b", "a", "stranger"] {
         gate.greeted(&NodeId::parse(node).unwrap());
     }
     assert!(!gate.is_open(s(1)));
     gate.greeted(&NodeId::parse("d").unwrap());
     assert!(gate.is_open(s(1)));
+
     assert!(Gate::after_start(0, &followers, s(0)).is_open(s(0)));
     assert!(Gate::after_start(5, &Followers::default(), s(0)).is_open(s(0)));
 }

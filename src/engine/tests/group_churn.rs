@@ -106,6 +106,7 @@ fn node_churn_leaves_no_errors_or_stale_entries() {
             started: 0,
             goodbyes: 0,
         };
+
         let mut has_restarted = false;
         while sim.started < NODES {
             while sim.running.len() < MAX_RUNNING && sim.started < NODES {
@@ -120,11 +121,14 @@ fn node_churn_leaves_no_errors_or_stale_entries() {
                 sim.restart_orchestrator();
             }
         }
+
         let lost = sim.followers.len() - sim.running.len();
         assert!(lost > NODES / 3 && sim.goodbyes > NODES / 3, "seed {seed}: {lost} are lost");
+
         for _ in 0..LOST_RETENTION.as_secs() + SILENCE {
             assert_eq!(sim.tick(), [], "seed {seed}");
         }
+
         let known: Vec<&NodeId> = sim.followers.iter().map(|node| &node.hello.node).collect();
         let mut living: Vec<&NodeId> = sim.running.iter().map(|(hello, _)| &hello.node).collect();
         living.sort();

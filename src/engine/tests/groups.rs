@@ -255,13 +255,16 @@ fn reports_expired_token_of_node_reachable_only_through_neighbours() {
         rejected: Some(Vec::new()),
     };
     let details = ReportDetails { sightings: vec![sighting], ..ReportDetails::default() };
+
     fleet.followers.report_details(&id("b"), fleet.streams["b"], details, at(1), s(later));
     assert_eq!(fleet.sweep(later), ["a", "b"]);
+
     let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(later));
     let problems =
         group_problems(&groups(&fleet.followers, &seen), |_| None, seen.now, WallTime(100 * DAY));
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!((problem.kind.as_str(), problem.severity), ("token_expires", Severity::Error));
     assert!(problem.text().contains("they still serve"), "{problem:?}");
+
     assert_eq!(fleet.sweep(later + 10), ["b"]);
 }

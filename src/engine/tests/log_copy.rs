@@ -42,13 +42,16 @@ fn log_restored_from_snapshot_recovers_missing_writes() {
     copy.seal(&key());
     assert!(!copy.is_contained_in(&snapshot));
     assert!(snapshot.is_contained_in(&copy));
+
     let (_, entry) = join(&snapshot, &copy);
     let mut other = snapshot.clone();
     other.take_entry(&entry).unwrap();
+
     assert_eq!([text(&other, "a"), text(&other, "b")], [Some(live("3")), Some(live("1"))]);
     let repeated = other.decide(&last, NOW).unwrap();
     assert!(repeated.repeated && repeated.answer == answer, "a repeated write is done once");
-    // Nodes at any of its heads go on by a delta, and another copy of the same is no news.
+
+    // Nodes at any head of the copy can catch up with a delta, and need no further merge.
     for held in [&copy, &written(snapshot.clone(), &[("a", "2")])] {
         assert_eq!(other.judge(held.ledger().signed()), HeadVerdict::Behind);
         assert!(held.is_contained_in(&other));
@@ -91,17 +94,20 @@ proptest! {
         if copy.is_contained_in(&log) {
             return Ok(());
         }
+
         let (after, entry) = join(&log, &copy);
         let mut follower = log.clone();
         follower.take_entry(&entry).unwrap();
+
         prop_assert_eq!(follower.ledger().signed(), after.ledger().signed());
         prop_assert!(follower.ledger().is_intact());
         prop_assert!(copy.is_contained_in(&follower) && log.is_contained_in(&follower));
+
         for record in log.ledger().records().chain(copy.ledger().records()) {
             let now = follower.ledger().record(&record.id).unwrap();
             let is_archived = entry.filed.iter().any(|filed| filed.record == **record);
             let others = [&log, &copy].map(|commits| text(commits, record.id.as_str()));
-            // Where only one of them went on, the other's version was replaced by it.
+            // If only one side changed the rule, its version replaces the other side's.
             let was_replaced = record.version < now.version && others.contains(&Some(now.body.clone()));
             prop_assert!(now.version >= record.version);
             prop_assert!(now.body == record.body || is_archived || was_replaced);

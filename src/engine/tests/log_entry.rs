@@ -35,6 +35,7 @@ proptest! {
     ) {
         let (mut writer, mut follower) = (commits(), commits());
         let mut writes = Vec::new();
+
         for changes in groups {
             let group_of = changes.iter().enumerate().map(|(at, (rule, text))| {
                 let mut intent = put(&format!("r{rule}"), &text.to_string());
@@ -46,11 +47,13 @@ proptest! {
                 named((writes.len() + at) as u32, vec![intent])
             });
             let group_of: Vec<Write> = group_of.collect();
+
             let entry = group(&mut writer, &group_of);
             writes.extend(group_of);
             follower.take_entry(&entry).unwrap();
             prop_assert_eq!(writer.ledger().signed(), follower.ledger().signed());
         }
+
         prop_assert!(follower.ledger().is_intact());
         for write in &writes {
             let answers = [&mut writer, &mut follower].map(|commits| commits.decide(write, NOW).unwrap());
@@ -80,6 +83,7 @@ fn replicated_merge_lifts_fence_on_peer_orchestrators() {
         assert!(commits.saw(&node, ahead.ledger().signed()));
         assert!(matches!(commits.fence(), Some(Fence::Ahead { .. })));
     }
+
     let before = writer.clone();
     let ledger: Ledger = ahead.ledger().clone();
     let filed = writer.merge(&Offer { from: Some(node), ledger }, &key(), NOW).unwrap();
@@ -87,6 +91,7 @@ fn replicated_merge_lifts_fence_on_peer_orchestrators() {
     let known = Some(writer.known().clone());
     let entry = LogEntry { filed, known, ..LogEntry::between(&before, &writer) };
     follower.take_entry(&entry).unwrap();
+
     assert_eq!(follower.fence(), None);
     assert_eq!(follower.ledger().signed(), writer.ledger().signed());
     assert!(follower.ledger().record(&id("b")).is_some());

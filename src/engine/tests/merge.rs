@@ -181,6 +181,7 @@ fn merge_archives_rule_older_than_pruned_tombstones() {
     let shared = write(&genesis(), "a", "1", 0);
     let mut other = write(&shared, "mine", "kept", 1);
     let early = other.clone();
+
     // So many rules were retired that the older half of them is forgotten.
     for round in 0..2 {
         for body in [live("x"), Body::Retired] {
@@ -194,8 +195,10 @@ fn merge_archives_rule_older_than_pruned_tombstones() {
         }
     }
     assert!(other.head().floor > early.head().revision && other.head().top > 0);
+
     let late = write(&shared, "theirs", "old", 2);
     let merge = merge(&late, &other);
+
     assert!(committed(&merge).record(&id("mine")).is_some_and(|r| r.body == live("kept")));
     assert_eq!(merge.archived.iter().map(|r| &r.id).collect::<Vec<_>>(), [&id("theirs")]);
 }

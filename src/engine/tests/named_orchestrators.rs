@@ -153,6 +153,7 @@ fn stream_stays_open_when_orchestrator_clock_is_behind() {
     }
     assert_eq!(engine.feed.open_ticket(), Some(ticket));
     assert_eq!(engine.hello().beacon_tick, 100_019);
+
     let repeated = beacon(&key(9), 119);
     for step in 0..4 {
         streams(&mut engine, ticket, repeated, at(10_100 + step * 500));

@@ -102,9 +102,11 @@ fn node_conditions_are_reported_until_resolved() {
         neighbours: Some(0),
         ..report(1)
     };
+
     fleet.report(bad.clone(), 2, 20);
     let at_once = [NodeState::Alarm, NodeState::Rejecting, NodeState::Draining];
     assert_eq!(fleet.all(2, 20), at_once, "a commit and a first neighbour take a moment");
+
     fleet.report(bad, 2, 50);
     let later = [
         NodeState::Alarm,
@@ -119,6 +121,7 @@ fn node_conditions_are_reported_until_resolved() {
         assert_eq!(condition.since, Some(s(20)), "{condition:?}");
         assert!(!condition.detail.is_empty(), "{condition:?}");
     }
+
     fleet.report(Report { neighbours: Some(1), ..report(2) }, 2, 51);
     assert_eq!(fleet.all(2, 51), [NodeState::Live]);
 }
@@ -177,12 +180,14 @@ fn disconnected_node_is_tracked_through_neighbours_while_in_sync() {
     fleet.sight(1, Some(Vec::new()), 1, 11);
     fleet.followers.gone(&fleet.a, fleet.stream, s(11));
     assert_eq!(fleet.problems(1, 12), ["node_gone"], "it may have crashed right after that digest");
+
     fleet.sight(2, Some(Vec::new()), 2, 20);
     assert_eq!(fleet.problems(2, 29), [FED]);
     assert!(fleet.now(2, 29).detail.starts_with("fed by a neighbour: b sees it at revision 2;"));
     assert!(!fleet.now(2, 29).next.contains("forget"));
     assert_eq!(fleet.followers.propagation.spread(at(2), [&fleet.a].into_iter()).by_peer, 1);
     assert_eq!(fleet.problems(2, 30), ["node_gone"]);
+
     for second in 31..50 {
         fleet.sight(2, Some(Vec::new()), 3, second);
         assert_eq!(fleet.problems(3, second), [if second <= 41 { FED } else { "node_gone" }]);
@@ -194,9 +199,11 @@ fn indirect_report_needs_known_revision_and_rejection_list() {
     let mut fleet = TwoNodeFleet::new();
     fleet.sight(9, Some(Vec::new()), 2, 19);
     assert_eq!(fleet.problems(2, 19), ["node_silent"]);
+
     fleet.sight(2, None, 2, 20);
     assert!(fleet.now(2, 20).detail.contains("unconfirmed"));
     assert_eq!(fleet.followers.propagation.active(&fleet.a), Some(at(1)));
+
     let rule = RejectedRule {
         id: RuleId::parse("shop").unwrap(),
         version: Version::FIRST,
@@ -204,6 +211,7 @@ fn indirect_report_needs_known_revision_and_rejection_list() {
     };
     fleet.sight(2, Some(vec![rule]), 2, 21);
     assert_eq!(fleet.problems(2, 21), [FED, "rule_rejected"]);
+
     fleet.report(report(3), 3, 22);
     assert!(fleet.problems(3, 22).is_empty(), "its own report is newer");
 }

@@ -57,14 +57,18 @@ fn write_exceeding_overlay_limit_is_rejected_atomically() {
     };
     let most = limits::OVERLAYS;
     assert_eq!(set(&mut engine, (1..most).map(on).collect()), (Ok(()), 1));
+
     let refused = set(&mut engine, vec![on(0), on(most)]);
     assert_eq!(refused, (Err(WriteRefused::TooManyOverlays), 0), "one would fit");
+
     assert_eq!(set(&mut engine, vec![on(0)]), (Ok(()), 1));
     assert_eq!(set(&mut engine, vec![on(3)]), (Ok(()), 1), "another body needs no room");
     assert_eq!(set(&mut engine, vec![on(most)]).0, Err(WriteRefused::TooManyOverlays));
+
     assert_eq!(set(&mut engine, vec![(on(3).0, None)]), (Ok(()), 1));
     assert_eq!(set(&mut engine, vec![on(most)]), (Ok(()), 1));
     assert_eq!(engine.rule_set().overlays.len(), most);
+
     engine.handle(until, Input::Tick);
     assert!(engine.rule_set().overlays.is_empty(), "each has its end");
 }
@@ -77,10 +81,12 @@ fn overlays_expire_independently() {
         (RuleId::parse(id).unwrap(), Some((Bytes::from_static(b"data"), at(seconds))))
     };
     let off = |id: &str| (RuleId::parse(id).unwrap(), None);
+
     let first = vec![on("late", 50), on("early", 10), on("moved", 20), on("gone", 30)];
     assert_eq!(set(&mut engine, first), (Ok(()), 1));
     assert_eq!(set(&mut engine, vec![on("moved", 40), off("gone")]), (Ok(()), 1));
-    // Whoever runs an engine wakes it when it says so, and not before.
+
+    // Like the real driver, tick the engine only at the deadlines that it requests.
     let mut ends = Vec::new();
     while let Some(now) = engine.deadline().filter(|now| *now <= at(60)) {
         let before = engine.rule_set().overlays.clone();
@@ -90,6 +96,7 @@ fn overlays_expire_independently() {
         let ended = before.keys().filter(|id| !left.contains_key(*id));
         ends.extend(ended.map(|id| (id.to_string(), now)));
     }
+
     let expected = [("early", 10), ("moved", 40), ("late", 50)];
     assert_eq!(ends, expected.map(|(id, seconds)| (id.to_string(), at(seconds))));
 }

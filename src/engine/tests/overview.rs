@@ -55,6 +55,7 @@ fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
 fn reports_dead_target_within_three_seconds_until_it_recovers() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let node = NodeId::parse("fra1").unwrap();
+
     for now in 0..60 {
         let (failed, state) = match now {
             30 => (5, TargetCondition::Ejected),
@@ -62,6 +63,7 @@ fn reports_dead_target_within_three_seconds_until_it_recovers() {
             _ => (0, TargetCondition::Used),
         };
         traffic.add_summary(&node, "fra", &second(0, failed, state), None, at(now));
+
         let texts = texts(&traffic, &rules, now);
         let cause = "http://10.1.0.10:8080 refuses connections";
         match now {
@@ -187,6 +189,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
         rule.balance_options = Some(Box::new(BalanceOptions { regions, ..Default::default() }));
         rules
     };
+
     let on_standby = "shop: requests go to the standby http://10.1.0.10:8081 (priority 1)";
     for (from, used, place, failed, expected) in [
         ("fra", "any", 0, 0, None),
@@ -204,6 +207,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
                 at(now),
             );
         }
+
         let texts = texts(&traffic, &rules(from, used), 5);
         match expected {
             Some(text) => assert!(texts.iter().any(|it| it.starts_with(text)), "{texts:?}"),
@@ -262,11 +266,13 @@ fn handshake_error_mentions_passthrough_only_when_configured() {
         };
         let (_, rule) = rules.values_mut().next().unwrap();
         Arc::make_mut(rule).filters.extend(passes.then(|| Filter::Other(Arc::new(filter))));
+
         let target_errors = vec![(address(8_080).to_string(), TargetError::Handshake)];
         let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
         let (node, summary) =
             (NodeId::parse("a").unwrap(), second(0, 10, TargetCondition::Ejected));
         (0..5).for_each(|now| traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now)));
+
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fails the TLS handshake"), "{text}");
         assert_eq!(text.contains("ssl-passthrough"), passes, "{text}");
@@ -285,10 +291,12 @@ fn target_problem_includes_last_error() {
         let state = if failed > 0 { TargetCondition::Ejected } else { TargetCondition::Used };
         let target_errors = vec![(address(8_080).to_string(), error)];
         let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+
         for now in 0..5 {
             let (node, summary) = (NodeId::parse("a").unwrap(), second(0, failed, state));
             traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now));
         }
+
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(
             text.contains(expected) && text.ends_with("it is a target of shop in region fra"),
@@ -355,6 +363,7 @@ fn reports_dead_replicas_until_they_recover() {
         );
         texts(&traffic, &rules, 2).concat()
     };
+
     assert!(
         report(Some(ReplicaFault::Down)).contains("has 1 of 2 replicas out of use at a: 10.2.0.1;")
     );
@@ -489,6 +498,7 @@ fn cpu_starved_node_is_reported_only_when_latency_rises() {
     {
         let mut traffic = FleetTraffic::default();
         let outcomes = OutcomeSummary { lacks_cpu, ..OutcomeSummary::default() };
+
         for now in 0..90 {
             let mut summary = second(0, 0, TargetCondition::Used);
             let latency = Duration::from_millis(if now < 60 { 5 } else { later_ms });
@@ -501,6 +511,7 @@ fn cpu_starved_node_is_reported_only_when_latency_rises() {
                 at(now),
             );
         }
+
         assert_eq!(texts(&traffic, &shop(&[1]), 90).last().map(|it| &it[..10]), expected);
     }
 }

@@ -53,6 +53,7 @@ fn reports_unready_regions_with_cause() {
         let summary = TrafficSummary { not_ready, ..TrafficSummary::default() };
         traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, None, NOW);
     }
+
     let problems = not_ready_problems(&traffic, NOW);
     let severities: Vec<Severity> = problems.iter().map(|problem| problem.severity).collect();
     assert_eq!(severities, [Severity::Error, Severity::Notice]);
@@ -61,6 +62,7 @@ fn reports_unready_regions_with_cause() {
         "region sin: rule ready answers 503 at 2 nodes (sin1, sin2): rule shop has no usable target \
          there"
     );
+
     assert!(not_ready_problems(&traffic, NOW + Duration::from_secs(60)).is_empty());
 }
 
@@ -80,8 +82,10 @@ fn drain_notice_shows_remaining_request_rate() {
         let overview = Overview::of_rules(&traffic, &Rules::new(), later);
         let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
         let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
+
         let notices =
             drain_notices(&[drained("sin")], &overview, uncounted, later, WallTime(1_000));
+
         assert_eq!(
             notices[0].text(),
             format!("region sin is drained by anna (power work): {expected}")
@@ -141,6 +145,7 @@ fn warns_when_access_filter_blocks_readiness_checks() {
         }
         refused_check_problems(&[ready(&[])], &traffic, NOW + Duration::from_secs(seconds + later))
     };
+
     let found = warnings("ready", 3, 0);
     assert!(found[0].text().contains("site office refuses health checks of rule ready"));
     assert!(warnings("ready", 2, 0).is_empty(), "a stray client");

@@ -51,14 +51,17 @@ fn lost_store_is_recovered_from_node() {
     let mut lost = lost_store();
     assert!(lost.saw(&node("n1"), fleet.ledger().signed()));
     assert_eq!(lost.fence(), Some(&Fence::LostStore));
+
     let recovered = lost.recover(vec![offer(&fleet)], Consent::default(), &key(), NOW).unwrap();
+
     assert_eq!(recovered.archived().count(), 0);
     assert_eq!(recovered.branch, fleet.ledger().position());
     assert!(lost.fence().is_none());
     assert_eq!(lost.ledger().head().epoch, Epoch(2));
     assert_eq!(lost.ledger().record(&id("a")).unwrap().version.get(), 3);
     assert!(lost.ledger().signed().holds() && lost.ledger().is_intact());
-    // A node goes on without a replacement.
+
+    // A node catches up with a delta and does not need a full snapshot.
     assert_eq!(lost.judge(fleet.ledger().signed()), HeadVerdict::Behind);
     let Changes::Delta(delta) = lost.ledger().changes_since(Some(fleet.ledger().position())) else {
         panic!("one epoch apart")
@@ -76,17 +79,21 @@ fn restored_backup_with_new_writes_converges_with_fleet() {
         restored.decide(&write(vec![put(rule, text)]), WallTime(NOW.0 + 9)).unwrap();
     }
     restored.seal(&key());
+
     assert!(restored.saw(&node("n1"), fleet.ledger().signed()));
     assert!(restored.fence().is_some_and(Fence::awaits_merge));
+
     let filed = merge_into(&mut restored, &fleet);
     assert!(restored.fence().is_none());
-    // Both wrote v2 and v3; a new version says which body is meant, and the other is kept.
+
+    // Both sides wrote v2 and v3. The winning body gets a new version, and the other is archived.
     let held = restored.ledger().record(&id("a")).unwrap();
     assert_eq!(held.version.get(), 4);
     let bodies = [held.body.clone(), archived(&filed).remove(0)];
     assert!(bodies.contains(&live("3")) && bodies.contains(&live("y")));
     assert!(restored.ledger().record(&id("only-here")).is_some());
-    // The fleet follows, and its head is no news any more.
+
+    // The fleet accepts the merged ledger, and its old head triggers no further merge.
     let next = fleet.ledger().apply(&restored.ledger().replacement(), fleet.trust()).unwrap();
     assert_eq!(next.signed(), restored.ledger().signed());
     assert!(!restored.saw(&node("n2"), fleet.ledger().signed()));
@@ -115,8 +122,10 @@ fn recovery_with_data_loss_requires_confirmation() {
     let stale = history(&["1", "2"]);
     let mut lost = lost_store();
     let consent = Consent::default();
+
     let refused = lost.recover(Vec::new(), consent, &key(), NOW).unwrap_err();
     assert_eq!(refused, RecoverError::NothingFound);
+
     lost.saw(&node("n1"), fleet.ledger().signed());
     for new_fleet in [false, true] {
         let consent = Consent { new_fleet, ..consent };
@@ -124,11 +133,13 @@ fn recovery_with_data_loss_requires_confirmation() {
         assert!(matches!(refused, RecoverError::Less { .. }), "{refused}");
         assert!(lost.fence().is_some() && lost.ledger().head().revision.0 == 0);
     }
+
     let consent = Consent { loss: true, ..consent };
     let recovered = lost.recover(vec![offer(&stale)], consent, &key(), NOW).unwrap();
     assert_eq!(recovered.lacking, [(node("n1"), fleet.ledger().position())]);
     assert!(lost.fence().is_none());
-    // The node is back: its rules are merged, and nobody has to wait for that.
+
+    // When the node returns, its rules are merged without blocking writes.
     assert!(lost.saw(&node("n1"), fleet.ledger().signed()) && lost.fence().is_none());
     merge_into(&mut lost, &fleet);
     assert_eq!(lost.ledger().record(&id("a")).unwrap().version.get(), 3);
@@ -190,10 +201,12 @@ fn ledger_signed_by_old_key_is_archived_not_merged() {
     old.seal(&key);
     let named = named_ledger(&old.ledger().replacement()).unwrap();
     let offers = vec![Offer { from: Some(node("n1")), ledger: named }];
+
     let mut lost = lost_store();
     let own = crate::commits::sequencer::tests::key();
     let refused = lost.recover(offers.clone(), Consent::default(), &own, NOW);
     assert_eq!(refused.unwrap_err(), RecoverError::NothingFound);
+
     let mut well = history(&["1"]);
     let before = *well.ledger().signed();
     let recovered = well.recover(offers, Consent::default(), &own, NOW).unwrap();

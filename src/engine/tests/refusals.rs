@@ -195,8 +195,10 @@ impl SimulatedNode {
 fn lockout_by_new_site_is_reported_within_seconds() {
     let mut node = SimulatedNode::after_commit(RefusalCause::Access, access("office"));
     let began = node.now();
+
     node.run(2, 0, 100, MANY);
     assert_eq!(node.problem(), None, "two seconds of evidence are too few");
+
     node.run(3, 0, 100, MANY);
     let problem = node.problem().unwrap();
     assert_eq!(
@@ -208,6 +210,7 @@ fn lockout_by_new_site_is_reported_within_seconds() {
     assert_eq!((problem.kind.as_str(), problem.severity), ("refusals_rose", Severity::Error));
     assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
     assert_eq!(problem.since, Some(began));
+
     node.commit(None);
     assert_eq!(node.problem(), None, "the undo ends it at once");
 }
@@ -288,6 +291,7 @@ fn lockout_without_baseline_is_judged_by_client_addresses() {
     let new_rule = access("office").map(|site| Outline { is_site: false, ..site });
     let hosts = vec![HostPattern::Exact("shop".to_owned())];
     let site_of_one_host = access("office").map(|site| Outline { hosts, ..site });
+
     for (outline, served, clients, is_error) in [
         (access("office"), 0, MANY, true),
         (site_of_one_host, 0, MANY, false),
@@ -302,6 +306,7 @@ fn lockout_without_baseline_is_judged_by_client_addresses() {
         node.commit(outline);
         node.second += 600;
         node.run(10, served, 100 - served, clients.clone());
+
         assert_eq!(node.is_error(), is_error, "{served} served, {clients:?}");
     }
 }
@@ -435,6 +440,7 @@ fn lockout_is_blamed_on_auth_service_change() {
         let first = node.commit(protected).clone();
         node.run(300, 100, 0, MANY);
         node.run(10, 0, 100, MANY);
+
         let old =
             PastVersion { outline: rule_for("login"), age: Duration::from_secs(310), ..first };
         let new = PastVersion {
@@ -445,6 +451,7 @@ fn lockout_is_blamed_on_auth_service_change() {
             ..old.clone()
         };
         node.others.insert(id(service), vec![new, old]);
+
         let problem = node.problem().unwrap();
         assert_eq!(problem.command.as_deref(), command);
         assert_eq!(problem.revision, command.map(|_| Revision(61)));
@@ -507,8 +514,10 @@ fn later_edits_are_not_blamed_for_existing_lockout() {
     node.run(30, 100, 0, MANY);
     node.commit(access("office"));
     node.run(30, 0, 100, MANY);
+
     node.commit(access("office"));
     assert_eq!(node.problem().unwrap().revision, Some(Revision(42)));
+
     node.commit(access("another office"));
     for seconds in [10, 600] {
         node.run(seconds, 0, 100, MANY);
@@ -516,6 +525,7 @@ fn later_edits_are_not_blamed_for_existing_lockout() {
         assert_eq!(problem.revision, Some(Revision(42)));
         assert!(problem.next.ends_with("the later ones: tradewind rule rollback office --to 1"));
     }
+
     node.commit(access("everybody"));
     node.run(30, 30, 70, MANY);
     assert_eq!(

@@ -179,15 +179,18 @@ fn bogus_relay_hints_do_not_evict_known_relays() {
     node.hint(100..200);
     node.pass(1);
     assert_eq!(node.probes, 0, "the region has enough relays");
+
     node.running.clear();
     node.list(RelayList::default());
     node.pass(60);
     let known = node.states();
     node.hint(100..200);
     assert_eq!(node.directory.entries.len(), known.len() + limits::RELAYS_PER_REGION);
+
     let of_many_regions = |number| RelayNode { region: format!("r{number}"), ..relay(number) };
     node.directory.take_hints((0..200).map(of_many_regions).collect(), node.now);
     assert_eq!(node.directory.entries.len(), known.len() + limits::RELAY_HINTS);
+
     node.pass(2);
     assert_eq!(node.directory.entries.len(), known.len());
     assert_eq!(node.states(), known);

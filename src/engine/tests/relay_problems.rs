@@ -108,14 +108,17 @@ fn unreachable_relay_report_lists_affected_nodes() {
     let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
     let parts = ["shop: iad1 cannot reach", "responds (sin1 at 10.2.0.5:7600)", "firewalls"];
     assert_one(&lines(&traffic, &followers), &parts);
+
     let after = |millis| {
         let now = NOW + Duration::from_millis(millis);
         vec![relay_problems(&traffic, Some(&regions(&followers)), now)[0].line()]
     };
     assert_one(&after(2_999), &["although sin1 is running", "these nodes to 10.2.0.5:7600"]);
     assert_one(&after(3_000), &["check that the relays of sin run"]);
+
     assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
     assert!(warnings(&[written("shop", "sin", &["fra"])], &followers, &traffic).is_empty());
+
     followers.remember_shut_down(&id("sin1"));
     assert_one(&lines(&traffic, &followers), &["are shut down", "start sin1 again"]);
 }
@@ -139,6 +142,7 @@ fn missing_relay_warning_requires_node_outside_region() {
     let followers = fleet(&[("fra1", "none"), ("sin1", "none")]);
     assert_one(&warnings(&everywhere, &followers, &none), &["fra1 cannot", "has no relay"]);
     assert!(warnings(&[written("shop", "sin", &["sin"])], &followers, &none).is_empty());
+
     for nodes in [
         &[("sin1", "none"), ("sin2", "none")][..],
         &[("fra1", "none"), ("sin1", RELAY)],
@@ -148,6 +152,7 @@ fn missing_relay_warning_requires_node_outside_region() {
     ] {
         assert!(warnings(&everywhere, &fleet(nodes), &none).is_empty(), "{nodes:?}");
     }
+
     let many = ["a", "b", "c"].map(|rule| written(rule, "sin", &[]));
     assert_one(&warnings(&many, &followers, &none), &["a: fra1", "2 more rules"]);
 }
@@ -181,7 +186,9 @@ fn relay_state_reflects_connection_and_peer_reports() {
         ("fra1", RelayFault::PartlyUnreachable, &["sin2", "sin3"]),
         ("iad1", RelayFault::Unreachable, &["sin2"]),
     ]);
+
     let relays = relay_overviews(&followers, &traffic, NOW);
+
     let states: Vec<_> = relays.iter().map(|relay| (relay.node.as_str(), relay.state)).collect();
     let expected = [
         ("sin2", RelayCondition::Unreachable),

@@ -47,6 +47,7 @@ fn node_receives_limited_number_of_relays_per_region() {
     connect(&mut followers, "fra1", "10.8.0.1:7600");
     connect(&mut followers, "sin-old", "");
     connect(&mut followers, "sin-none", "none");
+
     let all = announced(&followers, s(0));
     let first = for_node(&all, &id("fra1"), "fra", None);
     assert_eq!(first.len(), 1 + limits::RELAYS_PER_REGION, "{first:?}");
@@ -55,6 +56,7 @@ fn node_receives_limited_number_of_relays_per_region() {
     assert_eq!(first[1].address.to_string(), "10.0.0.1:7600");
     assert!(!for_node(&all, &id("sin07"), "fra", None).contains(&first[1]), "others get others");
     assert_eq!(names(&for_node(&all, &id("sin07"), "sin", None)), ["fra1", "iad1"]);
+
     let list = AnnouncedRelays::of(&followers, |_| false, s(0)).list_for(&id("sin07"), "sin", None);
     assert_eq!(names(&list.relays[..3]), ["fra1", "iad1", "sin08"], "then its own region");
 }

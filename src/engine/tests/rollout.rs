@@ -274,15 +274,18 @@ fn rollout_stage_waits_for_enough_requests() {
     let mut sim = RolloutSimulation::new(9, 12, 0.0, GOOD);
     let Decision::Advance(step) = sim.decide() else { panic!() };
     (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
+
     (0..3_600).for_each(|_| sim.second());
     let unclear = "too few requests to tell: 0 of 10 of shop";
     assert_eq!(sim.decide(), Decision::Unclear(unclear.to_owned()));
+
     let hour = Duration::from_secs(3_600);
     let told = |unclear| Rollout { unclear, ..sim.rollout.clone() };
     let later = hour + LEAST_TIME;
     assert!(matches!(sim.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
     assert!(matches!(sim.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_)));
     assert_eq!(sim.decide_on(&told(Unclear::Revert(hour))), Decision::Revert(unclear.to_owned()));
+
     sim.rate = 1.0;
     for _ in 0..FEW {
         assert!(matches!(sim.decide(), Decision::Unclear(_)));
@@ -308,14 +311,16 @@ fn single_node_with_wrong_stats_cannot_decide_rollout() {
         requests: Requests { answered, failed },
         ..Figures::default()
     };
+
     for seed in 0..20 {
-        // All nodes get a good version at once, and one of them says that nothing works.
+        // All nodes get a good version, but one reports that every request fails.
         let mut sim = RolloutSimulation::new(seed, 12, 5.0, GOOD);
         sim.rollout.stages = vec![Stage::Share(100)];
         sim.liar = Some((seed as usize % 12, of(1 << 40, 1 << 40)));
         let (_, why) = sim.run();
         assert_eq!(why, None, "seed {seed}");
-        // A bad one, and one of them says that all is well.
+
+        // The version is bad, but one node reports no failures.
         let mut sim = RolloutSimulation::new(seed, 12, 0.2, Quality { failed: 0.5, ..GOOD });
         sim.rollout.stages = vec![Stage::Share(50)];
         sim.liar = Some((seed as usize % 12, of(1 << 40, 0)));
@@ -460,6 +465,7 @@ fn rollout_grows_from_one_node_to_all_regions() {
         let members: Vec<Member> = (0..40 + seed as usize).map(member).collect();
         let mut rollout = Rollout { id: format!("r{seed}"), ..rollout() };
         let (mut sizes, mut stages) = (Vec::new(), Vec::new());
+
         while let Some(step) = next(&rollout, &members) {
             let was_in = |one: &&Member| rollout.includes(&one.node, &one.region);
             let before: Vec<&Member> = members.iter().filter(was_in).collect();
@@ -469,6 +475,7 @@ fn rollout_grows_from_one_node_to_all_regions() {
             sizes.push(included(&rollout.id, &rollout.scope, &members));
             stages.push(rollout.stage().unwrap());
         }
+
         assert_eq!(sizes[0], 1, "seed {seed}");
         assert_eq!(sizes[1], members.len().div_ceil(10), "seed {seed}");
         assert_eq!(sizes.last(), Some(&members.len()), "seed {seed}");

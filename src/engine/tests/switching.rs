@@ -292,7 +292,8 @@ fn nodes_survive_random_orchestrator_failures_without_flapping() {
     for seed in 0..10 {
         eprintln!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        // One after the other fails for a while; the others are well.
+
+        // One orchestrator fails at a time, while the others stay healthy.
         let mut schedule: Schedule = vec![vec![]; 3];
         let mut time = at(20.0);
         for _ in 0..FAILURES {
@@ -302,6 +303,7 @@ fn nodes_survive_random_orchestrator_failures_without_flapping() {
             schedule[victim].extend([(failed, health), (failed + lasts, Health::Well)]);
             time = failed + lasts + SECOND * rng.random_range(5..100);
         }
+
         for _ in 0..20 {
             let distances = (0..3).map(|_| MS * rng.random_range(1..80)).collect();
             let node = Node::new(&schedule, distances, rng.random()).run(time);

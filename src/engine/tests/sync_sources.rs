@@ -99,14 +99,17 @@ fn sync_failures_are_reported_after_timeout() {
     sources.reported(&without_warnings(working()), &owned(), at(0)).unwrap();
     sources.reported(&without_warnings(failing()), &owned(), at(59)).unwrap();
     assert_eq!(lines(&sources, &owned(), 59), [""; 0]);
+
     sources.reported(&without_warnings(failing()), &owned(), at(60)).unwrap();
     let line = lines(&sources, &owned(), 60).remove(0);
     assert!(line.contains("failing for 60 s") && line.ends_with("no socket; next: start Docker"));
+
     let line = lines(&sources, &registered(), 120).remove(0);
     assert!(
         line.contains("its last error was: no socket; next: start Docker; then start"),
         "{line}"
     );
+
     sources.reported(&without_warnings(working()), &owned(), at(121)).unwrap();
     assert_eq!(lines(&sources, &owned(), 121), [""; 0]);
 }
@@ -134,6 +137,7 @@ fn heartbeats_from_other_source_do_not_hide_dead_owner() {
 fn number_of_tracked_sync_sources_is_bounded() {
     let (mut sources, none) = (SyncSources::new(at(0)), Markers::default());
     let numbered = |number: usize| Heartbeat { prefix: format!("p{number}-"), ..failing() };
+
     for number in 0..MAX_SOURCES {
         if number == MAX_WITHOUT_RULES {
             assert_eq!(
@@ -144,6 +148,7 @@ fn number_of_tracked_sync_sources_is_bounded() {
         let markers = if number < MAX_WITHOUT_RULES { none.clone() } else { owned() };
         sources.reported(&without_warnings(numbered(number)), &markers, at(0)).unwrap();
     }
+
     assert_eq!(
         sources.reported(&without_warnings(working()), &owned(), at(59)),
         Err(TooManySources)
@@ -151,6 +156,7 @@ fn number_of_tracked_sync_sources_is_bounded() {
     sources.reported(&without_warnings(numbered(0)), &none, at(59)).unwrap();
     let problems = lines(&sources, &registered(), 200);
     assert_eq!(problems.len(), 10_001);
+
     sources.reported(&without_warnings(working()), &none, at(60)).unwrap();
     assert_eq!(sources.heard.len(), 2, "silent sources have made room");
 }
@@ -171,6 +177,7 @@ fn sync_warnings_clear_with_next_clean_heartbeat() {
 fn reports_node_missing_proxy_flag_required_by_sync() {
     let headers = BalancerSettings { trusted_proxies: true, proxy_protocol: false };
     let protocol = BalancerSettings { trusted_proxies: false, proxy_protocol: true };
+
     for (needed, of_node, flag) in [
         (headers, Some(protocol), Some("--trusted-proxies is not set at fra1")),
         (protocol, Some(headers), Some("--proxy-protocol is not set at fra1")),
@@ -184,11 +191,14 @@ fn reports_node_missing_proxy_flag_required_by_sync() {
         let stream = followers.hello(node.clone(), at(0)).unwrap().0;
         let details = ReportDetails { balancer: of_node, ..ReportDetails::default() };
         followers.report_details(&node.node, stream, details, samples::at(0), at(1));
+
         let mut sources = SyncSources::new(at(0));
         let report = SyncReport { balancer: needed, ..without_warnings(working()) };
         sources.reported(&report, &owned(), at(1)).unwrap();
+
         let statuses = sources.statuses(&BTreeMap::new(), |_| owned(), at(2));
         let found = sources.missing_node_flags(&statuses, &followers);
+
         assert_eq!(found.len(), usize::from(flag.is_some()), "{found:?}");
         assert!(flag.is_none_or(|flag| format!("{found:?}").contains(flag)), "{found:?}");
     }

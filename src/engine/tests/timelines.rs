@@ -105,14 +105,22 @@ fn downsampled_timeline_preserves_start_and_end_of_incident() {
         let failed = if incident.contains(&step) { 100 } else { u64::from(step % 3) };
         add(&mut traffic, &summary([(id("shop"), failed)]), None, step);
     }
+
     let shop = TimelineSubject::Rule(id("shop"));
     assert_eq!(kept(&traffic, "shop").len(), MAX_PER_TIMELINE);
     assert!(kept(&traffic, "shop")[0].from > 500, "it keeps more than a day");
     let day = traffic.series(&shop, end, RETENTION, 1)[0].unwrap();
     assert!((day.total_rate() - 10.0).abs() < 0.01 && (8.0..13.0).contains(&day.p50_ms), "{day:?}");
+
     let around = traffic.series(&shop, incident.end + 1, 1, 5).into_iter().flatten();
     let is_down = around.map(|it| it.unusable_targets == 1 && it.rate(ChartOutcome::Failed) > 9.9);
-    assert_eq!(is_down.collect::<Vec<_>>(), [false, true, true, true, false]);
+    let is_down: Vec<bool> = is_down.collect();
+    let [before, first, second, third, after] = is_down[..] else { panic!("{is_down:?}") };
+    assert!(!before, "the step before the incident");
+    assert!(first, "the first step of the incident");
+    assert!(second, "the second step of the incident");
+    assert!(third, "the last step of the incident");
+    assert!(!after, "the step after the incident");
 }
 
 #[test]

@@ -30,6 +30,7 @@ proptest! {
         let mut unverified = UnverifiedAddresses::default();
         let (mut now, mut asked) = (0, BTreeMap::<PeerAddr, Vec<u64>>::new());
         let mut learnt = BTreeMap::<PeerAddr, usize>::new();
+
         for (pause, source, victim) in steps {
             now += pause;
             let (source, victim) = (at(source, 7500), at(99, 2_000 + victim));
@@ -40,9 +41,11 @@ proptest! {
                 asked.entry(victim).or_default().push(now);
             }
         }
+
         let seconds = now as f64 / 1e3;
         let total: usize = asked.values().map(Vec::len).sum();
         prop_assert!(total as f64 <= 33.0 + 2.0 * seconds, "{total} in {seconds} s");
+
         for times in asked.values() {
             let waits: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
             for (number, wait) in waits.iter().enumerate() {
@@ -50,6 +53,7 @@ proptest! {
                 prop_assert!(u128::from(*wait) >= least.min(TIMES.ask_unverified.1).as_millis());
             }
         }
+
         for count in learnt.values() {
             let most = limits::NEW_ADDRESSES_PER_LIST as f64 + 0.1 * seconds + 1.0;
             prop_assert!(*count as f64 <= most, "{count} trusted");
@@ -63,10 +67,17 @@ fn responding_address_is_exempt_from_rate_limit() {
     let friend = at(1, 7500);
     assert!(unverified.may_ask(friend, moment(0)));
     assert!(!unverified.may_ask(friend, moment(1)));
+
     unverified.answered(friend);
     for _ in 0..1_000 {
         assert!(unverified.may_ask(friend, moment(2)));
     }
+}
+
+#[test]
+fn tables_of_unverified_addresses_are_bounded() {
+    let mut unverified = UnverifiedAddresses::default();
+
     for number in 0..sized(limits::UNVERIFIED_ADDRESSES as u64 + 200, 60_000) {
         let port = 1_024 + u16::try_from(number % 60_000).unwrap();
         let now = moment(number * 1_000);
@@ -74,6 +85,7 @@ fn responding_address_is_exempt_from_rate_limit() {
         unverified.may_ask(at(5, port), now);
         unverified.answered(at(6, port));
     }
+
     assert_eq!(unverified.sources.len(), limits::UNVERIFIED_ADDRESSES);
     assert_eq!(unverified.addresses.len(), limits::UNVERIFIED_ADDRESSES);
     assert_eq!(unverified.answered.len(), limits::UNVERIFIED_ADDRESSES);
@@ -97,8 +109,8 @@ fn new_engine() -> Engine {
     Engine::new(config, StoredState::default(), 7, moment(0))
 }
 
-/// A minute after minute of peers that answer every question with the same twenty addresses, and
-/// announce themselves under them too.
+/// For ten minutes, peers return the same twenty addresses in every neighbour list, and also use
+/// them as their own.
 #[test]
 fn malicious_peers_cannot_make_node_flood_victim() {
     let victims: Vec<PeerAddr> = (0..20).map(|port| at(200, 2_000 + port)).collect();
@@ -106,6 +118,7 @@ fn malicious_peers_cannot_make_node_flood_victim() {
     let mut engine = new_engine();
     let (mut knocks, mut tickets) = (BTreeMap::<PeerAddr, usize>::new(), 0);
     const SECONDS: u64 = 600;
+
     for step in 0..SECONDS * 10 {
         let now = moment(step * 100);
         let forged = victims[usize::try_from(step).unwrap() % victims.len()];
@@ -121,6 +134,7 @@ fn malicious_peers_cannot_make_node_flood_victim() {
             orchestrator: String::new(),
             purges: None,
         };
+
         let ticket = Ticket(u64::MAX / 2 + tickets);
         let mut inputs = vec![Input::Tick, Input::DigestReceived { ticket, digest }];
         while let Some(input) = inputs.pop() {
@@ -143,11 +157,12 @@ fn malicious_peers_cannot_make_node_flood_victim() {
             }
         }
     }
+
     let at_victims = |at: &PeerAddr| knocks.get(at).copied().unwrap_or(0);
     let each = victims.iter().map(at_victims).max().unwrap();
     let all: usize = victims.iter().map(at_victims).sum();
     assert!(all > 0, "they were named, and asked");
-    // Waits of 4, 8, … 256 s: eight questions in ten minutes, each with its digests and one pull.
+    // Backing off 4, 8, … 256 s allows eight attempts in ten minutes, each with digests and a pull.
     assert!(each <= 8 * 5, "{each} requests to one address: {knocks:?}");
 }
 

@@ -92,8 +92,10 @@ mod tests {
                 cookies: vec![RuleCookies { rule, misses, dropped }],
                 ..Default::default()
             };
+
             let mut traffic = FleetTraffic::default();
             traffic.add_summary(&node(), "", &summary, Some(&outcomes), s(0));
+
             assert_eq!(traffic.cookie_findings(s(10)).first().map(|it| it.kind.as_str()), expected);
             assert_eq!(traffic.cookie_findings(s(60)), []);
         }

@@ -88,18 +88,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dashboard_assets_are_small_and_self_contained() {
+    fn every_dashboard_asset_is_served() {
         let folder = repository_path("src/control/port/page");
         let entries = |part| std::fs::read_dir(folder.join(part)).unwrap();
         let files = ["", "base", "graphics", "pages"].into_iter().flat_map(entries);
         let served = |name: &str| content(name).is_some();
+
         for path in files.map(|file| file.unwrap().path()).filter(|path| path.is_file()) {
             let name = path.strip_prefix(&folder).unwrap().to_str().unwrap();
             let is_page = name.ends_with(".rs") || name.ends_with(".html");
             assert!(is_page || served(name), "{name} is not served");
         }
+    }
+
+    #[test]
+    fn dashboard_assets_fit_size_budget() {
         let size: usize = FILES.iter().map(|file| file.1.len()).sum();
         assert!(size + INDEX.len() + LOGIN.len() < 275_000, "{size} bytes");
+    }
+
+    #[test]
+    fn dashboard_uses_no_external_imports_or_inline_code() {
         for (name, content) in FILES {
             for line in content.lines().filter(|line| line.contains("import ")) {
                 assert!(!line.contains("://"), "{name}: {line}");
@@ -108,6 +117,7 @@ mod tests {
                 assert!(!content.contains(forbidden), "{name} has {forbidden}");
             }
         }
+
         for page in [INDEX, LOGIN] {
             for forbidden in ["<style", " style=", "://", " onclick", "<script>"] {
                 let found = page

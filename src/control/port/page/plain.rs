@@ -396,6 +396,7 @@ mod tests {
                         "targets": [0], "requestsPerSecond": 900.0,
                         "labels": [{ "kind": "never_matches", "by": "shop-all" }] }],
         }));
+
         for part in [
             "<p class=\"verdict bad\">shop-api: all requests fail with 502</p>",
             "4210 requests/s, 31.00 % failed, p99 38 ms",
@@ -435,6 +436,7 @@ mod tests {
             "relays": [{ "node": "sin1", "address": "10.0.0.1:7600", "state": "unreachable" }],
             "sources": [{ "kind": "docker", "name": "host7", "state": "silent" }],
         }));
+
         for part in [
             "100 requests/s, 0.00 % failed, 5.00 % refused</p>",
             "rate limit</bdi><td><bdi>office</bdi><td><bdi>5.0",
@@ -451,6 +453,7 @@ mod tests {
         ] {
             assert!(tables.contains(part), "{part} is missing in {tables}");
         }
+
         assert!(!tables.contains("edge-well") && !tables.contains(">fra<"), "{tables}");
         assert!(!tables_of(&json!({ "nodesTotal": 1 })).contains("<table"));
     }
@@ -481,8 +484,13 @@ mod tests {
             "nodes": [{ "name": hostile, "region": hostile, "state": hostile }],
             "rules": [{ "id": hostile, "hosts": [hostile], "labels": [{ "kind": hostile }] }],
         }));
+
         let shown = "&lt;script&gt;alert(&#39;1&#39;)&lt;/script&gt;\\u{202e}&quot;&amp;";
         assert!(tables.contains(shown) && !tables.contains("<script"), "{tables}");
+    }
+
+    #[test]
+    fn plain_dashboard_renders_empty_fleet() {
         assert!(tables_of(&json!({})).contains("No nodes yet"));
     }
 }

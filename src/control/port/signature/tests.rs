@@ -59,7 +59,9 @@ fn signature_is_invalid_for_modified_or_redirected_request() {
     let (signer, verifier) = (signer(PeerAuth::Signed), SignatureVerifier::new(TOKEN));
     let fresh = || signed(&signer, &verifier, "digest");
     let own = [peer().0];
+
     assert!(verifier.verify(&fresh(), &["10.0.0.3:7500".parse().unwrap()]).is_none(), "relayed");
+
     let changes: [fn(&mut Request<()>); 7] = [
         |request| *request.method_mut() = Method::GET,
         |request| *request.uri_mut() = "/v1/configuration-update?a".parse().unwrap(),
@@ -73,6 +75,7 @@ fn signature_is_invalid_for_modified_or_redirected_request() {
             set(request, "signature-input", &input);
         },
     ];
+
     for (index, change) in changes.iter().enumerate() {
         let mut request = fresh();
         change(&mut request);
@@ -80,6 +83,7 @@ fn signature_is_invalid_for_modified_or_redirected_request() {
         let wildcard = ["10.0.0.2:7500".parse().unwrap(), "10.0.0.3:7500".parse().unwrap()];
         assert!(verifier.verify(&request, &wildcard).is_none(), "change {index}, other address");
     }
+
     let other = SignatureVerifier::new("another token 16");
     assert!(other.verify(&signed(&signer, &other, ""), &own).is_none(), "another cluster");
     assert!(SignatureVerifier::new(TOKEN).verify(&fresh(), &own).is_none(), "another process");

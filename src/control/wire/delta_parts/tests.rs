@@ -60,20 +60,24 @@ fn delta_with_many_branch_points_fits_frame_limit() {
 fn detects_missing_duplicate_or_reordered_delta_parts() {
     let delta = large();
     let parts: Vec<_> = delta_to_parts(&delta).collect();
+
     for at in 0..parts.len() {
         let mut missing = parts.clone();
         missing.remove(at);
         // Without its last part a delta is not an error yet, but it never completes.
         assert!(!matches!(assemble(&missing), Ok(Some(_))), "part {at} is not missed");
+
         let mut repeated = parts.clone();
         repeated.insert(at, parts[at].clone());
         assert_eq!(assemble(&repeated), Err(WireError::OutOfOrder));
     }
+
     for at in 1..parts.len() {
         let mut swapped = parts.clone();
         swapped.swap(at - 1, at);
         assert_eq!(assemble(&swapped), Err(WireError::OutOfOrder));
     }
+
     let mut assembly = DeltaAssembly::default();
     assembly.push(&parts[0]).unwrap();
     assert_eq!(assembly.push(&parts[2]), Err(WireError::OutOfOrder));

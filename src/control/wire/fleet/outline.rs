@@ -111,25 +111,29 @@ mod tests {
     #[test]
     fn node_receives_only_changed_parts_of_fleet_outline() {
         let mut held = FleetOutline::default();
-        for (revision, name, sent) in [
-            (1, "a", [true, true]),
-            (1, "a", [false, false]),
-            (2, "a", [true, false]),
-            (2, "b", [false, true]),
+        for (revision, name, sends_changes, sends_nodes) in [
+            (1, "a", true, true),
+            (1, "a", false, false),
+            (2, "a", true, false),
+            (2, "b", false, true),
         ] {
             let node = OutlinedNode { name: name.to_owned(), ..OutlinedNode::default() };
             let current = FleetOutline::new(json!([{ "revision": revision }]), vec![node]);
+
             let mut metadata = MetadataMap::new();
             assert_eq!(WantedDocument::read(&metadata), None);
             WantedDocument::Outline(held.hashes).write(&mut metadata);
             let Some(WantedDocument::Outline(known)) = WantedDocument::read(&metadata) else {
                 panic!("{metadata:?}")
             };
+
             let response = current.beyond(known);
-            assert_eq!([response.changes.is_some(), response.nodes.is_some()], sent);
+            assert_eq!(response.changes.is_some(), sends_changes);
+            assert_eq!(response.nodes.is_some(), sends_nodes);
             held.update(&json!(response).to_string());
             assert_eq!(held, current);
         }
+
         held.update(
             r#"{ "rules": [], "changes": [], "nodes": [{ "name": "old", "revision": 7 }] }"#,
         );

@@ -297,6 +297,7 @@ mod tests {
         let parsed = rules_from_yaml_or_json(text).unwrap();
         let sites = (0..).zip(&parsed).map(|(created, it)| (WallTime(created), &it.id, &it.rule));
         let summary = SiteSummary::new(sites, std::iter::empty::<(Scope, RulePorts)>());
+
         let extents = |hosts: &[&str], region: Option<&str>| {
             let hosts = hosts.iter().map(|host| HostPattern::Exact(host.to_string())).collect();
             let regions = Vec::from_iter(region.map(str::to_owned));
@@ -308,6 +309,7 @@ mod tests {
                     .map(|(id, extent)| format!("{id} {extent:?}")),
             )
         };
+
         assert_eq!(extents(&["a"], None), ["regional Partial", "older Whole", "newer Protection"]);
         assert_eq!(extents(&["a"], Some("fra")), ["older Whole", "newer Protection"]);
         assert_eq!(extents(&["a"], Some("iad"))[0], "regional Whole");

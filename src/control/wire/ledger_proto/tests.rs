@@ -18,14 +18,19 @@ fn ledger_messages_round_trip() {
         assert!(read.holds());
         assert_eq!(read, offered);
     }
+
     let head = samples::signed_head();
     assert_eq!(decode_signed_head(&encode_signed_head(&head)), Ok(head));
+
     let beacon = samples::beacon();
     assert_eq!(decode_beacon(&encode_beacon(&beacon)), Ok(beacon));
+
     let branch = samples::branch();
     assert_eq!(decode_branch(&encode_branch(&branch)), Ok(branch));
+
     let link = samples::link();
     assert_eq!(decode_key_link(&encode_key_link(&link)), Ok(link));
+
     let certificate = samples::certificate();
     assert_eq!(decode_certificate(&encode_certificate(&certificate)), Ok(certificate));
 }
@@ -46,6 +51,7 @@ fn ledger_encoding_matches_golden_file() {
     ];
     let shown: String =
         lines.into_iter().map(|(name, bytes)| format!("{name} {}\n", hex(&bytes))).collect();
+
     let path = repository_path("tests/data/ledger/messages.hex");
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &shown).unwrap();
@@ -73,14 +79,18 @@ fn ledger_decode_error_identifies_invalid_field() {
             WireError::TooLarge("data"),
         ),
     ];
+
     for (message, error) in cases {
         assert_eq!(Record::try_from(&message), Err(error));
     }
+
     let good = proto::SignedHead::from(&samples::signed_head());
     let headless = proto::SignedHead { head: None, ..good.clone() };
     assert_eq!(SignedHead::try_from(&headless), Err(WireError::Missing("head")));
+
     let short = proto::SignedHead { key: vec![1; 31].into(), ..good.clone() };
     assert_eq!(SignedHead::try_from(&short), Err(WireError::Invalid("key")));
+
     let head = good.head.clone().unwrap();
     let below = proto::Head { floor: head.revision + 1, ..head };
     let below = proto::SignedHead { head: Some(below), ..good };

@@ -32,8 +32,13 @@ fn purge_urls_are_normalised() {
         let scope = PurgeScope::Url { path: path.to_owned(), query: query.map(str::to_owned) };
         assert_eq!((purge.hosts, purge.scope), (vec![HostPattern::Exact(host.into())], scope));
     }
+}
+
+#[test]
+fn purge_prefixes_and_wildcard_host_are_normalised() {
     let request =
         read(&json!({ "hosts": ["a.example", "*"], "prefixes": ["/img/", "/"] })).unwrap();
+
     assert!(request.purges.iter().all(|purge| purge.hosts.is_empty()));
     let scopes: Vec<PurgeScope> = request.purges.into_iter().map(|purge| purge.scope).collect();
     assert_eq!(scopes, [PurgeScope::Prefix("/img".to_owned()), PurgeScope::All]);
@@ -43,6 +48,7 @@ fn purge_urls_are_normalised() {
 fn invalid_purge_request_is_rejected_with_reason() {
     let urls = |count: usize| json!({ "urls": vec!["http://a.example/"; count] });
     assert!(read(&urls(1_000)).is_ok());
+
     for (body, cause) in [
         (urls(1_001), "at most 1000"),
         (json!({}), "nothing to purge"),
@@ -71,19 +77,23 @@ fn signed_purge_batch_round_trips() {
     }));
     let request = request.unwrap();
     assert_eq!(PurgeRequest::from_message(request.forwarded()).as_ref(), Ok(&request));
+
     let key = PrivateKey::from_seed([1; 32]);
     let (mut issuer, mut logs) = (Issuer::new(7), PurgeLogs::default());
     issuer.submit(request.purges, true, ()).unwrap();
     let signer = BatchSigner { cluster: NO_CLUSTER, key: &key, certificate: None };
     logs.insert(issuer.seal(signer, &logs, Moment::START, WallTime(5)).unwrap().0);
+
     let batches = logs.page_after(&PurgePositions::default());
     let update = PurgeUpdate { batches, positions: Some(logs.positions().clone()) };
     let bytes = encode_update(&update);
     assert_eq!(decode_update(&bytes).as_ref(), Ok(&update));
     assert!(update.batches[0].is_self_signed());
     assert!(decode_update(&bytes[..bytes.len() / 2]).is_err());
+
     assert_eq!(parse_positions(&positions_text(logs.positions())), update.positions);
     assert_eq!((parse_positions(""), parse_positions("1:1")), (Some(Default::default()), None));
+
     let listed = json!(list_json(&logs, 2));
     assert_eq!((&listed[0]["value"], &listed[1]["value"]), (&json!("/b"), &json!("/a?...")));
     assert_eq!(listed.as_array().unwrap().len(), 2);

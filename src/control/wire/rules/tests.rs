@@ -13,6 +13,7 @@ fn detects_site_that_protects_its_own_auth_service() {
         let rule = rules_from_yaml_or_json(&format!("{{ id: a, data: {data} }}")).unwrap();
         RuleVersion::oldest(&rule[0].data).outline()
     };
+
     for (site_hosts, when, service_hosts, is_found) in [
         ("'*.a.example'", "", "auth.a.example", true),
         ("", "", "auth.a.example", true),
@@ -32,8 +33,10 @@ fn detects_site_that_protects_its_own_auth_service() {
         let site = format!("{{ site: {{}}, filters: [{filter}], {} }}", matching(site_hosts));
         let service = format!("{{ respond: {{}}, {} }}", matching(service_hosts));
         let site = outline(site).unwrap();
+
         let found = protected_auth_service(&site, |_| outline(service.clone()));
         assert_eq!(found.is_some(), is_found, "{site_hosts} {when} {service_hosts}");
+
         let rule = Outline { is_site: false, ..site };
         assert_eq!(protected_auth_service(&rule, |_| outline(service.clone())), None);
     }

@@ -73,6 +73,7 @@ mod tests {
         ] {
             assert_eq!(canonical(given).as_deref(), read, "{given}");
         }
+
         assert_eq!(canonical(&format!("http://{}:1", "a".repeat(250))), None);
     }
 

@@ -32,6 +32,7 @@ fn seen(followers: &Followers) -> Observation {
 fn paginated_node_list_returns_each_node_once() {
     let followers = fleet(2_500, "eu", &"x".repeat(1_000));
     let (mut token, mut names, mut pages) = (String::new(), Vec::new(), 0);
+
     loop {
         let request =
             proto::ListNodesRequest { page_size: 5_000, page_token: token, ..Default::default() };
@@ -41,12 +42,14 @@ fn paginated_node_list_returns_each_node_once() {
         assert!(rows.len() <= PAGE_ROWS);
         let bytes: usize = rows.iter().map(Message::encoded_len).sum();
         assert!(bytes < PAGE_BYTES + 10_000, "{bytes}");
+
         names.extend(rows.into_iter().map(|row| row.node));
         (token, pages) = (next, pages + 1);
         if token.is_empty() {
             break;
         }
     }
+
     let all: Vec<String> = followers.iter().map(|one| one.hello.node.to_string()).collect();
     assert_eq!(names, all);
     assert_eq!(pages, 3);

@@ -149,7 +149,9 @@ fn fleet_document_summarises_healthy_fleet() {
     let mut traffic = FleetTraffic::default();
     let fra1 = NodeId::parse("fra1").unwrap();
     (0..60).for_each(|second| traffic.add_summary(&fra1, "fra", &summary(0), None, at(second)));
+
     let shown = document(&traffic, 1_000, at(60));
+
     assert_eq!(shown["healthy"], true, "{shown}");
     assert_eq!(shown["traffic"]["requestsPerSecond"], 100.0);
     assert_eq!(
@@ -158,9 +160,11 @@ fn fleet_document_summarises_healthy_fleet() {
     );
     assert!(shown["nodes"].as_array().unwrap().len() <= MAX_LISTED);
     assert_eq!(shown["regions"][0]["attention"], 1);
+
     assert_eq!(shown["distances"][0], json!({ "from": "fra", "to": "iad", "rttMs": 88.0 }));
     let [first, second] = [0, 1].map(|flow| shown["flows"][flow]["share"].as_f64().unwrap());
     assert_eq!((first, second), (0.9, 0.1));
+
     let rule = &shown["rules"][0];
     assert_eq!(
         (&rule["hosts"][0], &rule["paths"][0]),
@@ -168,6 +172,7 @@ fn fleet_document_summarises_healthy_fleet() {
     );
     let canary = json!({ "kind": "canary", "wanted": 0.05, "actual": 0.1, "target": 1 });
     assert_eq!(rule["labels"][0], canary);
+
     assert_eq!(shown["history"]["requestsPerSecond"].as_array().unwrap().len(), 6);
     assert!(shown.to_string().len() < 100_000);
 }
@@ -183,11 +188,13 @@ fn redirect_rule_shows_condition_and_destination() {
     let parsed = rules_from_yaml_or_json(text).unwrap().into_iter();
     let version = Version::new(1).unwrap();
     let rules: Rules = parsed.map(|one| (one.id, (version, Arc::new(one.rule)))).collect();
+
     let shown = document_of(&rules, &FleetTraffic::default(), 0, at(1));
     let find = |id: &str| {
         let all = shown["rules"].as_array().unwrap();
         all.iter().find(|rule| rule["id"] == id).unwrap().clone()
     };
+
     assert_eq!(find("a")["paths"], json!(["over http"]));
     assert_eq!(find("a")["redirect"], json!({ "status": 308, "to": "https://{host}{path}" }));
     for (id, to) in [("b", "/new…"), ("c", "www.example/x"), ("d", "{host}:8443{path}")] {
@@ -271,7 +278,9 @@ fn shared_target_lists_failing_rule_first() {
         all.rules.push(wiki);
         traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &all, None, at(second));
     }
+
     let list = selected(json!({ "list": "targets" }), &both, &traffic, 1, at(20));
+
     let (shared, users) = (&list["targets"][0], &list["targets"][0]["usedBy"]);
     assert!(
         shared["fault"].as_str().unwrap().starts_with("for wiki, it is not used at "),
@@ -286,6 +295,7 @@ fn sole_target_is_blamed_when_clients_time_out() {
     let alone = rules_from_yaml_or_json("id: shop\ndata: { targets: ['http://10.0.0.1:8080'] }");
     let (id, rule) = alone.unwrap().pop().map(|it| (it.id, Arc::new(it.rule))).unwrap();
     let rules = Rules::from([(id.clone(), (Version::new(3).unwrap(), rule))]);
+
     for (abandoned, fault) in
         [(100, json!("does not answer before clients give up")), (0, Value::Null)]
     {
@@ -312,6 +322,7 @@ fn sole_target_is_blamed_when_clients_time_out() {
                 at(second),
             );
         }
+
         assert_eq!(document_of(&rules, &traffic, 1, at(120))["targets"][0]["fault"], fault);
     }
 }

@@ -156,7 +156,12 @@ fn peer_json_messages_round_trip() {
         )),
         Ok(rows())
     );
+}
+
+#[test]
+fn problem_document_round_trips() {
     let read = ProblemDocument::from_json(&problem().to_json()).unwrap();
+
     assert_eq!(read, problem());
     assert_eq!((read.status(), read.code()), (409, "version_conflict"));
     assert_eq!(read.member("version"), Some(&json!(8)));
@@ -202,16 +207,19 @@ fn optional_digest_fields_round_trip_within_limits() {
         assert_eq!(written, message);
         Ok(read.1)
     };
+
     let rejected = json!([{"id": "x", "version": 2, "why": "no"}]);
     let sightings = json!([
         {"node": "a", "ageMs": 0, "epoch": 1, "revision": 7, "rejected": rejected},
         {"node": "b", "ageMs": 300, "epoch": 1, "revision": 6, "rejected": [], "hasAlarm": true},
         {"node": "c", "ageMs": 900, "epoch": 1, "revision": 6},
     ]);
+
     assert_eq!(with(json!({})), Ok(DigestDetails::default()));
     assert_eq!(with(json!({"sightings": []})).unwrap().sightings, Some(Vec::new()));
     let all = with(json!({"live": false, "sightings": sightings, "buckets": "AAAAAAAAAQI="}));
     assert_eq!(all.unwrap().buckets, Some(OverrideBuckets(vec![0x102])));
+
     for (details, error) in [
         (json!({"sightings": vec![&sightings[1]; 257]}), WireError::TooLarge("sightings")),
         (json!({"buckets": ""}), WireError::Invalid("buckets")),
@@ -280,6 +288,7 @@ fn digest_parse_error_identifies_invalid_field() {
         ("/from", json!(7500), WireError::Invalid("from")),
         ("/head", json!([]), WireError::Undecodable("digest")),
     ];
+
     for (pointer, value, error) in cases {
         let mut bad = good.clone();
         *bad.pointer_mut(pointer).unwrap() = value;
@@ -293,23 +302,31 @@ fn peer_message_lists_are_bounded() {
         (0..=limits::DIGEST_VERSIONS).map(|at| (format!("r{at}"), json!(1))).collect();
     let text = json!({"from": "http://10.0.0.9:1", "versions": versions}).to_string();
     assert_eq!(read_digest(text.as_bytes()), Err(WireError::TooLarge("versions")));
+
     let want = vec!["a"; limits::DIGEST_VERSIONS + 1];
     let text = json!({ "want": want }).to_string();
     assert_eq!(read_reply(text.as_bytes()), Err(WireError::TooLarge("want")));
+
     let list = vec![json!({"address": "http://10.0.0.9:1"}); limits::NEIGHBOUR_LIST + 1];
     let text = Value::from(list).to_string();
     let read = neighbour_list_from_json(text.as_bytes());
     assert_eq!(read, Err(WireError::TooLarge("neighbours")));
+
     let rows: serde_json::Map<String, Value> =
         (0..=limits::LATENCY_ROWS).map(|at| (format!("http://t:{at}"), json!({}))).collect();
     let text = json!({ "targets": rows }).to_string();
     assert_eq!(latency_info_from_json(text.as_bytes()), Err(WireError::TooLarge("targets")));
-    // The same lists, written by us, are cut and so are read.
+}
+
+#[test]
+fn oversized_digest_is_truncated_when_written() {
     let mut long = digest();
     long.versions =
         (0..2000).map(|at| (samples::id(&format!("r{at}")), samples::version(1))).collect();
     long.marks = vec![long.marks[0].clone(); limits::OVERRIDE_MARKS + 1];
+
     let read = read_digest(&write_digest(&long)).unwrap();
+
     assert_eq!(read.versions.len(), limits::DIGEST_VERSIONS);
     assert_eq!(read.marks.len(), limits::OVERRIDE_MARKS);
 }

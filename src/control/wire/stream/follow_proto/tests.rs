@@ -77,6 +77,7 @@ fn node_stream_messages_round_trip() {
         FromNode::Ledger(large()),
         FromNode::Goodbye,
     ];
+
     let mut reader = NodeReader::default();
     for one in said {
         let heard: Vec<FromNode> = follow_requests(&one)
@@ -102,6 +103,7 @@ fn orchestrator_stream_messages_round_trip() {
         summary_interval: Duration::from_secs(2),
         orchestrators: vec!["http://10.0.0.1:7400".into(), "http://two.example:7400".into()],
     };
+
     let said = [
         FromOrchestrator::Welcome(Box::new(welcome)),
         FromOrchestrator::Delta(large()),
@@ -127,6 +129,7 @@ fn orchestrator_stream_messages_round_trip() {
             removed: vec![samples::node(); 2],
         }),
     ];
+
     let mut reader = OrchestratorReader::default();
     for one in said {
         let heard: Vec<FromOrchestrator> = follow_responses(&one)
@@ -175,6 +178,7 @@ fn stream_decode_error_identifies_invalid_field() {
     let mut refused = |hello: proto::Hello| {
         reader.push(&proto::FollowRequest { kind: Some(follow_request::Kind::Hello(hello)) })
     };
+
     let good = proto::Hello::from(&hello());
     let cases = [
         (proto::Hello { node: "Fra".into(), ..good.clone() }, WireError::Invalid("node")),
@@ -196,9 +200,11 @@ fn stream_decode_error_identifies_invalid_field() {
         ),
         (proto::Hello { key: vec![].into(), ..good }, WireError::Invalid("key")),
     ];
+
     for (hello, error) in cases {
         assert_eq!(refused(hello), Err(error));
     }
+
     let mut message = report().to_wire();
     message.feed = "fine".into();
     assert_eq!(Report::from_wire(&message, "report"), Err(WireError::Invalid("feed")));

@@ -307,9 +307,12 @@ fn truncated_certificate_list_is_marked_partial() {
         FileCertificates { names: (0..count).map(file).collect(), is_partial: false }
     };
     let read = |message: &_| FileCertificates::from_wire(message, "files").unwrap();
+
     assert_eq!(read(&fitting_files(files(9).to_wire(), &mut 2_000).unwrap()), files(9));
+
     let received = read(&fitting_files(files(10).to_wire(), &mut 2_000).unwrap());
     assert_eq!(received, FileCertificates { is_partial: true, ..files(9) });
+
     for room in 0..300 {
         let mut left = room;
         let file_certificates = fitting_files(files(50).to_wire(), &mut left);
