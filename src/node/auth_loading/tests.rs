@@ -163,6 +163,7 @@ async fn ignores_briefly_empty_users_file_during_rewrite() {
     tokio::spawn(files::follow(path.clone(), publisher, files::users));
     let users = async || source.content().await.unwrap().len();
     assert_eq!(users().await, 1);
+
     // The writes begin at each point of the polling interval.
     for count in 1..40 {
         std::fs::write(&path, "").unwrap();
@@ -174,6 +175,7 @@ async fn ignores_briefly_empty_users_file_during_rewrite() {
         std::fs::write(&path, content).unwrap();
         sleep(SECOND * 2 + SECOND / 37).await;
     }
+
     std::fs::write(&path, "").unwrap();
     sleep(SECOND * 2).await;
     assert_eq!(users().await, 0, "a file that stays empty has no users");

@@ -176,12 +176,14 @@ fn crash_during_write_preserves_acknowledged_state() {
     let before = state_with_rules(3);
     assert!(fixture.store(&before, vec![override_of("mine")]));
     let durable = fs::read(directory.path().join(DATABASE)).unwrap();
+
     state.log.lock().unwrap().clear();
     let after = state_with_rules(100);
     assert!(fixture.store(&after, Vec::new()));
     let log = state.log.lock().unwrap().clone();
     let key = fs::read(directory.path().join(KEY)).unwrap();
     assert!(log.len() > 10, "the second write takes many steps");
+
     // The power fails after each step, and in the middle of each.
     let (mut old, mut new) = (0, 0);
     for (steps, torn) in (0..=log.len()).flat_map(|steps| [(steps, true), (steps, false)]) {
@@ -192,6 +194,7 @@ fn crash_during_write_preserves_acknowledged_state() {
         }
         fs::write(crashed.path().join(KEY), &key).unwrap();
         fs::write(crashed.path().join(DATABASE), image).unwrap();
+
         let (fixture, found) = TestDisk::at(crashed.path());
         let head = |stored: &StoredState| stored.ledger.as_ref().map(|ledger| *ledger.head());
         assert_eq!(names(crashed.path()), [KEY, DATABASE], "after {steps} steps");
@@ -204,6 +207,7 @@ fn crash_during_write_preserves_acknowledged_state() {
         }
         fixture.end();
     }
+
     assert!(old > 5 && new > 0, "{old} old, {new} new");
 }
 
@@ -214,12 +218,14 @@ fn flipped_byte_is_harmless_or_detected() {
     let path = directory.path().join(DATABASE);
     let whole = fs::read(&path).unwrap();
     let mut detected = 0;
+
     for at in (0..whole.len()).step_by(whole.len() / 150).chain(0..64) {
         let mut flipped = whole.clone();
         flipped[at] ^= 0x10;
         let damaged = tempfile::tempdir().unwrap();
         fs::copy(directory.path().join(KEY), damaged.path().join(KEY)).unwrap();
         fs::write(damaged.path().join(DATABASE), &flipped).unwrap();
+
         let (mut fixture, found) = TestDisk::at(damaged.path());
         let renamed = names(damaged.path()).iter().any(|name| name.ends_with(".damaged-1"));
         if renamed {
@@ -229,9 +235,11 @@ fn flipped_byte_is_harmless_or_detected() {
         } else {
             assert_eq!(summary(&found), summary(&stored), "byte {at}");
         }
+
         assert!(fixture.store(&stored, Vec::new()), "byte {at}");
         fixture.end();
     }
+
     assert!(detected > 10, "only {detected} flips were detected");
 }
 
@@ -257,6 +265,7 @@ fn database_from_newer_release_is_left_untouched() {
     let (directory, _) = directory_with_rules(2);
     let path = directory.path().join(DATABASE);
     let whole = fs::read(&path).unwrap();
+
     // A later layout of the tables.
     let database = builder().create(&path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -267,11 +276,13 @@ fn database_from_newer_release_is_left_untouched() {
     transaction.commit().unwrap();
     drop(database);
     let newer = fs::read(&path).unwrap();
+
     let error = open_error(directory.path());
     let why = "written by a newer release, format 2; this program reads up to format 1; start that";
     assert!(error.contains(why), "{error}");
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
     assert_eq!(names(directory.path()), [KEY, DATABASE], "nothing is renamed");
+
     // A later layout of the file itself.
     let mut later = whole;
     later[64] = 4;
@@ -347,15 +358,22 @@ fn data_directory_can_be_lent_to_another_process() {
 }
 
 #[test]
-fn corrupt_node_key_is_replaced_but_unreadable_key_is_not() {
+fn corrupt_node_key_is_backed_up_and_replaced() {
     let (directory, _) = directory_with_rules(1);
     let key = directory.path().join(KEY);
     fs::write(&key, [7; 31]).unwrap();
     open(directory.path(), |_, _| {}).unwrap().disk.end().blocking_recv().unwrap();
     assert_eq!(fs::read(&key).unwrap().len(), 32);
     assert_eq!(fs::read(directory.path().join("node.key.damaged-1")).unwrap(), [7; 31]);
+}
+
+#[test]
+fn unreadable_node_key_is_never_replaced() {
+    let (directory, _) = directory_with_rules(1);
+    let key = directory.path().join(KEY);
     fs::remove_file(&key).unwrap();
     fs::create_dir(&key).unwrap();
+
     assert!(open_error(directory.path()).contains("cannot read or store the key"));
     assert!(key.is_dir());
 }
@@ -495,13 +513,16 @@ fn node_loads_its_state_from_full_disk() {
     for name in names(directory.path()) {
         fs::copy(directory.path().join(&name), crashed.path().join(&name)).unwrap();
     }
+
     let state = DiskState::default();
     state.full.store(true, SeqCst);
     let (mut fixture, found) = open_faulty_disk(crashed.path(), &state);
+
     assert_eq!(found.ledger.as_ref().unwrap().head(), stored.ledger.as_ref().unwrap().head());
     assert_eq!(found.authored.len(), 1);
     assert!(fixture.disk.trouble().is_some(), "the failure is reported");
     assert!(!fixture.store(&found, vec![override_of("refused")]));
+
     state.full.store(false, SeqCst);
     fixture.wait_for_recovery();
     assert!(fixture.store(&found, Vec::new()));
@@ -548,7 +569,8 @@ fn replacing_ledger_history_keeps_old_copy() {
     let (mut fixture, _) = TestDisk::at(home.path());
     let (long, short) = (state_with_rules(9), state_with_rules(3));
     assert!(fixture.store(&long, Vec::new()));
-    // Its positions are those of the first one, and its content is not.
+
+    // The new history reuses the positions of the first one, with different content.
     let key = samples::key(1);
     let branch = |head: &Head| Branch::sign(head, Epoch(2), &key);
     let change = Change {
@@ -561,12 +583,15 @@ fn replacing_ledger_history_keeps_old_copy() {
     let other = other.commit(&[change], WallTime(5), |head| head.sign(&key)).unwrap();
     let replaced =
         StoredState { ledger: Some(other), set_aside: long.ledger.clone(), ..long.clone() };
+
     assert!(fixture.store(&replaced, Vec::new()));
     fixture.end();
+
     let (mut fixture, found) = TestDisk::at(home.path());
     let head = |ledger: &Option<Ledger>| ledger.as_ref().map(|ledger| *ledger.signed());
     assert_eq!(head(&found.ledger), head(&replaced.ledger));
     assert_eq!(head(&found.set_aside), head(&long.ledger));
+
     let seen = StoredState { set_aside: None, ..replaced };
     assert!(fixture.store(&seen, Vec::new()));
     fixture.end();

@@ -68,8 +68,12 @@ mod tests {
     #[test]
     fn join_failure_reasons_are_logged_once_up_to_limit() {
         let progress = JoinProgress::default();
-        let new = ["a", "a", "b", "a"].map(|why| progress.is_new_reason(why));
-        assert_eq!(new, [true, false, true, false]);
+
+        assert!(progress.is_new_reason("a"));
+        assert!(!progress.is_new_reason("a"));
+        assert!(progress.is_new_reason("b"));
+        assert!(!progress.is_new_reason("a"));
+
         assert!((2..MAX_LOGGED_REASONS).all(|number| progress.is_new_reason(&number.to_string())));
         assert!(!progress.is_new_reason("c"));
     }

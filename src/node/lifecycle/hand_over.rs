@@ -488,6 +488,7 @@ mod tests {
             // Only root can listen as another user.
             return;
         }
+
         let directory = tempfile::tempdir().unwrap();
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).unwrap();
         let path = directory.path().join("handover");
@@ -498,9 +499,11 @@ mod tests {
             UnixListener::bind(&path).unwrap()
         };
         let handover = std::thread::scope(|scope| scope.spawn(listen).join().unwrap());
+
         let Err(TakeError::Io(error)) = take(&path, false, || Ok(())) else {
             panic!("the process of another user is refused")
         };
+
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
         let (mut accepted, _) = handover.accept().unwrap();
         assert_eq!(accepted.read(&mut [0]).unwrap(), 0, "it receives no greeting");

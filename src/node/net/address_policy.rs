@@ -78,6 +78,7 @@ mod tests {
         let at = |url: &str| PeerAddr::parse(url).unwrap();
         let own = |text: &str| OwnAddress::new(None, text.parse().unwrap(), false);
         let policy = PeerPolicy::new(own("10.0.0.1:7500"), vec![at("http://127.0.0.1:1")]);
+
         assert!(policy.allows(at("http://10.9.9.9:7500")));
         assert!(policy.allows(at("http://127.0.0.1:1")), "configured by the operator");
         for bad in [
@@ -92,6 +93,7 @@ mod tests {
         ] {
             assert!(!policy.allows(at(bad)), "{bad}");
         }
+
         let everywhere = |seed| PeerPolicy::new(own("0.0.0.0:7500"), vec![at(seed)]);
         let beside = everywhere("http://127.0.0.1:7501");
         for good in ["http://127.0.0.1:7502", "http://10.9.9.9:7500"] {

@@ -68,19 +68,23 @@ mod tests {
             AnnouncedAddress::new(OwnAddress::new(None, bound.parse().unwrap(), false))
         };
         let everywhere = of("[::]:7500");
+
         assert_eq!(
             announcement(&everywhere, "127.0.0.1"),
             (None, true),
             "that is no address for others"
         );
+
         let address = PeerAddr::parse("http://192.0.2.7:7500");
         assert_eq!(announcement(&everywhere, "::ffff:192.0.2.7"), (address, false));
+
         let moved = PeerAddr::parse("http://192.0.2.8:7500");
         assert_eq!(
             announcement(&everywhere, "192.0.2.8"),
             (moved, false),
             "the machine has the first no more"
         );
+
         assert_eq!(
             announcement(&of("10.0.0.1:7500"), "192.0.2.8"),
             (None, false),

@@ -50,12 +50,15 @@ mod tests {
             queued.push(stream.unwrap());
             assert!(queued.len() < 8, "the queue never fills");
         }
+
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let alive = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let alive_at = alive.local_addr().unwrap();
+
         let connecting = connect(vec![silent_at, closed, alive_at]);
         let connected = timeout(Duration::from_secs(10), connecting).await.expect("in time");
         assert_eq!(connected.unwrap().peer_addr().unwrap(), alive_at);
+
         let refused = connect(vec![closed]).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         assert!(connect(Vec::new()).await.is_err());

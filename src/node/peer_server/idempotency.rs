@@ -158,20 +158,24 @@ mod tests {
             IdempotencyLookup::New(attempt) => attempt,
             _ => panic!("it is not new"),
         };
+
         let first = new(one);
         assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay));
         assert!(matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite));
+
         first.refused();
         drop(new(other));
         assert!(
             matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
             "outcome unknown"
         );
+
         new(other).refused();
         assert!(
             matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
             "still unknown"
         );
+
         let corrected = new(other);
         corrected.applied(StatusCode::OK, &json!(1));
         let IdempotencyLookup::Done(status, body) = look_up(&answers, &key, other) else {

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_precondition_headers_strictly() {
+    fn parses_valid_precondition_headers() {
         let version = |number| (Version::new(number).unwrap(), None);
         let good: [(Fields<'_>, WriteCondition); 8] = [
             (&[], WriteCondition::Nothing),
@@ -241,9 +241,14 @@ mod tests {
                 WriteCondition::OneOf(vec![(Version::new(8).unwrap(), NodeId::parse("fra2"))]),
             ),
         ];
+
         for (fields, condition) in good {
             assert_eq!(read(fields), Ok(condition), "{fields:?}");
         }
+    }
+
+    #[test]
+    fn rejects_malformed_or_unsupported_precondition_headers() {
         let bad: [Fields<'_>; 11] = [
             &[("if-match", "\u{201c}v1\u{201d}".as_bytes())],
             &[("if-match", b"v1")],
@@ -257,6 +262,7 @@ mod tests {
             &[("if-match", b"\"v1\""), ("if-none-match", b"*")],
             &[("if-unmodified-since", b"Sat, 29 Oct 1994 19:43:31 GMT")],
         ];
+
         for fields in bad {
             assert!(read(fields).is_err(), "{fields:?}");
         }
@@ -289,6 +295,10 @@ mod tests {
         assert_eq!(rule_tag(&rule(1, Origin::File), None), "\"v1~ff\"");
         let with = |overlay| rule_tag(&rule(7, Origin::Ledger), Some(overlay));
         assert!(with("a") != with("b") && with("a").starts_with("\"v7~"));
+    }
+
+    #[test]
+    fn if_none_match_accepts_weak_etag_in_list() {
         let headers = HeaderMap::from_iter([(IF_NONE_MATCH, "\"v6\", W/\"v7\"".parse().unwrap())]);
         assert!(is_not_modified(&headers, "\"v7\"") && !is_not_modified(&headers, "\"v8\""));
     }

@@ -307,6 +307,7 @@ mod tests {
             ]
         );
         assert_eq!(limit_files("0::/\n", &MEMORY), ["/sys/fs/cgroup/memory.max"]);
+
         assert_eq!(
             limit_files("4:memory:/a\n3:cpu,cpuacct:/a\n", &MEMORY),
             [
@@ -314,6 +315,7 @@ mod tests {
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes",
             ]
         );
+
         assert_eq!(limit_files("4:memory:/\n3:pids:/\n", &TASKS), ["/sys/fs/cgroup/pids/pids.max"]);
         assert!(limit_files("odd", &MEMORY).is_empty());
     }
@@ -367,6 +369,7 @@ mod tests {
             }
             None
         };
+
         watch(100, read, &shedding, Clock::new(), last_served).await;
         assert_eq!(readings.get(), 4);
     }

@@ -233,6 +233,7 @@ mod tests {
         ] {
             let parsed = ports.split(' ').map(|it| NamedPort::parse(it).unwrap()).collect();
             let options = TrafficOptions { ports: parsed, ..TrafficOptions::default() };
+
             assert_eq!(
                 options.check_ports(&["[::]:80".parse().unwrap()]).is_ok(),
                 is_valid,

@@ -119,11 +119,13 @@ mod tests {
             revalidates: true,
             ..plain.clone()
         };
+
         for query in [plain.clone(), ParentQuery { resource: odd, ..plain.clone() }, full] {
             let text = query.to_string();
             assert!(text.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{text}");
             assert_eq!(ParentQuery::parse(&format!("{text} later=1"), &rule), Some(query));
         }
+
         let text = plain.to_string();
         for wrong in [text.replace("key=07", "key="), text.replace("path", "x"), text + " ttl=soon"]
         {

@@ -139,8 +139,10 @@ mod tests {
             let wanted = format!("\r\nGET {plain} HTTP/1.1\r\nx: \"<\r\n\r\n<body>");
             assert_eq!(String::from_utf8_lossy(&made), wanted);
         }
+
         let old = encode_target(b"GET /caf\xe9 HTTP/1.0"[..].into(), 0..18);
         assert_eq!(old, &b"GET /caf%E9 HTTP/1.0"[..], "Latin 1");
+
         for odd in ["G`T", "G`T ", " ", "GET /\""] {
             assert_eq!(encode_target(odd.as_bytes().into(), 0..odd.len()), odd);
         }

@@ -251,6 +251,7 @@ mod tests {
         let few = format!("GET / HTTP/1.1\r\n{}\r\n", "x: \"<\r\n".repeat(USUAL_FIELDS - 2));
         let many = format!("GET / HTTP/1.1\r\n{}", "x: 1\r\n".repeat(USUAL_FIELDS));
         let with_body = format!("{few}{}", "a\n".repeat(USUAL_FIELDS));
+
         for (text, usual) in [
             (few.as_str(), true),
             (&many, false),
@@ -265,6 +266,7 @@ mod tests {
                 assert_eq!(all, usual, "{text:?} in pieces of {step}");
             }
         }
+
         let mut head = HeadScan::default();
         assert!(head.scan(1, with_body.as_bytes(), 999).is_ok(), "the body has no fields");
         assert!(head.scan(2, b"\x16\x03\x01 \xe9", 999).is_ok(), "hyper refuses TLS at once");

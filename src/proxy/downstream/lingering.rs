@@ -84,7 +84,9 @@ mod tests {
                     let _ = far.write_all(b"more").await;
                 }
             });
+
             linger(near, timeout).await;
+
             assert_eq!(begun.elapsed().as_secs(), lasts, "{every} s, {times} times");
             sending.abort();
         }

@@ -117,10 +117,12 @@ mod tests {
         while let Ok(bytes) = socket.try_write(&[0; MIN_WINDOW]) {
             watch.wrote(bytes);
         }
+
         let mut response = vec![0; watch.written];
         let is_paused = || tcp::extend_pause(&socket, Duration::ZERO);
         crate::tests::test_proxy::eventually("the window is closed", is_paused);
         tokio::time::pause();
+
         for expected in [true, false] {
             for _ in 0..10 {
                 let cx = &mut Context::from_waker(Waker::noop());

@@ -160,27 +160,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rapid_resets_close_connection_of_untrusted_client() {
-        // Streams a second that are cancelled and answered; then GOAWAY and disconnection.
-        for (is_trusted, cancelled, answered, seconds, expected) in [
-            (false, 100, 0, 600, [false, false]),
-            (false, 250, 150, 60, [false, false]),
-            (false, 300, 0, 1, [true, false]),
-            (false, 300, 0, 5, [true, true]),
-            (true, 5_000, 0, 5, [false, false]),
+        // Rates are in streams per second.
+        for (is_trusted, cancelled, answered, seconds, sends_goaway, disconnects) in [
+            (false, 100, 0, 600, false, false),
+            (false, 250, 150, 60, false, false),
+            (false, 300, 0, 1, true, false),
+            (false, 300, 0, 5, true, true),
+            (true, 5_000, 0, 5, false, false),
         ] {
             let gateway = Gateway { is_trusted, ..Gateway::default() };
             let streams = Rc::new(ClientStreamTracker::new(
                 &Client::new([127, 0, 0, 1].into(), None, gateway),
                 DEFAULT_STREAMS,
             ));
+
             for _ in 0..seconds {
                 (0..cancelled).for_each(|_| drop(OpenClientStream::new(&streams)));
                 (0..answered).for_each(|_| OpenClientStream::new(&streams).answered());
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
-            let notified = [&streams.shutdown, &streams.abort]
+
+            let [shutdown, abort] = [&streams.shutdown, &streams.abort]
                 .map(|it| std::pin::pin!(it.notified()).enable());
-            assert_eq!(notified, expected, "{cancelled} a second for {seconds} s");
+            assert_eq!(shutdown, sends_goaway, "{cancelled} a second for {seconds} s");
+            assert_eq!(abort, disconnects, "{cancelled} a second for {seconds} s");
         }
     }
 }

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn authority_parser_normalises_host_and_rejects_garbage() {
+    fn authority_parser_normalises_host() {
         let good = [
             ("Shop.Example.COM", "shop.example.com"),
             ("shop.example.com:8080", "shop.example.com"),
@@ -340,6 +340,10 @@ mod tests {
         for (text, host) in good {
             assert_eq!(parse(text).map(|a| a.host), Ok(host.into()), "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_malformed_authority() {
         for bad in
             ["", ":80", "a b", "a/b", "u@h", "h:x", "h:1:2", "[::1", "[x]", "a..b", ".a", "é"]
         {

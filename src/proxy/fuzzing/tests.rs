@@ -78,6 +78,7 @@ fn fuzz_oracle_detects_malformed_forwarded_requests() {
     let head = |line: &str, fields: &str| format!("POST {line} HTTP/1.1\r\n{own}{fields}\r\n");
     let good = |fields: &str| head("/a?b", &format!("host: plain.example\r\n{fields}"));
     let (chunked, sized) = ("transfer-encoding: chunked\r\n", "content-length: 3\r\n");
+
     assert!(!is_faulty(&good(""), b"", true));
     assert!(!is_faulty(&(good(sized) + "abc"), b"abc", true));
     assert!(!is_faulty(&(good(sized) + "ab"), b"ab", false));
@@ -106,6 +107,7 @@ fn fuzz_oracle_detects_malformed_forwarded_requests() {
     for head in heads {
         assert!(is_faulty(&head, b"", true), "{head}");
     }
+
     let bodies = [
         (good(sized) + "ab", true),
         (good(sized) + "abcd", true),

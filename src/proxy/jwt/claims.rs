@@ -164,6 +164,7 @@ mod tests {
             "team.name": "flat",
             "team": { "name": "nested" },
         });
+
         for required in [
             ("realm_access.roles", "admin"),
             ("resource_access.shop.example.roles", "buyer"),
@@ -173,6 +174,7 @@ mod tests {
         ] {
             assert_eq!(checked(&more, &[required]), Ok(()), "{required:?}");
         }
+
         for required in
             [("realm_access.roles", "buyer"), ("roles", "admin"), ("team.name", "nested")]
         {

@@ -163,9 +163,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proxy_protocol_v1_is_parsed_strictly() {
+    fn parses_valid_proxy_protocol_v1_lines() {
         let read = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
         let good = |line: &str| read(line).client.zip(read(line).port).map(SocketAddr::from);
+
         assert_eq!(
             read("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n").destination,
             "198.51.100.1:443".parse().ok()
@@ -175,8 +176,13 @@ mod tests {
             good("PROXY TCP6 2001:db8::1 2001:db8::2 65535 1\r\n"),
             "[2001:db8::1]:65535".parse().ok()
         );
+
         assert_eq!(good("PROXY UNKNOWN\r\n"), None);
         assert_eq!(good("PROXY UNKNOWN ffff::1 ffff::2 1 2\r\n"), None);
+    }
+
+    #[test]
+    fn rejects_malformed_proxy_protocol_v1_lines() {
         for odd in [
             "PROXY TCP4 192.0.2.1 198.51.100.1 5 443\n",
             "PROXY TCP4 192.0.2.1 198.51.100.1 5\r\n",
@@ -208,6 +214,7 @@ mod tests {
             (&[0x20, 0], false),
         ] {
             let header = version_2(0x21, 0x11, &[&v4[..], extensions].concat());
+
             assert_eq!(
                 header,
                 Some(Announced {
@@ -222,7 +229,9 @@ mod tests {
                 "{extensions:?}"
             );
         }
+
         assert_eq!(version_2(0x21, 0x11, &v4[..11]), None, "cut short");
+
         let nothing = Some(Announced::default());
         assert_eq!(version_2(0x20, 0x00, &[]), nothing, "the balancer itself");
         assert_eq!(version_2(0x21, 0x00, &[]), nothing);
@@ -230,6 +239,7 @@ mod tests {
         for family in [0x12, 0x22, 0x31, 0x32] {
             assert_eq!(version_2(0x21, family, &[7; 216]), nothing, "{family:x}: not TCP");
         }
+
         for (command, family) in [
             (0x21, 0x01),
             (0x21, 0x10),

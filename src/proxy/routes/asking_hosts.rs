@@ -145,19 +145,25 @@ mod tests {
     fn client_certificate_is_requested_while_any_rule_needs_it() {
         let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
         let mut hosts = AskingHosts::default();
+        let (exact, subdomain) = (Some("a.example"), Some("x.y.a.example"));
+        let (unrelated, without_sni) = (Some("ba.example"), None);
+        // Updates a rule, and returns the server names that then need a certificate.
         let mut set = |id: &str, names: &[&str]| {
             let filters = json!([{ "clientCertificate": { "ca": ca } }]);
             let data = json!({ "site": {}, "match": { "hosts": names }, "filters": filters });
-            // A rule without hosts is refused, which stands for a deletion here.
+            // A rule without hosts is invalid, so an empty list deletes the rule.
             let rule = rule_data_from_json(id, &data).ok();
             hosts.set(&RuleId::parse(id).unwrap(), rule.as_ref().map(|it| &it.rule));
-            [Some("a.example"), Some("x.y.a.example"), Some("ba.example"), None]
-                .map(|it| hosts.asks(None, it))
+            [exact, subdomain, unrelated, without_sni]
+                .into_iter()
+                .filter(|it| hosts.asks(None, *it))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(set("one", &["a.example"]), [true, false, false, false]);
-        assert_eq!(set("two", &["a.example", "*.a.example"]), [true, true, false, false]);
-        assert_eq!(set("one", &["192.0.2.1"]), [true, true, false, true]);
-        assert_eq!(set("two", &[]), [false, false, false, true]);
-        assert_eq!(set("one", &[]), [false; 4]);
+
+        assert_eq!(set("one", &["a.example"]), [exact]);
+        assert_eq!(set("two", &["a.example", "*.a.example"]), [exact, subdomain]);
+        assert_eq!(set("one", &["192.0.2.1"]), [exact, subdomain, without_sni]);
+        assert_eq!(set("two", &[]), [without_sni]);
+        assert!(set("one", &[]).is_empty());
     }
 }

@@ -39,9 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grpc_health_check_passes_only_on_complete_serving_response() {
+    fn encodes_grpc_health_request() {
         assert_eq!(&encode_request("a.B")[..], b"\0\0\0\0\x05\x0a\x03a.B");
         assert_eq!(&encode_request("")[..], b"\0\0\0\0\0");
+    }
+
+    #[test]
+    fn grpc_health_check_passes_only_on_complete_serving_response() {
         assert!(is_serving(b"\0\0\0\0\x02\x08\x01"));
         for bad in [
             &b"\0\0\0\0\x02\x08\x02"[..],

@@ -90,7 +90,15 @@ mod tests {
         assert_eq!(report.encode()[..], [[0, 0, 0, 0, 0, 0, 0, 1], [0xff; 8]].concat());
         assert_eq!(HealthReport::decode(&report.encode()), Some(report));
         assert_eq!(HealthReport::decode(b""), Some(HealthReport::default()));
+    }
+
+    #[test]
+    fn rejects_malformed_health_report() {
         assert_eq!(HealthReport::decode(b"not a report"), None);
+    }
+
+    #[test]
+    fn health_report_is_truncated_to_size_limit() {
         assert_eq!(HealthReport((0..10_000).collect()).encode().len(), MAX_REPORT_BYTES);
     }
 }

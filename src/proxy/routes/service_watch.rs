@@ -119,10 +119,25 @@ mod tests {
 
     #[test]
     fn overdue_calls_freeze_service_until_they_expire() {
-        let watch = with_overdue_calls(&[10, 11, 12]);
-        let frozen = [14, 15, 131, 132].map(|second| watch.is_frozen(at(second)));
-        assert_eq!(frozen, [false, true, true, false]);
+        let (first_call, last_call) = (10, 12);
+        let frozen_at = first_call + FROZEN_AFTER.as_secs();
+        let expired_at = last_call + FORGOTTEN_AFTER.as_secs();
+
+        let watch = with_overdue_calls(&[first_call, 11, last_call]);
+
+        assert!(!watch.is_frozen(at(frozen_at - 1)));
+        assert!(watch.is_frozen(at(frozen_at)));
+        assert!(watch.is_frozen(at(expired_at - 1)));
+        assert!(!watch.is_frozen(at(expired_at)));
+    }
+
+    #[test]
+    fn two_overdue_calls_do_not_freeze_service() {
         assert!(!with_overdue_calls(&[10, 11]).is_frozen(at(20)));
+    }
+
+    #[test]
+    fn expired_overdue_calls_do_not_freeze_service() {
         assert!(!with_overdue_calls(&[10, 11, 500]).is_frozen(at(510)));
     }
 

@@ -132,6 +132,7 @@ mod tests {
         let has_ended = |it: &DisplaceableEntry| {
             it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready()
         };
+
         let oldest = all.list(Instant::now() + MINUTE, vec![Limit::Node]);
         tokio::time::advance(Duration::from_secs(1)).await;
         let limited = all.list(Instant::now() + MINUTE, vec![Limit::Node, Limit::Rule(1)]);
@@ -139,12 +140,18 @@ mod tests {
         assert!(!all.end_one(Limit::Rule(1)));
 
         assert!(!all.end_one(Limit::Node));
+
         tokio::time::advance(MINUTE).await;
         assert!(!all.end_one(Limit::Rule(2)));
         assert!(all.end_one(Limit::Rule(1)));
-        assert_eq!([&oldest, &limited, &young].map(has_ended), [false, true, false]);
+        assert!(!has_ended(&oldest));
+        assert!(has_ended(&limited));
+        assert!(!has_ended(&young));
+
         assert!(all.end_one(Limit::Node));
-        assert_eq!([&oldest, &young].map(has_ended), [true, false]);
+        assert!(has_ended(&oldest));
+        assert!(!has_ended(&young));
+
         drop(young);
         assert!(!all.end_one(Limit::Node));
     }

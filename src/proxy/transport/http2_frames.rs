@@ -184,6 +184,7 @@ mod tests {
             frame(GOAWAY, 0, 0, b"\0\0\0\x05\0\0\0\x0btoo much"),
             frame(DATA, END_STREAM, 1, &[b'#'; 300]),
         ];
+
         let expected = [
             (4, 0, 0, None),
             (HEADERS, END_HEADERS | PRIORITY, 1, None),
@@ -195,6 +196,7 @@ mod tests {
             (DATA, END_STREAM, 1, None),
         ]
         .map(|(kind, flags, stream, error)| FrameHead { kind, flags, stream, error });
+
         for size in [1, 2, 7, 64, 999] {
             let found = scan(FrameScanner::of_client(), &sent.concat(), size).unwrap();
             assert_eq!(found, expected, "pieces of {size}");

@@ -130,6 +130,7 @@ mod tests {
             static USED: AtomicU64 = AtomicU64::new(15 << 20);
             Some(USED.fetch_add(1, Relaxed))
         }
+
         // A node of this size always has room for two.
         for (read, expected) in [
             (growing as fn() -> _, [20, 20, 100, 100]),
@@ -142,6 +143,7 @@ mod tests {
                 configure(stalls.clone(), Duration::ZERO);
                 all.push(stall(100, false).await);
             }
+
             assert_eq!(seconds(all).await, expected);
         }
     }

@@ -215,14 +215,19 @@ mod tests {
             }))
         };
         let good = Some((5, Ok(())));
+
         let raced = race_with(&[Some((1, REFUSED)), good], 1, &mut found(&[1])).await;
         assert_eq!(raced, (Ok(1), 36, vec![0, 31], vec![]));
+
         let raced = race_with(&[None, good], 1, &mut found(&[1])).await;
         assert_eq!(raced, (Ok(1), 285, vec![0, 280], vec![0]));
+
         let raced = race_with(&[Some((270, Ok(())))], 1, &mut found(&[])).await;
         assert_eq!(raced, (Ok(0), 270, vec![0], vec![]), "a slow attempt is not cancelled");
+
         let raced = race_with(&[Some((1, REFUSED))], 1, &mut found(&[])).await;
         assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 31, vec![0], vec![]));
+
         let mut unused = found(&[1]);
         let raced = race_with(&[good], 1, &mut unused).await;
         assert_eq!((raced.0, raced.1, unused.is_some()), (Ok(0), 5, true), "without need");

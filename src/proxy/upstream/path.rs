@@ -90,13 +90,18 @@ mod tests {
     fn path_loss_affects_only_connections_silent_since_outage() {
         let learned = Arc::<Learned>::default();
         let [silent, working] = [(); 2].map(|()| NetworkPath::new(learned.clone()));
+
         learned.path.set_down(true);
         working.confirm();
         learned.path.set_down(true);
         learned.path.set_down(false);
         let new = NetworkPath::new(learned);
+
         silent.report_loss();
-        assert_eq!([&silent, &working, &new].map(NetworkPath::is_lost), [true, false, false]);
+        assert!(silent.is_lost());
+        assert!(!working.is_lost());
+        assert!(!new.is_lost());
+
         working.report_loss();
         assert!(new.is_lost());
     }

@@ -326,12 +326,15 @@ mod tests {
             assert_eq!(*name.replicas(), old);
             begun.elapsed()
         };
+
         on_one_thread(async {
             assert_eq!(took().await, Duration::ZERO, "it is fresh");
+
             tokio::time::advance(MAX_FRESH_AGE).await;
             assert_eq!(took().await, STALE_WAIT);
             assert_eq!(took().await, Duration::ZERO, "the query had its time");
             assert_eq!(ASKED.take(), ["3600"], "one query for all requests");
+
             tokio::time::advance(MAX_STALE_AGE).await;
             let waiting = tokio::time::timeout(
                 Duration::from_secs(60),

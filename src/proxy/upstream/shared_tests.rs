@@ -134,6 +134,7 @@ mod tests {
             for (hosts, most) in [(1, 5), (1_000, MAX_TESTS + 5)] {
                 let shared = SharedTests::default();
                 let mut begun = BTreeSet::new();
+
                 for request in 0..2_000 {
                     let key = TestKey {
                         path: ForwardingPath::Direct,
@@ -145,6 +146,7 @@ mod tests {
                     begun.insert(test.begins);
                     tokio::time::advance(Duration::from_millis(1)).await;
                 }
+
                 assert!((4..=most).contains(&begun.len()), "{}", begun.len());
             }
         };

@@ -58,6 +58,7 @@ fn small_rule_changes_are_activated_inline_and_in_order() {
         activator.activate(&set, one()).is_none(),
         "a change follows earlier ones to the thread"
     );
+
     let mut rejected = 0;
     while activator.in_progress.load(Ordering::Acquire) > 0 {
         let result = reports.recv().unwrap();
@@ -66,15 +67,18 @@ fn small_rule_changes_are_activated_inline_and_in_order() {
     }
     assert_eq!(rejected, 1);
     assert!(matches!(activator.rule_state(&id(0)), RuleState::Rejected(_)));
+
     file_rule(&mut set, &id(0), 3, &data);
     let result = activator.activate(&set, one()).expect("the thread is idle");
     assert_eq!(result.rejected.len(), 0);
     assert_eq!(activator.rule_state(&id(0)), RuleState::Active);
+
     file_rule(&mut set, &id(0), 4, &vec![b' '; MAX_INLINE_BYTES + 1].into());
     assert!(activator.activate(&set, one()).is_none(), "a large rule goes to the thread");
     while activator.in_progress.load(Ordering::Acquire) > 0 {
         activator.acknowledge(&reports.recv().unwrap());
     }
+
     let slow = "{ match: { any: [{ path: { regex: '/\\w{9}' } }] }, respond: {} }";
     let parsed = rules_from_yaml_or_json(&format!("id: one\ndata: {slow}\n")).unwrap();
     file_rule(&mut set, &id(0), 5, &parsed[0].data);
@@ -143,9 +147,11 @@ fn rejected_regex_rule_activates_once_memory_is_freed() {
     ids[..2].iter().for_each(|id| file_rule(&mut set, id, 1, &data));
     let plain = rules_from_yaml_or_json("id: c\ndata: { respond: {} }").unwrap().remove(0).data;
     file_rule(&mut set, &ids[2], 1, &plain);
+
     let rejected = worker.update_routes(&set, Changed::Everything);
     assert_eq!(rejected.iter().map(|one| &one.id).collect::<Vec<_>>(), [&ids[1]]);
     assert_eq!(worker.states.locked().active.len(), 2, "the others are active");
+
     set.file.remove(&ids[0]);
     let rejected = worker.update_routes(&set, Changed::Rules(vec![ids[0].clone()]));
     assert!(rejected.is_empty(), "{rejected:?}");
@@ -168,6 +174,7 @@ fn recreated_rule_does_not_fall_back_to_deleted_version() {
         let rejected = worker.update_routes(&set, Changed::Rules(vec![id.clone()])).len();
         (rejected, worker.active.len(), worker.states.locked().active.len())
     };
+
     assert_eq!(activate(2, Some(b"not a rule")), (1, 1, 1), "the stored version is active");
     assert_eq!(activate(2, None), (0, 0, 0));
     assert_eq!(activate(3, Some(b"not a rule")), (1, 0, 0));
@@ -202,6 +209,7 @@ fn node_uses_version_of_its_rollout_stage_or_falls_back() {
     let mut worker = worker(directory.path(), BTreeMap::new());
     let id = RuleId::parse("one").unwrap();
     let mut version = 0;
+
     let mut activate = |data: &Bytes, changed: Option<Changed>| {
         version += u64::from(changed.is_none());
         let mut set = RuleSet::default();
@@ -216,6 +224,7 @@ fn node_uses_version_of_its_rollout_stage_or_falls_back() {
         let uses_new = worker.states.locked().staged.get(&id).map(|staged| staged.uses_new);
         (status, uses_new, rejected.into_iter().map(|one| one.why).collect::<Vec<_>>())
     };
+
     let (old, new) = ("{ respond: { status: 201 } }", "{ respond: { status: 202 } }");
     assert_eq!(
         activate(&staged_data(Some(old), new, &["n7"]), None),
@@ -225,6 +234,7 @@ fn node_uses_version_of_its_rollout_stage_or_falls_back() {
         activate(&staged_data(Some(old), new, &["n1"]), None),
         (Some(202), Some(true), vec![])
     );
+
     // Loopback targets are not allowed at this node.
     let refused = "{ targets: [{ url: 'http://127.0.0.1:1' }] }";
     let refused = staged_data(Some(old), refused, &["n1"]);
@@ -233,12 +243,14 @@ fn node_uses_version_of_its_rollout_stage_or_falls_back() {
     assert!(why[0].starts_with("the new version of its rollout: the target"), "{why:?}");
     let again = activate(&refused, Some(Changed::Everything));
     assert_eq!(again, (Some(201), Some(false), why), "it goes on to say so");
+
     assert_eq!(
         activate(&staged_data(None, new, &["n7"]), None),
         (None, None, vec![]),
         "a new rule"
     );
     assert_eq!(activate(&staged_data(None, new, &["n1"]), None), (Some(202), Some(true), vec![]));
+
     let plain = rules_from_yaml_or_json(&format!("id: a\ndata: {old}")).unwrap().remove(0).data;
     assert_eq!(activate(&plain, None), (Some(201), None, vec![]));
 }

@@ -117,6 +117,7 @@ fn rules_with_compatible_settings_share_pool_targets() {
     node.write("fra", &pool("shop", &[1, 2]));
     let check = "health: { active: { path: / } }";
     let fixed_check = "health: { active: { path: /, host: shop.test } }";
+
     for (one, other, is_shared) in [
         ("", "timeouts: { request: 1s }", true),
         ("", "balance: { policy: round_robin }", true),
@@ -130,6 +131,7 @@ fn rules_with_compatible_settings_share_pool_targets() {
                 &format!("match: {{ hosts: [{name}.test] }}, targets: [{{ pool: shop }}], {more}"),
             );
         }
+
         for members in [[3, 4], [1, 2]] {
             let [a, b] = ["a", "b"].map(|name| node.route(name).payload.upstreams.as_ptr());
             assert_eq!(a == b, is_shared, "{one} and {other}");
@@ -252,6 +254,7 @@ fn oversized_pool_drops_remote_targets_first() {
         let targets: Vec<String> = (0..count).map(target).collect();
         format!("pool: {{ name: shop }}, targets: [{}]", targets.join(","))
     };
+
     let mut node = Node::new("sin");
     node.write("fra", &large("fra", 1, 1_000));
     node.write("iad", &large("iad", 2, 1_000));
@@ -262,7 +265,9 @@ fn oversized_pool_drops_remote_targets_first() {
         let count = |region| rule.targets().iter().filter(|it| it.region == region).count();
         (["fra", "iad", "sin"].map(count), rule.pools.as_ref().unwrap().omitted)
     };
+
     assert_eq!(counts(&node), ([1_000, 1_000, 2_096], 0));
+
     node.write("sin-more", &large("sin", 4, 2));
     assert_eq!(counts(&node), ([999, 999, 2_098], 2));
 }
@@ -299,15 +304,18 @@ fn relay_serves_pool_targets_of_both_rollout_versions() {
     let relay = node.worker.routes.locked().relay_routes().unwrap();
     let served = || {
         let url = |number| format!("http://10.0.0.{number}:80 via sin");
-        [1, 2, 3, 4].map(|number| relay.find(&id("shop"), &url(number), None).is_some())
+        let is_served = |number: &u32| relay.find(&id("shop"), &url(*number), None).is_some();
+        (1..=4).filter(is_served).collect::<Vec<_>>()
     };
-    assert_eq!(served(), [true, true, false, false]);
+
+    assert_eq!(served(), [1, 2]);
     assert_eq!(node.targets("shop"), [(1, 1)]);
 
     node.write("new", &pool_with("new", &[4], via));
-    assert_eq!(served(), [true, true, false, true], "other nodes may be behind");
+    assert_eq!(served(), [1, 2, 4], "other nodes may be behind");
+
     relay.expire(Instant::now() + GRACE_PERIOD);
-    assert_eq!(served(), [true, false, false, true]);
+    assert_eq!(served(), [1, 4]);
 }
 
 #[test]

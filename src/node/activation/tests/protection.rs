@@ -133,6 +133,7 @@ fn rejected_rule_fails_closed_when_hosts_lose_protection() {
     let admin = json!({ "access": { "deny": [{ "path": { "prefix": "/admin" } }] } });
     let other = json!({ "access": { "deny": [{ "path": { "prefix": "/other" } }] } });
     let [site_id, app_id] = ["site", "app"].map(|id| RuleId::parse(id).unwrap());
+
     for (what, host, new_site, is_one_write, expected) in [
         ("both move", "b.x", Some(site("b.x", admin.clone())), true, 503),
         ("the site is deleted", "a.x", None, true, 503),
@@ -144,15 +145,19 @@ fn rejected_rule_fails_closed_when_hosts_lose_protection() {
         let mut node = TestNode::start();
         node.put("site", &site("a.x", admin.clone()));
         node.put("app", &app("a.x", ALLOWED));
+
         node.receive(&app_id, Some(&app(host, REFUSED)));
         if !is_one_write {
             node.worker.update_routes(&node.set, Changed::Rules(vec![app_id.clone()]));
         }
         node.receive(&site_id, new_site.as_ref());
         node.worker.update_routes(&node.set, Changed::Everything);
+
         assert_eq!(node.statuses(["a.x/"]), [expected], "{what}");
+
         assert_eq!(node.put("app", &app("c.y", REFUSED)), 1);
         assert_eq!(node.statuses(["a.x/"]), [expected], "{what}, and another rejected version");
+
         assert_eq!(node.put("app", &app("a.x", ALLOWED)), 0);
         assert_eq!(node.statuses(["a.x/"]), [200], "{what}, and a valid version");
     }
@@ -167,11 +172,13 @@ fn protected_rule_with_unknown_fields_fails_closed() {
     let dry_run = json!([{ "rateLimit": { "rate": "1/s", "dryRun": true } }]);
     let mut elsewhere = site(json!([office()]));
     elsewhere["nodes"] = json!({ "regions": ["iad"] });
+
     // An alternative for /admin, but not for /admin with a condition that this release lacks.
     let path = nested(1, &nested(1, b"/admin"));
     let alternative = [path.clone(), nested(10, &[&path[..], &LATER].concat())].concat();
     let hostless = json!({ "filters": [office()], "respond": {} });
     let matching = |host: &[u8]| nested(1, &[nested(1, host), nested(2, &alternative)].concat());
+
     for (what, data, expected) in [
         ("a field", with(&site(json!([office()])), &LATER), [503, 503, 200]),
         ("no protection", with(&site(json!([{ "compression": {} }])), &LATER), [200; 3]),
@@ -187,6 +194,7 @@ fn protected_rule_with_unknown_fields_fails_closed() {
     ] {
         let mut node = TestNode::start();
         node.put("all", &bytes(&json!({ "targets": [{ "url": ALLOWED }] })));
+
         assert_eq!(node.put("later", &data), 1, "{what}");
         assert_eq!(node.statuses(["a.x/admin", "a.x/", "b.x/admin"]), expected, "{what}");
     }
@@ -276,6 +284,7 @@ fn random_version(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
 fn rejected_rules_never_let_forbidden_requests_through() {
     let (mut complete, mut node) = (TestNode::start(), TestNode::start());
     let (mut closed, mut served) = (0, 0);
+
     for seed in seeds(25, 400) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         for one in [&mut complete, &mut node] {
@@ -285,6 +294,7 @@ fn rejected_rules_never_let_forbidden_requests_through() {
         }
         let room = rng.random_range(0..4) * compiled_bytes("/(admin|shop)/.+").unwrap();
         node.worker.routes.locked().limit_expressions(room);
+
         let mut changed = Vec::new();
         for commit in 0..10 {
             for _ in 0..rng.random_range(1..4) {
@@ -294,6 +304,7 @@ fn rejected_rules_never_let_forbidden_requests_through() {
                 node.receive(&id, version.as_ref().map(|version| &version.1));
                 changed.push(id);
             }
+
             let changed = match rng.random_range(0..4) {
                 0 => continue,
                 1 => Changed::Everything,
@@ -301,6 +312,7 @@ fn rejected_rules_never_let_forbidden_requests_through() {
             };
             assert!(complete.worker.update_routes(&complete.set, Changed::Everything).is_empty());
             let rejected = node.worker.update_routes(&node.set, changed);
+
             let (meant, active) = (complete.routes(), node.routes());
             for (host, path) in HOSTS.iter().flat_map(|host| PATHS.map(|path| (*host, path))) {
                 let url = format!("{host}{path}");
@@ -319,5 +331,6 @@ fn rejected_rules_never_let_forbidden_requests_through() {
             }
         }
     }
+
     assert!(closed > 125 && served > 125, "{closed} closed, {served} served");
 }

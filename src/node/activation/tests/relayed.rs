@@ -47,8 +47,9 @@ impl Relay {
         self.routes.find(&self.id, target, None).is_some()
     }
 
-    fn serves_old_and_new(&self) -> [bool; 2] {
-        [OLD, NEW].map(|url| self.serves(&format!("{url} via sin")))
+    /// Which of `OLD` and `NEW` the relay serves.
+    fn served_targets(&self) -> Vec<&'static str> {
+        [OLD, NEW].into_iter().filter(|url| self.serves(&format!("{url} via sin"))).collect()
     }
 
     /// The first target of the version that the relay's own clients use.
@@ -70,17 +71,19 @@ fn plain(text: &str) -> Option<Bytes> {
 fn relay_serves_both_versions_until_rollout_ends() {
     let (old, new) = (via_sin(OLD, ""), via_sin(NEW, ""));
     for (stage, own) in [("n1", NEW), ("n7", OLD)] {
-        for (end, left) in [(&old, [true, false]), (&new, [false, true])] {
+        for (end, remaining) in [(&old, OLD), (&new, NEW)] {
             let mut relay = Relay::new();
             relay.activate(Some(staged_data(Some(&old), &new, &[stage])));
             relay.end_grace_period();
-            assert_eq!(relay.serves_old_and_new(), [true, true]);
+            assert_eq!(relay.served_targets(), [OLD, NEW]);
             assert_eq!(relay.own_target(), Some(format!("{own} via sin")));
+
             relay.activate(plain(end));
             relay.routes.expire(Instant::now());
-            assert_eq!(relay.serves_old_and_new(), [true, true], "other nodes may be behind");
+            assert_eq!(relay.served_targets(), [OLD, NEW], "other nodes may be behind");
+
             relay.end_grace_period();
-            assert_eq!(relay.serves_old_and_new(), left);
+            assert_eq!(relay.served_targets(), [remaining]);
         }
     }
 }
@@ -92,10 +95,12 @@ fn relay_serves_rule_for_other_nodes_until_deleted() {
         let mut relay = Relay::new();
         relay.activate(data);
         relay.end_grace_period();
-        assert_eq!((relay.serves_old_and_new(), relay.own_target()), ([false, true], None));
+        assert_eq!(relay.served_targets(), [NEW]);
+        assert_eq!(relay.own_target(), None);
+
         relay.activate(None);
         relay.end_grace_period();
-        assert_eq!(relay.serves_old_and_new(), [false, false]);
+        assert!(relay.served_targets().is_empty());
     }
 }
 
@@ -109,7 +114,9 @@ fn relay_serves_only_allowed_targets_in_its_region() {
     for nodes in ["", "nodes: { labels: { tier: edge } }"] {
         let mut relay = Relay::new();
         relay.activate(plain(&format!("{{ {targets}, {nodes} }}")));
-        assert_eq!((relay.serves_old_and_new(), relay.own_target()), ([false, true], None));
+
+        assert_eq!(relay.served_targets(), [NEW]);
+        assert_eq!(relay.own_target(), None);
         for target in [OLD, "http://10.0.0.1:80 via iad", "http://127.0.0.1:80 via sin"] {
             assert!(!relay.serves(target), "{target}");
         }
@@ -135,5 +142,6 @@ fn relay_keeps_previous_targets_across_unrelated_edits() {
     for number in 0..20 {
         relay.activate(plain(&via_sin(NEW, &format!("match: {{ hosts: [h{number}.test] }}"))));
     }
-    assert_eq!(relay.serves_old_and_new(), [true, true]);
+
+    assert_eq!(relay.served_targets(), [OLD, NEW]);
 }

@@ -195,10 +195,12 @@ mod tests {
         for more in more {
             assert_eq!(with(more).err(), Some(SectionError::Malformed), "{more:?}");
         }
+
         for missing in GET {
             let rest: Vec<_> = GET.into_iter().filter(|field| *field != missing).collect();
             assert_eq!(read(section(&rest)).err(), Some(SectionError::Malformed), "{rest:?}");
         }
+
         let cases = [
             [GET[0], GET[1], GET[2], (":path", "")],
             [GET[0], GET[1], GET[2], (":path", "/a#b")],

@@ -389,6 +389,7 @@ mod tests {
         let mut noise = vec![0; 100_000];
         rand_chacha::ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut noise);
         let mixed = ["a line\n".repeat(10_000).as_bytes(), &noise].concat();
+
         for (body, part_bytes) in [(&mixed[..], 1_000), (&mixed[..], 50_000), (&[][..], 1)] {
             for mut encoder in encoders() {
                 let coding = encoder.coding();
@@ -401,6 +402,7 @@ mod tests {
                     sent.extend(encoder.take(1).unwrap_or_default());
                 }
                 sent.extend(encoder.finish().unwrap());
+
                 let mut read = Vec::new();
                 decoder(coding, &sent).read_to_end(&mut read).unwrap();
                 assert!(read == body, "{coding:?} in parts of {part_bytes} bytes");

@@ -44,6 +44,7 @@ fn client_ip_is_last_untrusted_forwarded_address() {
         assert_eq!(trusted.forwarded_for, format!("{value}, 10.0.0.1"));
         assert_eq!((trusted.scheme, trusted.forwarded), ("http", None));
     }
+
     assert!(trusted(&[("accept", "*/*")]).is_none());
     assert_eq!(trusted(&[("x-forwarded-port", "443")]).unwrap().forwarded_for, "10.0.0.1");
 }
@@ -88,6 +89,7 @@ fn proxy_protocol_address_is_treated_as_forwarding_hop() {
             (client.parse().unwrap(), forwarded_for.parse().unwrap())
         );
     }
+
     let only_scheme = sent_by("203.0.113.9", true, &[("x-forwarded-proto", "https")]).unwrap();
     assert_eq!(
         (only_scheme.scheme, only_scheme.forwarded_for.to_str().unwrap()),

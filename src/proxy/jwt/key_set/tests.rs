@@ -73,10 +73,12 @@ fn rsa_key_accepts_any_rsa_algorithm_unless_pinned() {
         ("PS384", &signature::RSA_PSS_SHA384),
         ("PS512", &signature::RSA_PSS_SHA512),
     ];
+
     for (algorithm, encoding) in algorithms {
         let token = rsa_token(&json!({ "alg": algorithm, "kid": "a" }), encoding);
         let mut jwk = rsa_jwk();
         assert_eq!(verified(&jwk, &token), Ok(()), "{algorithm}");
+
         for (stated, _) in algorithms {
             jwk["alg"] = json!(stated);
             let expected =
@@ -100,10 +102,12 @@ fn elliptic_curve_key_accepts_only_matching_algorithm() {
         let jwk =
             json!({ "kty": "EC", "crv": curve, "x": BASE64.encode(x), "y": BASE64.encode(y) });
         let sign = |message: &[u8]| key.sign(&random, message).unwrap().as_ref().to_vec();
+
         assert_eq!(verified(&jwk, &token(&json!({ "alg": algorithm }), sign)), Ok(()));
         let refused = verified(&jwk, &token(&json!({ "alg": other }), sign));
         assert_eq!(refused, Err(AuthFailure::WrongAlgorithm));
     }
+
     let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
     let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.public_key()) });
     let token = token(&json!({ "alg": "EdDSA" }), |message| key.sign(message).as_ref().to_vec());

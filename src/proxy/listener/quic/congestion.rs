@@ -216,7 +216,9 @@ mod tests {
     fn light_loss_shrinks_window_near_shallow_bottleneck() {
         let mut short = Path::new();
         assert!(short.slows_down(&[5], 20));
-        assert_eq!([(); 3].map(|()| short.slows_down(&[5], 1)), [true, true, false]);
+        assert!(short.slows_down(&[5], 1), "first light loss");
+        assert!(short.slows_down(&[5], 1), "second light loss");
+        assert!(!short.slows_down(&[5], 1), "third light loss");
 
         let mut long = Path::new();
         assert!(long.slows_down(&[80], 20));

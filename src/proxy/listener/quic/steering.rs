@@ -437,6 +437,7 @@ mod tests {
         let [own, other] = [0, 1]
             .map(|endpoint| datagram(&steering.encode_id(EndpointId { generation: 0, endpoint })));
         let socket = SteeredSocket { inner: Arc::new(Unused), steering, endpoint: 0 };
+
         let received = [other.clone(), [&own[..], &other, &own, b"\x40"].concat()];
         let mut about = received.each_ref().map(|all| RecvMeta {
             len: all.len(),
@@ -446,6 +447,7 @@ mod tests {
         // The buffers of an endpoint are larger than what arrives.
         let [mut first, mut second] = received.map(|all| [all, vec![0; 100]].concat());
         let mut buffers = [IoSliceMut::new(&mut first), IoSliceMut::new(&mut second)];
+
         assert_eq!(socket.keep_own(&mut buffers, &mut about, 2), 1);
         let kept = [&own[..], &own, b"\x40"].concat();
         assert_eq!(buffers[0][..about[0].len], kept);

@@ -106,6 +106,7 @@ mod tests {
             let name: HeaderName = name.parse().unwrap();
             HeaderPresence::of(&[(name, HeaderValue::from_static("1"))].into_iter().collect())
         };
+
         let none = HeaderPresence::default();
         let hop = HeaderPresence { hop_by_hop: true, ..none };
         let cases = [
@@ -131,6 +132,7 @@ mod tests {
             ("te", HeaderPresence { te: true, ..hop }),
             ("trailer", hop),
         ];
+
         for (name, presence) in cases {
             assert_eq!(of(name), presence, "{name}");
         }

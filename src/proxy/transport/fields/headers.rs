@@ -579,7 +579,9 @@ mod tests {
             ("accept", "*/*"),
         ]);
         let (host, mut out) = (HeaderValue::from_static("shop.internal"), HeaderMap::new());
+
         for_target(&received, HeaderPresence::of(&received), &hop(&own, &host), &mut out);
+
         for gone in ["connection", "x-secret", "keep-alive", "te", "transfer-encoding"] {
             assert!(!out.contains_key(gone), "{gone}");
         }
@@ -589,6 +591,7 @@ mod tests {
         for gone in ["x-forwarded-port", "x-forwarded-prefix", "x-real-ip", "x_real_ip"] {
             assert!(!out.contains_key(gone), "clients can send anything: {gone}");
         }
+
         assert_eq!(out["x-real-ips"], "1");
         assert_eq!(out["accept"], "*/*");
         assert_eq!(out["host"], "shop.internal");
@@ -602,6 +605,7 @@ mod tests {
             retry_after(StatusCode::SERVICE_UNAVAILABLE, &map(fields)).map(|wait| wait.as_secs())
         };
         let date = ("date", "Tue, 15 Nov 1994 08:12:31 GMT");
+
         assert_eq!(wait(&[("retry-after", "120")]), Some(120));
         for (until, seconds) in [
             ("Tue, 15 Nov 1994 08:14:31 GMT", Some(120)),
@@ -612,6 +616,7 @@ mod tests {
         ] {
             assert_eq!(wait(&[date, ("retry-after", until)]), seconds, "RFC 9110 10.2.3: {until}");
         }
+
         let long = wait(&[("retry-after", "Fri, 31 Dec 9999 23:59:59 GMT")]).unwrap();
         assert!(long > 1 << 30, "by this machine's clock: {long}");
         assert_eq!(wait(&[("retry-after", "Tue, 15 Nov 1994 08:14:31 GMT")]), Some(0));

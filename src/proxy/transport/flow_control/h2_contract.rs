@@ -281,6 +281,7 @@ async fn h2_flushes_on_every_poll() {
             Poll::Ready(Ok(()))
         }
     }
+
     let flushes = Rc::new(Cell::new(0));
     let (silent, _server) = tokio::io::duplex(1);
     let stream = tokio::io::join(silent, FlushCounter(flushes.clone()));

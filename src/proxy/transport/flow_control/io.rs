@@ -278,9 +278,14 @@ mod tests {
         let mut stream = FlowControlled::to_server(&zeros[..], FlowControl::new());
         let cx = &mut Context::from_waker(std::task::Waker::noop());
         let mut space = vec![0; READ_PER_TURN / 2];
-        let read =
-            |_| Pin::new(&mut stream).poll_read(cx, &mut ReadBuf::new(&mut space)).is_ready();
-        assert_eq!([(); 6].map(read), [true, true, false, true, true, false]);
+        let mut read =
+            || Pin::new(&mut stream).poll_read(cx, &mut ReadBuf::new(&mut space)).is_ready();
+
+        for turn in 0..2 {
+            assert!(read(), "first half of turn {turn}");
+            assert!(read(), "second half of turn {turn}");
+            assert!(!read(), "yields after turn {turn}");
+        }
     }
 
     #[tokio::test]

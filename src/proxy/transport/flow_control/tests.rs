@@ -180,19 +180,23 @@ fn only_stream_windows_are_rewritten_across_split_writes() {
     let written =
         [preface.clone(), settings(MIB), update(0, 5), block.clone(), update(1, 6), data.clone()];
     let expected = [preface, settings(BASE_WINDOW), update(0, 5), block, update(1, GROWTH), data];
+
     for size in [1, 2] {
         let flow_control = FlowControl::new();
         let window = StreamWindow::of_response(&flow_control, 1);
         window.open_on_guess();
         let (mut output, mut sent) = (Output::new(written[0].len()), Vec::new());
+
         for piece in written.iter().flat_map(|frame| frame.chunks(size)) {
             output.push(piece, &flow_control);
             output.push_updates(&flow_control);
             sent.extend_from_slice(output.writable());
             output.advance(output.writable().len());
         }
+
         assert_eq!(sent, expected.concat(), "pieces of {size}");
     }
+
     let mut output = Output::new(0);
     output.push(&[update(1, 6), update(0, 5), update(3, 6)].concat(), &FlowControl::new());
     assert_eq!(output.writable(), update(0, 5));
@@ -402,6 +406,7 @@ async fn vectored_writes_preserve_frame_order_on_partial_writes() {
     let payload: Vec<u8> = (0..FRAME).map(|at| at as u8).collect();
     let data = frame(DATA, 0, 1, &payload);
     let head = [update(1, 6), update(0, 5), data[..9].to_vec()].concat();
+
     for capacity in [5, 1_000, 1 << 16] {
         let (near, mut far) = tokio::io::duplex(capacity);
         let mut near = FlowControlled::from_client(near, FlowControl::of_client());
@@ -415,9 +420,11 @@ async fn vectored_writes_preserve_frame_order_on_partial_writes() {
             }
             near.shutdown().await.unwrap();
         };
+
         let mut sent = Vec::new();
         let ((), read) = tokio::join!(writing, far.read_to_end(&mut sent));
         read.unwrap();
+
         assert!(sent == [update(0, 5), data.clone()].concat().repeat(3), "capacity {capacity}");
     }
 }

@@ -262,11 +262,13 @@ mod tests {
             let name: HeaderName = name.parse().unwrap();
             fields.append(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
+
         for status in [200, 201, 404] {
             let mut out = BytesMut::new();
             write_section(StatusCode::from_u16(status).ok(), &fields, &mut out);
             let frame = FrameDecoder::default().next(&mut out.freeze()).unwrap().unwrap();
             let RequestFrame::Fields(section) = frame else { panic!("{frame:?}") };
+
             let mut written = vec![(":status".to_owned(), status.to_string())];
             let all = all.map(|(name, value)| (name.to_owned(), value.to_owned()));
             written.extend(all);

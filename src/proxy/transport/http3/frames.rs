@@ -218,11 +218,13 @@ mod tests {
             frame(RESERVED + 31, b"nothing"),
         ];
         let message = message.concat();
+
         for piece in [1, 2, 3, 7, 1_200, message.len()] {
             let (sections, body, ended) = read(&message, piece).unwrap();
             assert_eq!(sections, [&b"head"[..], b"trailers"], "{piece}");
             assert_eq!((body.len(), ended), (large.len() + 3, true), "{piece}");
         }
+
         assert!(!read(&message[..message.len() - 1], 7).unwrap().2, "within a frame");
     }
 

@@ -329,13 +329,20 @@ mod tests {
             let outcome = read(&mut Decoder::chunked(), bad.as_bytes(), || 64);
             assert!(outcome.is_err(), "{bad:?}: {outcome:?}");
         }
+    }
+
+    #[test]
+    fn rejects_oversized_chunk_headers_and_trailers() {
         let long = format!("1;{}\r\na\r\n0\r\n\r\n", "x".repeat(EXTENSION_BYTES_MAX + 1));
         assert!(read(&mut Decoder::chunked(), long.as_bytes(), || 999).is_err());
+
         let long = format!("1{}\r\na\r\n0\r\n\r\n", " ".repeat(WHITESPACE_MAX + 1));
         assert!(read(&mut Decoder::chunked(), long.as_bytes(), || 999).is_err());
+
         let long = format!("{}1\r\na\r\n0\r\n\r\n", "0".repeat(DIGITS_MAX));
         assert!(read(&mut Decoder::chunked(), long.as_bytes(), || 999).is_err());
         assert!(read(&mut Decoder::chunked(), &long.as_bytes()[1..], || 999).is_ok());
+
         let long = format!("0\r\nx: {}\r\n\r\n", "x".repeat(TRAILER_BYTES_MAX));
         assert!(read(&mut Decoder::chunked(), long.as_bytes(), || 999).is_err());
     }

@@ -178,10 +178,12 @@ mod tests {
             ("HTTP/1.1 304 Not Modified\r\n", "content-length: 5\r\n", Some(0), true),
             ("HTTP/1.1 101 Switching Protocols\r\n", "upgrade: websocket\r\n", Some(0), false),
         ];
+
         for (line, fields, left, keeps) in cases {
             let (head, _) = complete_head(&format!("{line}{fields}\r\nrest"), false).unwrap();
             assert_eq!((head.body.left(), head.keeps), (left, keeps), "{line}{fields}");
         }
+
         let (head, left) =
             complete_head(&format!("{one}content-length: 5\r\n\r\nrest"), true).unwrap();
         assert_eq!((head.body.left(), head.keeps, left), (Some(0), true, 4), "an answer to HEAD");
@@ -221,6 +223,7 @@ mod tests {
         ] {
             assert!(parsed(bad, false).is_none(), "{bad:?}");
         }
+
         let many = "x: 1\r\n".repeat(MAX_FIELDS + 1);
         let many = parsed(&format!("HTTP/1.1 200 OK\r\n{many}\r\n"), false);
         assert!(matches!(many, Some((ParsedHead::TooLarge, _))));

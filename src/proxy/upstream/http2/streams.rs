@@ -148,18 +148,22 @@ mod tests {
     async fn tracks_requests_still_unsent_after_response_ends() {
         let mut streams = StreamTracker::default();
         let frame = |kind, flags, stream| FrameHead { kind, flags, stream, error: None };
+
         streams.sent(frame(HEADERS, 0, 1));
         streams.sent(frame(DATA, 0, 1));
         streams.received(frame(HEADERS, 0, 1));
         assert_eq!(streams.unsent_since(), None, "the response is not complete");
+
         streams.received(frame(DATA, END_STREAM, 1));
         let first = Instant::now();
         assert_eq!(streams.unsent_since(), Some(first));
+
         tokio::time::advance(Duration::from_secs(1)).await;
         streams.sent(frame(HEADERS, 0, 3));
         streams.sent(frame(HEADERS, 0, 5));
         streams.received(frame(HEADERS, END_STREAM, 5));
         assert_eq!(streams.unsent_since(), Some(first), "the longest");
+
         streams.sent(frame(DATA, END_STREAM, 1));
         assert_eq!(streams.unsent_since(), Some(first + Duration::from_secs(1)));
         streams.sent(frame(RESET, 0, 5));
@@ -171,10 +175,12 @@ mod tests {
         streams.sent(frame(HEADERS, END_STREAM, 9));
         streams.received(frame(HEADERS, END_STREAM, 9));
         assert_eq!(streams.unsent_since(), None, "the requests were complete");
+
         streams.received(frame(RESET, 0, 3));
         streams.sent(frame(HEADERS, END_STREAM, 3));
         assert!(streams.open.is_empty(), "{:?}", streams.open);
         assert!(!streams.is_going_away());
+
         streams.received(frame(GOAWAY, 0, 0));
         assert!(streams.is_going_away());
     }

@@ -141,6 +141,7 @@ fn flood_of_variants_does_not_evict_popular_entries() {
     for page in popular.iter().chain(&popular) {
         serve(&store, page);
     }
+
     let tags: Vec<String> = (0..20).map(|number| format!("{number:0500}")).collect();
     let tags = tags.join(" ");
     for number in 0..1_500 {
@@ -149,6 +150,7 @@ fn flood_of_variants_does_not_evict_popular_entries() {
         serve(&store, &page.clone().variant(0));
         serve(&store, &page.variant(1 + number));
     }
+
     assert!(store.statistics().evictions > 1_000);
     assert!(popular.iter().all(|page| page.is_stored(&store)));
 }

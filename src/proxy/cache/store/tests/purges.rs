@@ -27,15 +27,18 @@ fn purge_applies_immediately_and_survives_sweep() {
     for page in &pages {
         page.fetch(&store).unwrap();
     }
+
     store.apply(&[tag("hard"), Purge { soft: true, ..tag("soft") }], at(5));
     let states = || pages.each_ref().map(|page| page.freshness(&store));
     assert_eq!(states(), [None, Some(false), Some(true)]);
+
     store.sweep();
     store.apply(&[tag("unknown")], at(6));
     store.sweep();
     assert_eq!(states(), [None, Some(false), Some(true)]);
     assert_eq!((store.statistics().entries, store.statistics().purges), (2, 3));
     assert_eq!(store.unswept(), None);
+
     for page in &pages {
         page.fetch(&store).unwrap();
     }
@@ -108,11 +111,16 @@ fn invalidation_drops_all_variants_of_one_url() {
         page.fetch(&store).unwrap();
     }
     let running = pages[0].begin(&store);
+
     store.invalidate(HOST, "/a", None);
     store.invalidate(HOST, "/b", Some("other"));
-    assert_eq!(pages.each_ref().map(|page| page.is_stored(&store)), [false, false, true]);
+
+    assert!(!pages[0].is_stored(&store), "first variant");
+    assert!(!pages[1].is_stored(&store), "second variant");
+    assert!(pages[2].is_stored(&store), "the query string differs");
     assert_eq!(pages[0].finish(&store, &running).err(), Some(Unstored::Purged));
     assert!(!running.follows_write() && pages[0].begin(&store).follows_write());
+
     pages[0].fetch(&store).unwrap();
     assert!(pages[0].is_stored(&store) && !pages[0].begin(&store).follows_write());
 }
@@ -192,6 +200,7 @@ fn concurrent_readers_never_see_purged_entry() {
     let store = CacheStore::default();
     // The target's version is the length of the body.
     let (published, purged) = (AtomicUsize::new(0), AtomicUsize::new(0));
+
     let serve = || {
         while purged.load(SeqCst) < PURGES {
             let oldest = purged.load(SeqCst);
@@ -205,6 +214,7 @@ fn concurrent_readers_never_see_purged_entry() {
             _ = response.finish(&store, &ticket);
         }
     };
+
     std::thread::scope(|threads| {
         threads.spawn(serve);
         threads.spawn(serve);

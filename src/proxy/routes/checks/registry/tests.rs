@@ -121,11 +121,13 @@ fn health_check_uses_same_host_header_as_requests() {
             Checks::default().of_rule(rule, 0, &endpoint, &TargetCell::new(None), true).unwrap();
         check.host.clone()
     };
+
     let active = "health: { active: { path: / } }";
     let targets = "targets: [{ url: 'https://10.0.0.1', serverName: shop.internal }]";
     let plain = "targets: [{ url: 'http://10.0.0.1' }]";
     let matching = "match: { hosts: ['*.example', shop.example] }";
     let rewrite = "filters: [{ rewrite: { host: 'shop.internal:80' } }]";
+
     for (data, wanted) in [
         (format!("{plain}, {active}"), None),
         (format!("{plain}, {active}, {matching}"), Some("shop.example")),
@@ -151,15 +153,22 @@ fn rules_with_same_settings_share_health_check() {
     assert_eq!(checks.take_new().len(), 2);
     assert!(checks.take_new().is_empty());
     assert_eq!(checks.verdicts().len(), 2);
+
     let address = one.endpoint.address.clone();
     let named = checks.check(&Endpoint::new(address, Some("a".into()), false), &health("/a"));
     assert!(!Arc::ptr_eq(&one, &named), "the server name is a part of the key");
     named.record(false);
-    let told: Vec<bool> = checks.verdicts().into_iter().map(|(_, _, well)| well).collect();
-    assert_eq!(told, [false, true], "one for all checks with the same probe");
+    let verdicts: Vec<_> = checks.verdicts().into_iter().map(|(_, _, well)| well).collect();
+    let [a_is_healthy, b_is_healthy] = verdicts[..] else {
+        panic!("checks with the same probe share one verdict: {verdicts:?}")
+    };
+    assert!(!a_is_healthy);
+    assert!(b_is_healthy);
+
     drop(named);
     drop(one);
     assert_eq!(checks.verdicts().len(), 1);
+
     for port in 0..1_000 {
         drop(checks.check(&endpoint(port), &health("/a")));
     }

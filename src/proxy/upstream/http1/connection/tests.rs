@@ -46,6 +46,7 @@ async fn parses_response_across_split_reads() {
     for cut in 1..text.len() {
         let (mut connection, mut far) = connected(1 << 16);
         begin_get(&mut connection);
+
         let (first, second) = text.split_at(cut);
         far.write_all(first).await.unwrap();
         let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;
@@ -54,6 +55,7 @@ async fn parses_response_across_split_reads() {
             Poll::Ready(response) => response.unwrap(),
             Poll::Pending => poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap(),
         };
+
         assert_eq!(response.headers()["x"], "1");
         assert!(!connection.is_ready(), "the answer is not whole");
         assert_eq!(body(&mut connection).await.unwrap(), b"abc");
@@ -71,13 +73,15 @@ async fn connection_is_not_reused_after_unexpected_bytes_or_eof() {
         poll_fn(|cx| connection.poll_head(cx, &drop)).await.unwrap();
         body(&mut connection).await.unwrap();
         assert!(connection.is_ready());
+
         far.write_all(unasked).await.unwrap();
         if with {
             far.shutdown().await.unwrap();
         }
         assert!(!connection.is_ready(), "{unasked:?}");
     }
-    // Also if they arrive together with the response.
+
+    // The same applies to bytes that arrive together with the response.
     let (mut connection, mut far) = connected(1 << 16);
     begin_get(&mut connection);
     far.write_all(&[&answer[..], b"x"].concat()).await.unwrap();
@@ -124,6 +128,7 @@ async fn chunked_body_with_trailers_survives_partial_writes() {
     let head = |out: &mut Vec<u8>| out.extend_from_slice(b"POST / HTTP/1.1\r\n");
     let announced = BodyFraming::Chunks(vec![http::HeaderName::from_static("x-sum")]);
     connection.begin(head, false, announced, source);
+
     sender.send(Ok(Frame::data(Bytes::from_static(b"hello")))).await.unwrap();
     sender.send(Ok(Frame::data(Bytes::from_static(b" there, world")))).await.unwrap();
     let mut trailers = http::HeaderMap::new();
@@ -131,6 +136,7 @@ async fn chunked_body_with_trailers_survives_partial_writes() {
     trailers.insert("x-other", "2".parse().unwrap());
     sender.send(Ok(Frame::trailers(trailers))).await.unwrap();
     drop(sender);
+
     let (mut read, mut write) = tokio::io::split(far);
     let target = async {
         let mut got = Vec::new();
@@ -143,7 +149,9 @@ async fn chunked_body_with_trailers_survives_partial_writes() {
         write.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
         got
     };
+
     let (answer, got) = tokio::join!(poll_fn(|cx| connection.poll_head(cx, &drop)), target);
+
     assert_eq!(answer.unwrap().status(), 204);
     let text = "POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\ntrailer: x-sum\r\n\r\n\
                 5\r\nhello\r\nd\r\n there, world\r\n0\r\nx-sum: 1\r\n\r\n";
@@ -157,6 +165,7 @@ async fn request_body_is_returned_only_if_unsent() {
         let head = |out: &mut Vec<u8>| out.extend_from_slice(b"POST / HTTP/1.1\r\n");
         connection.begin(head, false, BodyFraming::Length(5), body);
     };
+
     let (mut connection, far) = connected(1 << 10);
     drop(far);
     let (sender, source) = channel_body();
@@ -165,6 +174,7 @@ async fn request_body_is_returned_only_if_unsent() {
     assert!(matches!(failed, Err(ExchangeError::Ended)), "{failed:?}");
     assert!(connection.take_unsent().is_some(), "nothing was sent");
     drop(sender);
+
     let (mut connection, mut far) = connected(1 << 10);
     post(&mut connection, BoxBody::new(Full::new(Bytes::from_static(b"money"))));
     let early = poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await;

@@ -58,19 +58,23 @@ async fn connection_allows_one_stream_until_settings_arrive() {
         };
         let connection = Rc::new(connection);
         assert!(connection.has_capacity());
+
         let first = Http2Exchange::begin(connection.clone());
         assert!(!connection.has_capacity() && connection.max_streams().is_none());
         let brief = Duration::from_secs(1);
         assert!(tokio::time::timeout(brief, connection.settled()).await.is_err());
+
         // SETTINGS_MAX_CONCURRENT_STREAMS.
         let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 2];
         far.write_all(&settings[..12]).await.unwrap();
         assert!(tokio::time::timeout(brief, connection.settled()).await.is_err(), "half a frame");
         assert!(!connection.has_capacity() && connection.max_streams().is_none());
+
         let settled = connection.settled();
         let (_, written) = tokio::join!(settled, far.write_all(&settings[12..]));
         written.unwrap();
         assert!(connection.has_capacity() && connection.max_streams() == Some(2), "at once");
+
         let second = Http2Exchange::begin(connection.clone());
         assert!(!connection.has_capacity());
         drop((first, second));
@@ -113,16 +117,19 @@ async fn only_existing_streams_continue_after_goaway() {
         exchange.send(request, None);
         let brief = Duration::from_secs(1);
         assert!(tokio::time::timeout(brief, poll_fn(|cx| exchange.poll_head(cx))).await.is_err());
-        // Settings, and :status 200 without an end (RFC 7541, appendix A).
+
+        // SETTINGS, then :status 200 without END_STREAM (RFC 7541, appendix A).
         let answer = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 1, 1, 4, 0, 0, 0, 1, 0x88];
         far.write_all(&answer).await.unwrap();
         assert_eq!(poll_fn(|cx| exchange.poll_head(cx)).await.unwrap().status(), 200);
         assert!(connection.has_capacity());
-        // GOAWAY: whatever there is may end, for no error.
+
+        // GOAWAY without an error, which lets all open streams finish.
         let leaves = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
         far.write_all(&leaves).await.unwrap();
         tokio::time::sleep(brief).await;
         assert!(!connection.is_good(), "RFC 9113 6.8");
+
         far.write_all(&[0, 0, 2, 0, 1, 0, 0, 0, 1, b'o', b'k']).await.unwrap();
         let body = poll_fn(|cx| exchange.poll_frame(cx)).await.unwrap().unwrap();
         assert_eq!(body.into_data().unwrap(), "ok");
@@ -143,6 +150,7 @@ async fn keepalive_pings_stay_within_grpc_server_limit() {
         let mut request = Request::get("http://a/").body(RequestBody::empty(&progress)).unwrap();
         *request.version_mut() = http::Version::HTTP_2;
         exchange.send(request, None);
+
         let pings = Rc::new(RefCell::new(vec![tokio::time::Instant::now()]));
         let presence = pings.clone();
         let target = spawn_local(async move {
@@ -159,9 +167,11 @@ async fn keepalive_pings_stay_within_grpc_server_limit() {
                 }
             }
         });
+
         let hour = Duration::from_secs(3_600);
         let answer = poll_fn(|cx| exchange.poll_head(cx));
         assert!(tokio::time::timeout(hour, answer).await.is_err(), "it is still waited for");
+
         let pings = pings.borrow();
         assert!(pings.len() > 3, "a dead target would be found");
         assert!(pings.windows(2).all(|two| two[1] - two[0] > Duration::from_secs(300)));
@@ -259,6 +269,7 @@ async fn downloads_complete_after_cancelled_and_rejected_requests() {
                 }
             }
         });
+
         let Ok(connection) = Multiplexed::open(Box::new(near), Remote::default()).await else {
             panic!("no HTTP/2")
         };
@@ -270,10 +281,12 @@ async fn downloads_complete_after_cancelled_and_rejected_requests() {
                 .send(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap(), None);
             exchange
         };
+
         drop(ask("http://a/cancelled", RequestBody::empty(&progress)));
         let mut rejected = ask("/without-authority", RequestBody::empty(&progress));
         let with_body = ask("http://a/", RequestBody::own(Bytes::from_static(b"x"), &progress));
         let without_body = ask("http://a/", RequestBody::empty(&progress));
+
         assert!(poll_fn(|cx| rejected.poll_head(cx)).await.is_err());
         for mut exchange in [without_body, with_body] {
             poll_fn(|cx| exchange.poll_head(cx)).await.unwrap();
