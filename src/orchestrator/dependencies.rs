@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_that_takes_no_connections_is_named_until_it_does() {
+    async fn reports_unreachable_etcd_member_until_it_recovers() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let there = listener.local_addr().unwrap();
         // Nobody listens, and nobody else can take the port.

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_says_what_was_in_force_or_that_it_is_too_short() {
+    fn finds_rule_at_past_revision_unless_history_is_truncated() {
         use FiledKind::{Merged, Retired, Written};
         let versions = [
             filed(9, "c", Written),

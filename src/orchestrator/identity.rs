@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ca_file_of_the_user_is_never_replaced() {
+    fn never_overwrites_user_provided_ca_file() {
         let data = tempfile::tempdir().unwrap();
         let path = data.path().join(CA_FILE);
         let of_other_fleet = start(data.path(), &keys(2));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ca_file_of_this_fleet_is_replaced_also_after_a_rotation() {
+    fn rewrites_generated_ca_file_even_after_key_rotation() {
         let data = tempfile::tempdir().unwrap();
         let (first, mut rotated) = (keys(1), keys(2));
         let succession = (first.cluster(), 1, Epoch(9));
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_renewed_each_day_and_after_the_clock_was_wrong() {
+    fn certificate_is_renewed_daily_and_after_clock_jumps() {
         let made = 1_000_000_000;
         let due = |now: u64| is_due((made - 3_600, made + 30 * 86_400), WallTime(now * 1_000));
         assert!(!due(made) && !due(made + 86_399) && due(made + 86_400));

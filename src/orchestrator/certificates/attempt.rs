@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_respect_the_limits_of_authorities() {
+    fn acme_backoff_grows_and_respects_retry_after() {
         let after = |retry, failures, left| backoff(retry, failures, left, AcmePace::default());
         let minutes = |count: u64| Duration::from_secs(60 * count);
         let first: Vec<Duration> = (1..=5).map(|n| after(AcmeRetry::Later, n, None)).collect();

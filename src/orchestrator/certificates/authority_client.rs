@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_to_wait_is_read_in_both_forms() {
+    fn parses_retry_after_as_seconds_or_date() {
         let now = UNIX_EPOCH + Duration::from_secs(784_111_770);
         assert_eq!(read_wait("120", now), Some(Duration::from_secs(120)));
         let date = "Sun, 06 Nov 1994 08:49:37 GMT";

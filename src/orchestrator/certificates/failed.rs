@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_limit_of_the_account_applies_to_other_names() {
+    fn only_account_rate_limits_affect_other_domains() {
         for (detail, applies) in [
             ("too many new orders (300) from this account in the last 3h0m0s", true),
             ("too many certificates (5) already issued for this exact set of identifiers", false),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_or_a_limit_is_no_refusal() {
+    fn ca_outage_or_rate_limit_is_not_treated_as_refusal() {
         for (kind, status, expected) in [
             ("unauthorized", "403", true),
             ("accountDoesNotExist", "null", true),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_the_authority_are_respected() {
+    fn only_rate_limit_errors_use_retry_after() {
         let limit =
             r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many certificates"}"#;
         let said = AcmeFailure::at_authority(&problem(limit), Some(Duration::from_secs(90)));

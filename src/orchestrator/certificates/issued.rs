@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_named_as_renewal_information_wants_it() {
+    fn certificate_identifier_matches_rfc_9773_example() {
         let [authority_key, key] =
             [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let mut authority = CertificateParams::new(Vec::new()).unwrap();

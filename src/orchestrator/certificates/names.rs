@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_keeps_its_challenge_until_another_is_chosen() {
+    fn domain_keeps_challenge_type_until_another_is_chosen() {
         let certified =
             ManagedName { renew: WallTime(9), ..ManagedName::new("a.example", NameOrigin::Rule) };
         let by_dns = added_again(&certified, NameOrigin::Operator, Some(Challenge::Dns));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_name_is_due_at_once_and_only_another_challenge_resets_its_failures() {
+    fn adding_failed_domain_again_retries_it_immediately() {
         let failed = ManagedName {
             failures: 6,
             failure: "it leads elsewhere".to_owned(),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_that_can_be_certified_are_taken() {
+    fn rejects_hostnames_that_cannot_get_certificates() {
         for (text, name) in [
             ("Shop.Example.com.", "shop.example.com"),
             ("*.example.com", "*.example.com"),

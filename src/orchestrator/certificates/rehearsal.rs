@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_rehearsal_says_where_a_name_leads() {
+    async fn acme_self_check_explains_why_domain_fails() {
         let rehearse = async |at: SocketAddr| {
             let done =
                 rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()], |_| true).await;
@@ -231,7 +231,7 @@ mod tests {
 
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     #[tokio::test]
-    async fn a_node_that_is_down_is_accepted_beside_another_but_a_foreign_server_is_not() {
+    async fn acme_self_check_tolerates_down_node_but_not_foreign_server() {
         let port = server(200, ".thumb").await.port();
         let [node, down, foreign] = [1, 201, 202].map(|last| IpAddr::from([127, 0, 0, last]));
         server_at(SocketAddr::new(foreign, port), 404, "").await;
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ipv6_addresses_are_not_checked_on_a_machine_without_ipv6() {
+    async fn acme_self_check_skips_ipv6_when_unavailable() {
         let (ipv4, ipv6) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from(Ipv6Addr::LOCALHOST));
         let check = async |port: u16, addresses: &[IpAddr]| {
             let addresses = addresses.to_vec();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_redirect_is_followed_only_to_https_at_the_same_host() {
+    async fn acme_self_check_follows_only_https_redirects_to_same_host() {
         let certificates = Certificates::of_fleet();
         certificates.set_fleet_has_none(true);
         let tls = TlsAcceptor::from(certificates.choose(None).unwrap().config());

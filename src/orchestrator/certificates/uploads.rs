@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_team_leaves_as_many_places_free_as_it_takes() {
+    fn team_cannot_take_more_than_half_of_available_upload_slots() {
         let key = samples::key(1);
         let empty = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
         let uploads = ["a", "b", "c"].map(upload_of_shop);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_in_the_forms_that_people_write() {
+    fn parses_and_validates_etcd_urls() {
         let read = |text: &str| EtcdOptions::parse(text).map(|options| options.to_string());
         for (text, same) in [
             ("etcd://a:2379,b:2379,c:2379/prefix", "etcd://a:2379,b:2379,c:2379/prefix"),

@@ -402,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_leads_to_the_next_member_and_only_silence_leaves_a_doubt() {
+    fn classifies_etcd_errors_as_refused_unsent_or_lost() {
         let connecting = |why: &str| {
             Status::from_error(Box::new(ConnectError(Box::new(io::Error::other(why.to_owned())))))
         };

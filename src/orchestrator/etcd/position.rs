@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_continues_only_the_history_that_it_names() {
+    fn log_entry_must_match_hash_of_its_predecessor() {
         let start = LogPosition::start([9; 16]);
         let one = start.after(&logged(1, start.hash, "one"), false).unwrap();
         let other = start.after(&logged(1, start.hash, "other"), false).unwrap();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_survives_its_bytes_and_the_first_release() {
+    fn log_position_round_trips_in_current_and_legacy_formats() {
         let start = LogPosition::start([9; 16]);
         let position = start.after(&logged(1, start.hash, "one"), false).unwrap();
         let later = position.after(&logged(2, None, "two"), true).unwrap();

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_gets_a_new_document_and_a_dashboard_shares_the_last_one() {
+    fn cli_bypasses_status_cache_used_by_dashboard() {
         let (cache, clock) = (DocumentCache::default(), Clock::new());
         let whole = FleetSelection::default();
         let read = |reader, revision: u32| cache.text(clock, reader, &whole, |_| json!(revision));

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_go_on_above_those_of_a_clock_that_is_ahead() {
+    fn ticks_stay_monotonic_when_peer_clock_is_ahead() {
         let others = OtherOrchestrators::new(None);
         let now = WallTime(1_000_000);
         assert_eq!(others.next_tick(0, now), 1_000_000);

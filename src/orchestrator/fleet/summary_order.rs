@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_counts_once_and_a_neighbour_cannot_forge_one() {
+    fn rejects_replayed_or_forged_traffic_summaries() {
         let (mut order, node) = (SummaryOrder::default(), NodeId::parse("sin1").unwrap());
         let [own, other] = [1, 2].map(|seed| PrivateKey::from_seed([seed; 32]));
         let signed = |made, key| SignedSummary::new(&node, WallTime(made), "good".into(), key);

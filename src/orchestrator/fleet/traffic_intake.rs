@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_stays_as_it_is_and_holds_up_no_summary() {
+    fn traffic_snapshot_is_unaffected_by_later_reports() {
         let intake = TrafficIntake::start().unwrap();
         add(&intake, "fra", requests(1), 1);
         let first = intake.snapshot();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_summaries_but_still_forgets_nodes() {
+    fn full_report_queue_drops_summaries_but_not_node_removals() {
         let intake = TrafficIntake::start().unwrap();
         let pause = Arc::new(std::sync::Barrier::new(2));
         let of_thread = pause.clone();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn visitors_count_as_lost_only_if_no_summaries_were_dropped() {
+    fn dropped_reports_are_not_mistaken_for_lost_clients() {
         for (is_overloaded, problems) in [(false, 1), (true, 0)] {
             let intake = TrafficIntake::start().unwrap();
             for second in 0..140 {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_of_a_relay_problem_ends_with_the_problem() {
+    fn relay_problem_clears_when_no_longer_reported() {
         let intake = TrafficIntake::start().unwrap();
         let problem = RelayProblem::new(RelayFault::Unreachable, "iad", &id("shop"), &[]);
         for relay_problems in [vec![problem], Vec::new()] {

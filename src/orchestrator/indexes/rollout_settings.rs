@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_prefix_decides() {
+    fn longest_matching_prefix_selects_rollout_stages() {
         let settings = ["shop-", "shop-eu-=node,fra,regions", "shop-test-=now"];
         let settings: Vec<RolloutSetting> =
             settings.iter().map(|text| text.parse().unwrap()).collect();

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_become_neither_mentions_nor_links_and_the_fields_keep_them() {
+    fn notification_text_escapes_mentions_and_links() {
         let text = "` <!channel> @here\n[a](http://evil.example) &lt;".to_owned();
         let problem = ProblemEntry { next: Some(text.clone()), text, ..ProblemEntry::default() };
         let message = of_problems(MessageFormat::Json, "@all", vec![&problem]);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn each_chat_service_gets_its_body_with_the_advice() {
+    fn webhook_payload_format_matches_chat_service() {
         let next = Some("check the service at http://10.0.0.7".to_owned());
         let problem = ProblemEntry { next, ..ProblemEntry::default() };
         for (url, pointer, keys) in [
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_one_short_text() {
+    fn burst_of_problems_becomes_one_short_message() {
         let problem = ProblemEntry { text: "ä".repeat(5_000), ..ProblemEntry::default() };
         let message = of_problems(MessageFormat::Json, "shop", vec![&problem; 100]);
         let shown = message["text"].as_str().unwrap();

@@ -127,7 +127,7 @@ fn gone(names: &[&str]) -> Vec<Finding> {
 const ONCE: [&str; 2] = ["+rule_fails:shop", "-rule_fails:shop"];
 
 #[test]
-fn a_backend_that_crashes_every_20_seconds_is_one_problem() {
+fn flapping_backend_is_reported_as_one_problem() {
     let mut bed = Bed::new(1);
     for _ in 0..19 {
         bed.run(6, &shop());
@@ -141,7 +141,7 @@ fn a_backend_that_crashes_every_20_seconds_is_one_problem() {
 }
 
 #[test]
-fn a_short_error_is_recorded_and_wakes_nobody() {
+fn brief_error_is_recorded_without_paging() {
     let mut bed = Bed::new(1);
     for _ in 0..2 {
         bed.run(14, &shop());
@@ -153,7 +153,7 @@ fn a_short_error_is_recorded_and_wakes_nobody() {
 }
 
 #[test]
-fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
+fn alert_resolves_when_error_becomes_harmless_warning() {
     let (mut bed, mut found) = (Bed::new(1), shop());
     bed.run(60, &found);
     found[0].severity = Severity::Warning;
@@ -169,7 +169,7 @@ fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
 }
 
 #[test]
-fn an_incident_that_changes_its_kind_is_reported_once() {
+fn incident_is_reported_once_when_its_kind_changes() {
     let mut bed = Bed::new(1);
     bed.run(10, &shop());
     bed.run(60, &of_rules(RuleFails, &["blog", "shop"]));
@@ -180,7 +180,7 @@ fn an_incident_that_changes_its_kind_is_reported_once() {
 }
 
 #[test]
-fn a_dead_target_is_not_resolved_when_its_rule_begins_to_fail() {
+fn dead_target_alert_stays_open_when_rule_starts_failing() {
     let (mut bed, mut failing) = (Bed::new(1), shop());
     failing[0].target = Some("a".to_owned());
     let mut dead = failing[0].clone().about("a");
@@ -193,7 +193,7 @@ fn a_dead_target_is_not_resolved_when_its_rule_begins_to_fail() {
 }
 
 #[test]
-fn a_further_node_is_news_even_if_check_groups_it_with_silenced_ones() {
+fn silencing_one_node_does_not_hide_other_node_failures() {
     let mut bed = Bed::new(2);
     bed.silence("node", "a", 3_600).unwrap();
     bed.run(60, &[gone(&["a"]), gone(&["b"])].concat());
@@ -203,7 +203,7 @@ fn a_further_node_is_news_even_if_check_groups_it_with_silenced_ones() {
 }
 
 #[test]
-fn a_silence_applies_at_all_orchestrators_until_it_ends() {
+fn silence_applies_on_all_orchestrators_until_removed() {
     for (scope, name) in
         [("rule", "shop"), ("problem", "rule_fails"), ("problem", "rule_fails:shop")]
     {
@@ -220,7 +220,7 @@ fn a_silence_applies_at_all_orchestrators_until_it_ends() {
 }
 
 #[test]
-fn silences_are_limited_and_hide_no_other_rule() {
+fn enforces_limits_on_silences() {
     let mut bed = Bed::new(1);
     assert_eq!(bed.silence("rule", "shop", 31 * 86_400), Err(SilenceError::TooLong));
     assert_eq!(bed.silence("problem", &"a".repeat(513), 60), Err(SilenceError::BadText));
@@ -234,7 +234,7 @@ fn silences_are_limited_and_hide_no_other_rule() {
 }
 
 #[test]
-fn an_error_that_has_ended_while_the_receiver_was_down_is_still_reported() {
+fn reports_error_that_ended_while_webhook_was_down() {
     let mut bed = Bed::new(1);
     bed.is_receiver_up = false;
     bed.run(60, &shop());
@@ -245,7 +245,7 @@ fn an_error_that_has_ended_while_the_receiver_was_down_is_still_reported() {
 }
 
 #[test]
-fn an_error_is_reported_once_whoever_sees_it_restarts_or_fails_to_deliver() {
+fn notifies_once_despite_restarts_and_delivery_failures() {
     let mut rng = seeded();
     for _ in 0..30 {
         let count = rng.random_range(1..=3);
@@ -266,7 +266,7 @@ fn an_error_is_reported_once_whoever_sees_it_restarts_or_fails_to_deliver() {
 }
 
 #[test]
-fn notices_displace_no_error_and_the_journal_keeps_a_week() {
+fn flood_of_notices_does_not_evict_errors_from_journal() {
     let mut bed = Bed::new(1);
     bed.run(40, &shop());
     for round in 0..3 {
@@ -287,7 +287,7 @@ fn notices_displace_no_error_and_the_journal_keeps_a_week() {
 }
 
 #[test]
-fn a_damaged_file_is_set_aside() {
+fn corrupt_problem_journal_is_moved_aside() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("problems.json"), "{\"form").unwrap();
     OnCall::open(directory.path(), None).save().unwrap();
@@ -298,7 +298,7 @@ fn a_damaged_file_is_set_aside() {
 }
 
 #[test]
-fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
+fn silencing_one_rule_does_not_hide_other_failing_rules() {
     for seconds_alone in [60, 4, 0] {
         let mut bed = Bed::new(1);
         bed.run(seconds_alone, &of_rules(RuleFails, &["blog"]));
@@ -311,7 +311,7 @@ fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
 }
 
 #[test]
-fn an_orchestrator_that_returns_does_not_report_what_has_ended_meanwhile() {
+fn returning_orchestrator_does_not_report_resolved_problems() {
     let mut bed = Bed::new(2);
     bed.run(60, &shop());
     let away = bed.members.remove(0);
@@ -324,7 +324,7 @@ fn an_orchestrator_that_returns_does_not_report_what_has_ended_meanwhile() {
 }
 
 #[test]
-fn a_problem_that_has_faded_is_past_at_once_with_its_peak() {
+fn resolved_problem_records_its_peak_impact() {
     let mut bed = Bed::new(1);
     let mut found = shop().remove(0);
     for step in 0..40 {
@@ -342,7 +342,7 @@ fn a_problem_that_has_faded_is_past_at_once_with_its_peak() {
 }
 
 #[test]
-fn a_dead_target_is_not_past_while_its_rule_fails_for_it() {
+fn dead_target_stays_unresolved_while_its_rule_fails() {
     let at = |kind, target: &str| {
         let mut found = of_rules(kind, &["shop"]).remove(0);
         found.target = Some(target.to_owned());
@@ -358,7 +358,7 @@ fn a_dead_target_is_not_past_while_its_rule_fails_for_it() {
 }
 
 #[test]
-fn an_error_that_is_not_urgent_is_posted_after_ten_minutes_and_again_if_it_becomes_urgent() {
+fn low_urgency_alert_is_delayed_and_resent_on_escalation() {
     let mut bed = Bed::new(2);
     let mut found = shop();
     found[0].urgency = Urgency::Low;
@@ -374,7 +374,7 @@ fn an_error_that_is_not_urgent_is_posted_after_ten_minutes_and_again_if_it_becom
 }
 
 #[test]
-fn a_muted_rule_is_recorded_and_never_posted() {
+fn muted_rule_is_recorded_but_never_alerts() {
     let mut bed = Bed::new(1);
     let mut found = shop();
     found[0].urgency = Urgency::Muted;
@@ -384,7 +384,7 @@ fn a_muted_rule_is_recorded_and_never_posted() {
 }
 
 #[test]
-fn a_problem_stays_open_among_more_than_the_journal_keeps() {
+fn problem_stays_open_when_journal_overflows() {
     let mut bed = Bed::new(1);
     bed.run(40, &shop());
     let others = (0..=MAX_ENTRIES).flat_map(|number| of_rules(RuleFails, &[&format!("r{number}")]));
@@ -394,7 +394,7 @@ fn a_problem_stays_open_among_more_than_the_journal_keeps() {
 }
 
 #[test]
-fn an_end_without_a_good_request_is_no_recovery() {
+fn problem_ending_without_traffic_is_not_marked_recovered() {
     let mut bed = Bed::new(1);
     let mut found = [shop(), gone(&["a"])].concat();
     found[0].harm = Some(Harm::default());
@@ -407,7 +407,7 @@ fn an_end_without_a_good_request_is_no_recovery() {
 }
 
 #[test]
-fn the_open_problems_of_an_earlier_release_continue_without_a_second_message() {
+fn upgrade_does_not_resend_alerts_for_open_problems() {
     let stored = include_str!("../../../tests/data/released/problems-3c704b9.json");
     let mut bed = Bed::new(1);
     let (directory, member) = &mut bed.members[0];
@@ -425,7 +425,7 @@ fn the_open_problems_of_an_earlier_release_continue_without_a_second_message() {
 }
 
 #[test]
-fn alerts_see_neither_a_short_urgency_nor_a_part_that_ends_just_after_its_whole() {
+fn alert_metrics_ignore_brief_spikes_and_trailing_symptoms() {
     let mut bed = Bed::new(1);
     let mut dead = of_rules(TargetUnreachable, &["shop"]);
     dead[0].part_of = Some("rule_fails:shop".to_owned());

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_receiver_can_ask_for_a_pause_of_up_to_an_hour() {
+    fn webhook_retry_after_is_capped_at_one_hour() {
         for (value, expected) in [
             ("30", Some(30.0)),
             ("1.5", Some(1.5)),

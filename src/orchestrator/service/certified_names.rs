@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_an_address_that_is_advertised_and_proven_and_no_orchestrators_is_named() {
+    async fn node_certificate_includes_only_verified_advertised_address() {
         let orchestrators =
             ["127.0.0.1:7400", "192.0.2.1:7400", "[2001:db8::1]:7400"].map(String::from);
         for (advertised, source, named) in [

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_without_a_preface_is_closed() {
+    async fn closes_grpc_connection_when_handshake_times_out() {
         let quick = Duration::from_millis(100);
         let (at, mut accepted) = port(PortBounds { head: quick, ..BOUNDS }).await;
         for preface in ["", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_beyond_the_limit_are_closed_and_permits_returned() {
+    async fn enforces_grpc_connection_limit_per_source() {
         let (at, mut accepted) = port(PortBounds { per_source: 1, ..BOUNDS }).await;
         let _first = TcpStream::connect(at).await.unwrap();
         let held = accepted.next().await.unwrap().unwrap();

@@ -78,7 +78,7 @@ mod tests {
 
     /// Nodes refuse such writes themselves, but not those of earlier releases, or stolen ones.
     #[tokio::test(flavor = "multi_thread")]
-    async fn only_rules_within_the_prefixes_of_their_node_are_adopted() {
+    async fn adopts_only_rules_within_allowed_prefixes_of_node() {
         let home = tempfile::tempdir().unwrap();
         let options = OrchestratorOptions::local(home.path());
         let orchestrator = Orchestrator::start(options).await.unwrap();

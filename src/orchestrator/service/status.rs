@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_details_of_many_problems_fit_into_8_kib_of_metadata() {
+    fn grpc_error_details_fit_in_8_kib() {
         let rule = |index| format!("{{\"id\": \"ä{}{index}\", \"data\": 1}}", "ö \\n".repeat(99));
         let rules: Vec<String> = (0..200).map(rule).collect();
         let problems = rules_from_yaml_or_json(&format!("[{}]", rules.join(","))).unwrap_err();

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_never_ends_is_refused() {
+    async fn unfinished_grpc_request_times_out() {
         let first = Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[1; 5])));
         let frames = tokio_stream::once(first).chain(tokio_stream::pending());
         let request = http::Request::new(Body::new(StreamBody::new(frames)));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_unfolds_beyond_the_limit_is_refused() {
+    async fn rejects_request_exceeding_size_limit_when_decoded() {
         // Two bytes for each write.
         let message = [0x0a, 0].repeat(8 << 20);
         let length = u32::try_from(message.len()).unwrap().to_be_bytes();

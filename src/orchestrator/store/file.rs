@@ -92,7 +92,7 @@ mod tests {
     use crate::store::{STORE_FILE, Store, StoreReader};
 
     #[test]
-    fn a_copy_in_memory_can_be_read_takes_no_writes_and_keeps_other_processes_out() {
+    fn in_memory_store_is_read_only_and_holds_file_lock() {
         let home = tempfile::tempdir().unwrap();
         let (opened, path) =
             (Store::open(home.path(), home.path()).unwrap(), home.path().join(STORE_FILE));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_store_names_the_way_out() {
+    fn truncated_store_error_suggests_recovery() {
         for length in [5, 100, 5_000, 20_000] {
             let home = tempfile::tempdir().unwrap();
             Store::open(home.path(), home.path()).unwrap().store.close();

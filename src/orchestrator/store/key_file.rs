@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_from_a_copy_that_an_editor_saved() {
+    fn reads_key_file_with_bom_and_crlf() {
         let directory = tempfile::tempdir().unwrap();
         let file = KeyFile::within(directory.path());
         let mut keys = file.begun().unwrap();

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_names_its_rules_with_both_versions() {
+    fn commit_lists_old_and_new_rule_versions() {
         let key = PrivateKey::from_seed([1; 32]);
         let ledger = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
         let mut commits = Commits::new(ledger, key.public(), None);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_hour_and_the_newest_commits_are_listed() {
+    fn recent_commits_are_limited_by_age_and_count() {
         let recent = RecentChanges::default();
         let change = |at: u64| RecentChange {
             position: Position {

@@ -34,7 +34,7 @@ fn after(position: Position) -> WatchRulesRequest {
 }
 
 #[tokio::test]
-async fn a_watch_fails_for_another_fleet_and_for_a_future_that_does_not_come() {
+async fn watch_rejects_foreign_or_future_position() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -59,7 +59,7 @@ async fn a_watch_fails_for_another_fleet_and_for_a_future_that_does_not_come() {
 }
 
 #[tokio::test]
-async fn a_watch_with_a_prefix_learns_of_other_changes_only_by_bookmarks() {
+async fn prefix_watch_gets_only_bookmarks_for_other_rules() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -80,7 +80,7 @@ async fn a_watch_with_a_prefix_learns_of_other_changes_only_by_bookmarks() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn after_forgotten_deletions_a_watch_gets_a_snapshot_with_an_end_and_an_index_follows() {
+async fn watch_falls_back_to_snapshot_after_deletions_are_compacted() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -118,7 +118,7 @@ async fn after_forgotten_deletions_a_watch_gets_a_snapshot_with_an_end_and_an_in
 }
 
 #[tokio::test]
-async fn rules_are_listed_by_host_in_pages_and_deleted_idempotently() {
+async fn rules_are_listed_by_host_and_deleted_idempotently() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -160,7 +160,7 @@ async fn rules_are_listed_by_host_in_pages_and_deleted_idempotently() {
 }
 
 #[tokio::test]
-async fn waiting_is_about_the_named_rules() {
+async fn wait_reports_status_of_requested_rules_only() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -212,7 +212,7 @@ async fn waiting_is_about_the_named_rules() {
 }
 
 #[tokio::test]
-async fn a_write_reaches_a_node_while_the_thread_of_the_traffic_is_busy() {
+async fn write_reaches_node_while_stats_thread_is_blocked() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;

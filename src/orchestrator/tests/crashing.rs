@@ -31,7 +31,7 @@ const FAILED: &str = "does not start: ";
 
 #[tokio::test]
 #[ignore = "the process that the tests beside it kill; does nothing by itself"]
-async fn serves_until_killed() {
+async fn child_process_serves_until_killed() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let options = OrchestratorOptions::local(std::path::PathBuf::from(directory));
     match Orchestrator::start(options).await {
@@ -59,7 +59,7 @@ impl Served {
         let mut process = Command::new("sh")
             .args(["-c", &format!("{shell} exec \"$0\" \"$@\"")])
             .arg(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::crashing::serves_until_killed"])
+            .args(["--exact", "tests::crashing::child_process_serves_until_killed"])
             .args(["--ignored", "--nocapture"])
             .env(DIRECTORY, directory)
             .stdin(Stdio::piped())
@@ -221,13 +221,13 @@ async fn kill_under_writers(kills: usize, seed: u64) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_kill_loses_nothing_acknowledged() {
+async fn acknowledged_writes_survive_process_kill() {
     kill_under_writers(8, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "nightly: needs an optimised build"]
-async fn nightly_fifty_kills_lose_nothing_acknowledged_and_a_repeat_is_done_once() {
+async fn nightly_writes_apply_exactly_once_across_fifty_kills() {
     let done_unanswered = kill_under_writers(50, 1).await;
     println!("{done_unanswered} writes were done and not answered");
     assert!(done_unanswered > 0, "no kill fell between the disk and the answer");
@@ -235,7 +235,7 @@ async fn nightly_fifty_kills_lose_nothing_acknowledged_and_a_repeat_is_done_once
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-async fn a_full_disk_acknowledges_nothing_shows_what_it_has_and_goes_on_once_there_is_room() {
+async fn rejects_writes_on_full_disk_until_space_is_freed() {
     let home = tempfile::tempdir().unwrap();
     let mut served = Served::try_start(home.path(), "trap '' XFSZ;").unwrap();
     let mut client = served.client().await;

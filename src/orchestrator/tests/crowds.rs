@@ -11,7 +11,7 @@ use tradewind_test_support::sized;
 use super::bed::{Node, channel, eventually, put, rule, rules, start};
 
 #[tokio::test]
-async fn thousands_of_rules_are_one_commit_and_their_faults_fit_one_answer() {
+async fn applies_thousands_of_rules_in_one_commit() {
     let count = sized(2_000, 10_000);
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
@@ -43,7 +43,7 @@ async fn thousands_of_rules_are_one_commit_and_their_faults_fit_one_answer() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_thousand_watchers_hear_of_a_change_however_slowly_they_read_and_no_more_get_in() {
+async fn thousand_slow_watchers_all_receive_latest_change() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut writer = rules(&orchestrator).await;

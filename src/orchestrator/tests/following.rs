@@ -26,7 +26,7 @@ fn tick(said: &FromOrchestrator) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn a_follower_gets_what_it_lacks_then_every_commit_and_beacons_that_rise() {
+async fn follower_receives_snapshot_then_deltas_and_beacons() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -51,7 +51,7 @@ async fn a_follower_gets_what_it_lacks_then_every_commit_and_beacons_that_rise()
 }
 
 #[tokio::test]
-async fn beacons_rise_across_a_restart() {
+async fn beacon_ticks_increase_across_restarts() {
     let home = tempfile::tempdir().unwrap();
     let mut orchestrator = start(home.path()).await;
     let mut last = 0;
@@ -68,7 +68,7 @@ async fn beacons_rise_across_a_restart() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_slow_follower_skips_to_the_newest_and_slows_nobody() {
+async fn slow_follower_skips_ahead_without_blocking_others() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -101,7 +101,7 @@ async fn a_slow_follower_skips_to_the_newest_and_slows_nobody() {
 }
 
 #[tokio::test]
-async fn an_override_is_adopted_at_its_version_and_settled_with_its_author() {
+async fn orchestrator_adopts_and_acknowledges_node_override() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -142,7 +142,7 @@ async fn an_override_is_adopted_at_its_version_and_settled_with_its_author() {
 }
 
 #[tokio::test]
-async fn the_fleet_view_counts_who_has_what() {
+async fn propagation_status_shows_reached_and_unreachable_nodes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -184,7 +184,7 @@ async fn the_fleet_view_counts_who_has_what() {
 }
 
 #[tokio::test]
-async fn a_node_that_rejects_a_commit_is_not_counted_as_reached() {
+async fn node_rejecting_commit_is_not_counted_as_reached() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -245,7 +245,7 @@ async fn a_node_that_rejects_a_commit_is_not_counted_as_reached() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_turned_away() {
+async fn rejects_node_from_another_fleet() {
     let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let orchestrator = start(home.path()).await;
     let stranger = start(other.path()).await;
@@ -259,7 +259,7 @@ async fn a_node_of_another_cluster_is_turned_away() {
 }
 
 #[tokio::test]
-async fn a_second_stream_of_a_node_ends_the_first() {
+async fn second_stream_from_same_node_closes_first() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut first = Node::join(&orchestrator, "n1", None).await;
@@ -270,7 +270,7 @@ async fn a_second_stream_of_a_node_ends_the_first() {
 }
 
 #[tokio::test]
-async fn two_nodes_of_one_name_are_shown_beside_whatever_alarm_stands() {
+async fn duplicate_node_name_is_reported_alongside_other_alarms() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut fleet = FleetServiceClient::new(channel(&orchestrator).await);
@@ -301,7 +301,7 @@ async fn two_nodes_of_one_name_are_shown_beside_whatever_alarm_stands() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn beacons_reach_a_follower_that_never_catches_up() {
+async fn lagging_follower_still_receives_beacons() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -346,7 +346,7 @@ async fn beacons_reach_a_follower_that_never_catches_up() {
 }
 
 #[tokio::test]
-async fn an_override_whose_body_is_no_rule_is_refused() {
+async fn rejects_override_with_malformed_body() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut node = Node::join(&orchestrator, "n1", None).await;

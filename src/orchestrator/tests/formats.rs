@@ -104,7 +104,7 @@ async fn refusal(orchestrator: &Orchestrator, data: &str) -> Option<String> {
 }
 
 #[test]
-fn every_field_from_format_6_on_has_an_example() {
+fn every_field_since_format_6_has_example() {
     let covered: BTreeSet<_> =
         EXAMPLES.iter().map(|(_, it)| newest_feature(&parsed(it).data)).collect();
     for feature in FEATURES.values().filter(|feature| feature.format >= 6) {
@@ -114,7 +114,7 @@ fn every_field_from_format_6_on_has_an_example() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_field_is_refused_exactly_beside_a_node_of_an_earlier_format() {
+async fn rejects_fields_unsupported_by_oldest_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     for lowest in (5..=RULE_FORMAT).rev() {
@@ -135,7 +135,7 @@ async fn a_field_is_refused_exactly_beside_a_node_of_an_earlier_format() {
 }
 
 #[tokio::test]
-async fn of_earlier_formats_only_protection_is_refused_and_only_for_affected_nodes() {
+async fn legacy_nodes_block_only_protection_and_cache_rules() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let _first = Node::join_with_format(&orchestrator, "n0", 0).await;

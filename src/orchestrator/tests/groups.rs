@@ -15,7 +15,7 @@ fn group(name: &str) -> CreateGroupTokenRequest {
 }
 
 #[tokio::test]
-async fn two_hundred_nodes_join_at_once_from_one_address_and_write_no_record() {
+async fn concurrent_group_joins_get_unique_names_without_writes() {
     let cluster = Arc::new(Cluster::start().await);
     let token = cluster.token(group("edge")).await.unwrap();
     let before = cluster.revision().await;
@@ -30,7 +30,7 @@ async fn two_hundred_nodes_join_at_once_from_one_address_and_write_no_record() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_renewed_only_with_a_valid_token_of_its_group_and_region() {
+async fn certificate_renewal_requires_token_of_same_group_and_region() {
     let cluster = Cluster::start().await;
     let first = cluster.token(group("edge")).await.unwrap();
     let node = cluster.join(&first).await.unwrap();
@@ -52,7 +52,7 @@ async fn a_certificate_is_renewed_only_with_a_valid_token_of_its_group_and_regio
 }
 
 #[tokio::test]
-async fn one_record_revokes_the_tokens_or_the_whole_group_until_now() {
+async fn revoking_group_invalidates_only_earlier_credentials() {
     let cluster = Cluster::start().await;
     let first = cluster.token(group("edge")).await.unwrap();
     let other = cluster.token(group("other")).await.unwrap();
@@ -78,7 +78,7 @@ async fn one_record_revokes_the_tokens_or_the_whole_group_until_now() {
 }
 
 #[tokio::test]
-async fn no_token_is_made_of_invalid_arguments() {
+async fn rejects_group_token_request_with_invalid_arguments() {
     let cluster = Cluster::start().await;
     let texts = |text: &str, count: usize| vec![text.to_owned(); count];
     let most = CreateGroupTokenRequest {
@@ -105,7 +105,7 @@ async fn no_token_is_made_of_invalid_arguments() {
 }
 
 #[tokio::test]
-async fn until_a_lost_store_is_recovered_nodes_renew_but_none_joins_and_no_token_is_made() {
+async fn lost_store_allows_renewals_but_blocks_joins_until_recovered() {
     let cluster = Cluster::start().await;
     let token = cluster.token(group("edge")).await.unwrap();
     let node = cluster.join(&token).await.unwrap();

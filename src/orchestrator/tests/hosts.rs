@@ -86,14 +86,14 @@ pub(super) async fn race_for_hosts(one: &Orchestrator, other: &Orchestrator) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_teams_that_claim_a_host_at_once_only_one_gets_it() {
+async fn only_one_concurrent_host_claim_succeeds() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     race_for_hosts(&orchestrator, &orchestrator).await;
 }
 
 #[test]
-fn of_two_teams_that_took_a_host_at_different_nodes_the_earlier_keeps_it() {
+fn earlier_override_wins_host_conflict_between_teams() {
     let ledger = empty_ledger();
     let written = |name: &str, host: &str, at| {
         let Intent { id, body, .. } = intent(&format!("{name}-{at}"), &app(host, name));
@@ -127,7 +127,7 @@ fn of_two_teams_that_took_a_host_at_different_nodes_the_earlier_keeps_it() {
 }
 
 #[test]
-fn the_index_gives_the_same_answers_as_reading_all_rules() {
+fn host_index_agrees_with_full_scan() {
     const HOSTS: [&str; 8] = [
         "a.test",
         "ab.test",

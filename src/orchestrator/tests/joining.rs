@@ -27,7 +27,7 @@ async fn join(orchestrator: &Orchestrator, name: &str, format: u32) -> Result<No
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_node_is_refused_only_if_it_would_open_or_close_a_host() {
+async fn rejects_old_node_that_would_expose_or_block_host() {
     let mut elsewhere = protected_database();
     elsewhere["nodes"] = json!({ "regions": ["sin"] });
     let with_filter = |filter| json!({ "targets": ["https://127.0.0.1:1"], "filters": [filter] });
@@ -57,7 +57,7 @@ async fn a_new_node_is_refused_only_if_it_would_open_or_close_a_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_node_that_may_get_rules_from_peers_is_drained_until_it_is_admitted() {
+async fn outdated_node_is_drained_until_it_is_admitted() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     apply(&orchestrator, json!({ "db": protected_database() })).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_refused_node_that_may_get_rules_from_peers_is_drained_until_it_is_adm
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_that_a_node_lacks_can_be_updated_and_a_forced_one_keeps_nobody_out() {
+async fn old_node_blocks_only_unforced_protection_changes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let pool = |targets: Value| json!({ "pods": { "pool": { "name": "db" }, "targets": targets } });

@@ -50,7 +50,7 @@ fn options(home: &Path, from: Vec<String>) -> RecoverOptions {
 }
 
 #[tokio::test]
-async fn a_stopped_orchestrator_recovers_from_a_peer_port_and_goes_on() {
+async fn offline_recovery_restores_rules_from_node() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
@@ -71,7 +71,7 @@ async fn a_stopped_orchestrator_recovers_from_a_peer_port_and_goes_on() {
 }
 
 #[tokio::test]
-async fn a_new_fleet_is_begun_only_on_a_word_and_never_over_a_fleet_that_is_found() {
+async fn new_fleet_requires_flag_and_never_overwrites_existing_fleet() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
@@ -101,7 +101,7 @@ async fn a_new_fleet_is_begun_only_on_a_word_and_never_over_a_fleet_that_is_foun
 }
 
 #[tokio::test]
-async fn recovery_leaves_alone_what_has_no_key_runs_or_is_well() {
+async fn recovery_leaves_keyless_running_or_healthy_store_untouched() {
     let home = tempfile::tempdir().unwrap();
     let empty = home.path().join("empty");
     let refused = recover(options(&empty, Vec::new())).await.unwrap_err();
@@ -118,7 +118,7 @@ async fn recovery_leaves_alone_what_has_no_key_runs_or_is_well() {
 }
 
 #[tokio::test]
-async fn a_backup_is_the_store_and_overwrites_nothing() {
+async fn backup_is_restorable_and_never_overwrites_files() {
     let (home, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ledger = stopped(home.path()).await;
     let copy = restored.path().join("store.redb");
@@ -135,7 +135,7 @@ async fn a_backup_is_the_store_and_overwrites_nothing() {
 }
 
 #[tokio::test]
-async fn a_backup_during_writes_has_one_revision_with_all_that_was_acknowledged_before() {
+async fn backup_during_writes_is_consistent() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let (mut client, mut written) = (rules(&orchestrator).await, 0);
@@ -157,7 +157,7 @@ async fn a_backup_during_writes_has_one_revision_with_all_that_was_acknowledged_
 }
 
 #[test]
-fn a_directory_without_a_store_is_neither_backed_up_nor_given_one() {
+fn backup_without_store_fails_and_creates_no_files() {
     let home = tempfile::tempdir().unwrap();
     let to = home.path().join("copy");
     assert!(back_up(home.path(), &to).is_err());
@@ -166,7 +166,7 @@ fn a_directory_without_a_store_is_neither_backed_up_nor_given_one() {
 
 /// A node that was away follows the new key, and one that is new trusts the cluster's first.
 #[tokio::test]
-async fn a_new_key_takes_over_with_the_next_start() {
+async fn rotated_key_takes_effect_after_restart() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
     let old = show_key(home.path()).unwrap();
@@ -196,7 +196,7 @@ async fn a_new_key_takes_over_with_the_next_start() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_lost_after_rotations_is_recovered_after_any_number_of_starts() {
+async fn recovers_lost_store_after_key_rotations() {
     let home = tempfile::tempdir().unwrap();
     let mut ledger = stopped(home.path()).await;
     for revision in [3, 4] {

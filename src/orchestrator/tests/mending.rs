@@ -70,7 +70,7 @@ async fn old_copy(home: &Path, copy: &Path) -> Ledger {
 }
 
 #[tokio::test]
-async fn a_lost_store_takes_no_writes_until_it_recovers_from_a_follower() {
+async fn lost_store_rejects_writes_until_recovered() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let ledger = fleet(&orchestrator).await;
@@ -101,7 +101,7 @@ async fn a_lost_store_takes_no_writes_until_it_recovers_from_a_follower() {
 }
 
 #[tokio::test]
-async fn a_lost_store_lists_no_relays_until_it_has_recovered() {
+async fn relay_list_is_withheld_until_store_is_recovered() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let ledger = fleet(&orchestrator).await;
@@ -124,7 +124,7 @@ async fn a_lost_store_lists_no_relays_until_it_has_recovered() {
 }
 
 #[tokio::test]
-async fn a_named_node_is_enough_and_others_are_reported() {
+async fn recovery_succeeds_with_one_reachable_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let ledger = fleet(&orchestrator).await;
@@ -148,7 +148,7 @@ async fn a_named_node_is_enough_and_others_are_reported() {
 }
 
 #[tokio::test]
-async fn an_old_copy_that_took_writes_merges_with_its_followers() {
+async fn diverged_backup_merges_with_follower_state() {
     let (home, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ledger = old_copy(home.path(), copy.path()).await;
     // The copy knows of no nodes, and takes writes before any of them comes.
@@ -187,7 +187,7 @@ async fn an_old_copy_that_took_writes_merges_with_its_followers() {
 }
 
 #[tokio::test]
-async fn versions_that_a_merge_took_over_stay_in_the_history() {
+async fn merged_versions_stay_in_rule_history() {
     let (home, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ledger = old_copy(home.path(), copy.path()).await;
     let restored = start(copy.path()).await;
@@ -215,7 +215,7 @@ async fn versions_that_a_merge_took_over_stay_in_the_history() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_restored_and_restarted_knows_which_heads_are_its_past() {
+async fn lagging_node_catches_up_incrementally_after_orchestrator_restart() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut late = Node::join(&orchestrator, "n2", None).await;
@@ -231,7 +231,7 @@ async fn a_store_that_was_restored_and_restarted_knows_which_heads_are_its_past(
 }
 
 #[tokio::test]
-async fn writes_wait_until_what_known_nodes_hold_is_merged() {
+async fn writes_wait_for_known_nodes_after_restore() {
     let (home, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -264,7 +264,7 @@ async fn writes_wait_until_what_known_nodes_hold_is_merged() {
 }
 
 #[tokio::test]
-async fn a_write_whose_caller_gave_up_while_it_waited_is_not_made() {
+async fn cancelled_queued_write_is_not_applied() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut node = Node::join(&orchestrator, "n1", None).await;
@@ -289,7 +289,7 @@ async fn a_write_whose_caller_gave_up_while_it_waited_is_not_made() {
 }
 
 #[tokio::test]
-async fn the_fleet_is_not_overwritten_with_less() {
+async fn refuses_to_recover_from_stale_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     // Where all is well there is nothing to do.
@@ -319,7 +319,7 @@ async fn the_fleet_is_not_overwritten_with_less() {
 }
 
 #[tokio::test]
-async fn an_unasked_ledger_ends_the_stream() {
+async fn unsolicited_ledger_closes_stream() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut node = Node::join(&orchestrator, "n1", None).await;

@@ -20,7 +20,7 @@ fn web(port: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tcp_rule_has_its_port_to_itself_at_each_node() {
+async fn tcp_rule_cannot_share_its_port() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     apply(&orchestrator, json!({ "git": tcp("ssh", "eu"), "admin": web("internal") }))
@@ -43,7 +43,7 @@ async fn a_tcp_rule_has_its_port_to_itself_at_each_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_that_no_node_has_is_a_warning_and_cannot_be_added_to_a_rule() {
+async fn unknown_port_is_reported_and_rejected_in_new_rules() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     apply(&orchestrator, json!({ "early": web("gone") })).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_port_that_no_node_has_is_a_warning_and_cannot_be_added_to_a_rule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_of_other_ports_neither_hide_nor_protect_each_other() {
+async fn rules_on_different_ports_do_not_shadow_or_protect_each_other() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let locked = |mut rule: Value| {
@@ -94,7 +94,7 @@ async fn rules_of_other_ports_neither_hide_nor_protect_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_node_that_refuses_hosts_for_the_lock_of_a_named_port_is_an_error() {
+async fn reports_hosts_blocked_by_node_without_named_port_support() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut everywhere = tcp("db", "other");

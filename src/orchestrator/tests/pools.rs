@@ -34,7 +34,7 @@ fn kinds(orchestrator: &Orchestrator, after: Duration) -> Vec<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pools_and_home_are_refused_while_a_known_node_is_too_old() {
+async fn rejects_pool_fields_while_any_node_is_too_old() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let _new = Node::join_with_format(&orchestrator, "new", POOLS_FORMAT).await;
@@ -55,7 +55,7 @@ async fn pools_and_home_are_refused_while_a_known_node_is_too_old() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pool_is_never_rolled_out_and_ends_no_rollout() {
+async fn pool_updates_bypass_rollouts() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
     let both = json!({ "shop-pool": pool("shop", 1, 1), "shop-app": route(&["shop"]) });
@@ -68,7 +68,7 @@ async fn a_pool_is_never_rolled_out_and_ends_no_rollout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_without_targets_or_with_too_many_are_problems() {
+async fn reports_rules_with_no_or_too_many_targets() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let placeholder = json!({ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 });
@@ -95,7 +95,7 @@ async fn rules_without_targets_or_with_too_many_are_problems() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_of_different_regions_are_a_problem_only_if_they_differ_for_an_hour() {
+async fn reports_regional_rules_that_differ_for_one_hour() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let records = &orchestrator.shared().records;
@@ -124,7 +124,7 @@ async fn rules_of_different_regions_are_a_problem_only_if_they_differ_for_an_hou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_warns_of_a_pool_that_no_rule_adds_to() {
+async fn write_warns_about_undefined_pool() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let together = json!({ "app": route(&["shop"]), "pool": pool("shop", 1, 0) });
@@ -135,7 +135,7 @@ async fn a_write_warns_of_a_pool_that_no_rule_adds_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_pool_in_the_new_version_of_a_rollout_is_a_problem() {
+async fn reports_empty_pool_used_by_staged_version() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
     let pools = json!({ "old": pool("old", 1, 1), "new": pool("new", 2, 1) });
@@ -149,7 +149,7 @@ async fn an_empty_pool_in_the_new_version_of_a_rollout_is_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_rule_without_home_hides_one_with_it() {
+async fn older_global_rule_shadows_regional_rule() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let rules = json!({ "a": route(&["shop"]), "b": at_home("fra", route(&["other"])) });

@@ -28,7 +28,7 @@ async fn fetch(at: SocketAddr, path: &str, headers: &[(&str, &str)]) -> (u16, St
 }
 
 #[tokio::test]
-async fn a_port_beyond_loopback_needs_a_token() {
+async fn non_loopback_listener_requires_token() {
     let home = tempfile::tempdir().unwrap();
     let open = SocketAddr::from(([0, 0, 0, 0], 0));
     let local = OrchestratorOptions::local(home.path());
@@ -42,7 +42,7 @@ async fn a_port_beyond_loopback_needs_a_token() {
 }
 
 #[tokio::test]
-async fn without_the_token_only_health_answers() {
+async fn only_health_checks_work_without_token() {
     let home = tempfile::tempdir().unwrap();
     let token = Some("a-long-secret".to_owned());
     let options = OrchestratorOptions { token, ..OrchestratorOptions::local(home.path()) };
@@ -68,7 +68,7 @@ async fn without_the_token_only_health_answers() {
 }
 
 #[tokio::test]
-async fn a_fenced_orchestrator_is_in_service_for_everything_but_writes() {
+async fn fenced_orchestrator_reports_only_rule_service_as_not_serving() {
     use tonic_health::pb::health_check_response::ServingStatus::{self, NotServing, Serving};
 
     let home = tempfile::tempdir().unwrap();
@@ -100,7 +100,7 @@ async fn a_fenced_orchestrator_is_in_service_for_everything_but_writes() {
 }
 
 #[tokio::test]
-async fn the_http_port_shows_the_fleet() {
+async fn http_api_serves_rules_metrics_and_status() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     rules(&orchestrator).await.put_rule(put("shop", 9001)).await.unwrap();
@@ -124,7 +124,7 @@ async fn the_http_port_shows_the_fleet() {
 }
 
 #[tokio::test]
-async fn the_http_port_takes_no_bodies() {
+async fn http_api_rejects_request_bodies() {
     use std::io::{Read, Write};
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
@@ -149,7 +149,7 @@ async fn the_http_port_takes_no_bodies() {
 }
 
 #[tokio::test]
-async fn many_live_in_one_process_and_a_directory_has_one() {
+async fn orchestrators_can_share_process_but_not_data_directory() {
     let homes: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut running = Vec::new();
     for home in &homes {
@@ -168,7 +168,7 @@ async fn many_live_in_one_process_and_a_directory_has_one() {
 }
 
 #[tokio::test]
-async fn reflection_tells_a_plain_client_everything_it_needs() {
+async fn grpc_reflection_lists_services_and_descriptors() {
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
     use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
@@ -211,7 +211,7 @@ async fn log_in(
 }
 
 #[tokio::test]
-async fn people_log_in_with_the_token() {
+async fn dashboard_login_exchanges_token_for_cookie() {
     let home = tempfile::tempdir().unwrap();
     let token = Some("a+long-secret".to_owned());
     let options = OrchestratorOptions { token, ..OrchestratorOptions::local(home.path()) };
@@ -237,7 +237,7 @@ async fn people_log_in_with_the_token() {
 }
 
 #[tokio::test]
-async fn the_page_is_served_with_a_strict_policy() {
+async fn dashboard_has_strict_content_security_policy() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     rules(&orchestrator).await.put_rule(put("shop", 9001)).await.unwrap();

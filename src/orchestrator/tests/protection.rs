@@ -79,7 +79,7 @@ pub(super) fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn protection_that_a_known_node_does_not_understand_needs_force() {
+async fn protection_unsupported_by_old_node_requires_force() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
     let _understands = Node::join_with_format(&orchestrator, "newer", 1).await;
@@ -115,7 +115,7 @@ async fn protection_that_a_known_node_does_not_understand_needs_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_that_matches_by_the_peer_is_refused_while_a_node_does_not_know_that() {
+async fn rejects_peer_address_match_unsupported_by_old_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let locked = |body| {
@@ -133,7 +133,7 @@ async fn a_rule_that_matches_by_the_peer_is_refused_while_a_node_does_not_know_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_protecting_site_gets_behind_another_one_at_a_node_that_applies_only_the_older() {
+async fn rejects_protected_site_shadowed_on_old_nodes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let plain = |hosts: &[&str]| json!({ "site": {}, "match": { "hosts": hosts } });
@@ -159,7 +159,7 @@ async fn no_protecting_site_gets_behind_another_one_at_a_node_that_applies_only_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removed_and_unused_protection_is_warned_of() {
+async fn warns_about_removed_or_unused_protection() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let _node = Node::join(&orchestrator, "n1", None).await;
@@ -175,7 +175,7 @@ async fn removed_and_unused_protection_is_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_site_that_closes_a_passed_host_is_warned_of_whichever_comes_first() {
+async fn warns_when_site_auth_blocks_tls_passthrough() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let site = |filter: Value| json!({ "site": {}, "match": { "hosts": ["*.a.example"] }, "filters": [filter] });
@@ -205,7 +205,7 @@ async fn a_site_that_closes_a_passed_host_is_warned_of_whichever_comes_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passthrough_that_lets_in_more_clients_than_a_protected_rule_is_warned_of() {
+async fn warns_when_passthrough_bypasses_access_control() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let access =
@@ -247,7 +247,7 @@ async fn passthrough_that_lets_in_more_clients_than_a_protected_rule_is_warned_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_begins_to_admit_strangers_is_warned_of_until_it_is_restored() {
+async fn warns_while_access_control_is_weakened() {
     let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
     let certificate =
         |optional: bool| json!({ "clientCertificate": { "ca": ca, "optional": optional } });
@@ -270,7 +270,7 @@ async fn a_lock_that_begins_to_admit_strangers_is_warned_of_until_it_is_restored
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_site_that_protects_its_own_auth_service_is_warned_of() {
+async fn warns_when_site_protects_its_own_auth_service() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let site = |path: &str| {
@@ -290,7 +290,7 @@ async fn a_site_that_protects_its_own_auth_service_is_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_stays_in_the_rollout_of_the_site_that_was_written_with_it() {
+async fn rule_rolls_out_together_with_its_protecting_site() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
     let write = json!({
@@ -326,7 +326,7 @@ async fn a_rule_stays_in_the_rollout_of_the_site_that_was_written_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn protection_is_not_removed_ahead_of_a_rule_that_is_rolled_out_with_it() {
+async fn protection_cannot_be_removed_before_rollout_completes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
     let staged = json!({ "shop-app": app("a.example", "1"), "site": site("a.example", "staff") });
@@ -343,7 +343,7 @@ async fn protection_is_not_removed_ahead_of_a_rule_that_is_rolled_out_with_it() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn levels_hedging_and_sticky_cookies_are_refused_while_a_node_does_not_know_them() {
+async fn rejects_balancing_options_unsupported_by_old_nodes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let rule = |mut target: Value, balance: Value| {
@@ -376,7 +376,7 @@ async fn levels_hedging_and_sticky_cookies_are_refused_while_a_node_does_not_kno
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_of_a_host_that_overwrite_each_others_sticky_cookie_are_warned_of() {
+async fn warns_about_conflicting_sticky_cookies() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let rule = |host: &str, port: u16, cookie: &str| {
@@ -397,7 +397,7 @@ async fn rules_of_a_host_that_overwrite_each_others_sticky_cookie_are_warned_of(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_of_remember_learn_of_remember_by_until_they_use_it() {
+async fn suggests_remember_by_when_auth_is_cached_by_url() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut auth = json!({ "rule": "login", "path": "/", "remember": "30s" });
@@ -411,7 +411,7 @@ async fn users_of_remember_learn_of_remember_by_until_they_use_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_check_refuses_a_rule_only_if_it_is_new_or_changed() {
+async fn stricter_validation_applies_only_to_new_or_changed_rules() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let api = |body| json!({ "match": { "any": [{ "path": { "prefix": "/api/*" } }] }, "respond": { "body": body } });

@@ -91,7 +91,7 @@ async fn state(client: &mut Client, name: &str) -> proto::RolloutStatus {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_fails_at_the_first_node_is_taken_back_with_the_figures() {
+async fn rolls_back_version_that_fails_on_canary_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut nodes = nodes(&orchestrator, 4).await;
@@ -122,7 +122,7 @@ async fn a_version_that_fails_at_the_first_node_is_taken_back_with_the_figures()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_good_version_completes_also_with_another_orchestrator() {
+async fn rollout_completes_after_orchestrator_restart() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let first = nodes(&orchestrator, 2).await;
@@ -157,7 +157,7 @@ async fn a_good_version_completes_also_with_another_orchestrator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_writes_end_a_rollout_and_say_so() {
+async fn rollout_can_be_superseded_paused_or_aborted() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let _nodes = nodes(&orchestrator, 2).await;
@@ -207,7 +207,7 @@ async fn other_writes_end_a_rollout_and_say_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_decide_which_rules_are_rolled_out_unasked() {
+async fn prefix_settings_select_rules_for_automatic_rollout() {
     let home = tempfile::tempdir().unwrap();
     let rollouts = vec!["shop-=node,fra".parse().unwrap(), "shop-test-=now".parse().unwrap()];
     let options = OrchestratorOptions { rollouts, ..OrchestratorOptions::local(home.path()) };
@@ -238,7 +238,7 @@ async fn settings_decide_which_rules_are_rolled_out_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_its_first_node_rejects_is_taken_back() {
+async fn rolls_back_version_rejected_by_canary_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut nodes = nodes(&orchestrator, 3).await;
@@ -267,7 +267,7 @@ async fn a_version_that_its_first_node_rejects_is_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stages_are_chosen_among_the_nodes_that_a_rule_is_for() {
+async fn rollout_stages_use_only_nodes_selected_by_rule() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let _nodes = nodes(&orchestrator, 2).await;
@@ -303,7 +303,7 @@ async fn stages_are_chosen_among_the_nodes_that_a_rule_is_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_orchestrators_that_carry_a_rollout_on_one_writes_each_stage() {
+async fn concurrent_rollout_decisions_are_applied_once() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut service = client(&orchestrator).await;

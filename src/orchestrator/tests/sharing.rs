@@ -129,7 +129,7 @@ async fn reaches(client: &mut RuleServiceClient<Channel>, id: &str, wanted: u64)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_colleagues_exchange_purges_also_those_from_before_their_start() {
+async fn purges_replicate_between_orchestrators_sharing_etcd() {
     let purge = async |orchestrator: &Orchestrator| {
         let request = PurgeRequest::from_json(br#"{"urls": ["http://a.example/"]}"#).unwrap();
         let shared = orchestrator.shared();
@@ -149,7 +149,7 @@ async fn etcd_colleagues_exchange_purges_also_those_from_before_their_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_gives_a_host_to_one_of_two_teams_at_different_orchestrators() {
+async fn only_one_concurrent_host_claim_succeeds_with_etcd() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;
     let two = etcd.orchestrator("two").await;
@@ -158,7 +158,7 @@ async fn etcd_gives_a_host_to_one_of_two_teams_at_different_orchestrators() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_orders_the_writes_of_all_orchestrators() {
+async fn etcd_serialises_writes_from_all_orchestrators() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;
     let two = etcd.orchestrator("two").await;
@@ -203,7 +203,7 @@ async fn etcd_orders_the_writes_of_all_orchestrators() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_takes_ten_thousand_rules_at_once_and_fills_empty_directories() {
+async fn new_orchestrator_loads_ten_thousand_rules_from_etcd() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;
     let two = etcd.orchestrator("two").await;
@@ -239,7 +239,7 @@ async fn etcd_takes_ten_thousand_rules_at_once_and_fills_empty_directories() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_takes_over_the_rules_of_a_directory_and_gives_them_back() {
+async fn rules_migrate_to_etcd_and_back() {
     let etcd = Etcd::start().await;
     let home = etcd.home.path().join("single");
     let single = || OrchestratorOptions::local(&home);
@@ -292,7 +292,7 @@ async fn etcd_takes_over_the_rules_of_a_directory_and_gives_them_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_may_be_lost_as_every_orchestrator_has_a_copy() {
+async fn lost_etcd_is_rebuilt_from_local_copy() {
     let (lost, new) = (Etcd::start().await, Etcd::start().await);
     let (one, two) = (lost.orchestrator("one").await, lost.orchestrator("two").await);
     for port in [9001, 9002] {
@@ -321,7 +321,7 @@ async fn etcd_may_be_lost_as_every_orchestrator_has_a_copy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_is_remembered_before_there_is_any_rule() {
+async fn orchestrator_using_etcd_cannot_restart_standalone() {
     let etcd = Etcd::start().await;
     for name in ["one", "two"] {
         etcd.orchestrator(name).await.shutdown().await;
@@ -335,7 +335,7 @@ async fn etcd_is_remembered_before_there_is_any_rule() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_from_an_older_snapshot_loses_nothing_acknowledged() {
+async fn acknowledged_writes_survive_etcd_snapshot_restore() {
     let mut etcd = Etcd::start().await;
     let (one, two) = (etcd.orchestrator("one").await, etcd.orchestrator("two").await);
     rules(&one).await.put_rule(put("a", 9001)).await.unwrap();
@@ -376,7 +376,7 @@ async fn etcd_from_an_older_snapshot_loses_nothing_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_that_was_emptied_gets_a_new_log_by_a_recovery_only() {
+async fn wiped_etcd_requires_explicit_recovery() {
     let etcd = Etcd::start().await;
     let (one, two) = (etcd.orchestrator("one").await, etcd.orchestrator("two").await);
     rules(&one).await.put_rule(put("a", 9001)).await.unwrap();
@@ -409,7 +409,7 @@ async fn etcd_that_was_emptied_gets_a_new_log_by_a_recovery_only() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_with_a_damaged_log_is_told_once_and_serves_no_empty_rules() {
+async fn corrupt_etcd_log_fences_new_orchestrator() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;
     let mut client = rules(&one).await.max_encoding_message_size(64 << 20);
@@ -441,7 +441,7 @@ async fn etcd_with_a_damaged_log_is_told_once_and_serves_no_empty_rules() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_with_an_entry_that_nobody_can_follow_takes_no_writes() {
+async fn undecodable_etcd_entry_blocks_writes() {
     let etcd = Etcd::start().await;
     let one = etcd.orchestrator("one").await;
     let mut client = rules(&one).await;
@@ -482,7 +482,7 @@ fn proto_put(expected_version: Option<u64>) -> PutRuleRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs etcd"]
-async fn etcd_lets_one_orchestrator_order_a_certificate_and_the_next_go_on() {
+async fn peer_resumes_abandoned_certificate_order_via_etcd() {
     let (etcd, authority) = (Etcd::start().await, Authority::start());
     authority.state().holds = true;
     let start = async |name: &str| {

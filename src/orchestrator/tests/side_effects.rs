@@ -19,7 +19,7 @@ async fn expect_warnings(writes: &[(Value, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_write_that_takes_https_from_a_website_gets_a_warning() {
+async fn warns_when_tcp_rule_takes_over_https_host() {
     let broker = |matching: Value| {
         let filters = json!([{ "tcp": { "terminateTls": true } }]);
         json!({ "broker": { "match": matching, "filters": filters, "targets": ["tcp://127.0.0.1:1"] } })
@@ -39,7 +39,7 @@ async fn the_write_that_takes_https_from_a_website_gets_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_change_that_admits_more_certificates_gets_a_warning() {
+async fn warns_when_change_admits_more_client_certificates() {
     let api = |mut settings: Value| {
         settings["ca"] = json!("-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n");
         let mut rule = app("a.test", "");
@@ -78,7 +78,7 @@ async fn only_a_change_that_admits_more_certificates_gets_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_that_copies_nothing_gets_a_warning() {
+async fn warns_about_mirror_to_missing_or_same_rule() {
     let to = |rule| json!({ "filters": [{ "mirror": { "rule": rule } }], "targets": ["http://127.0.0.1:1"] });
     let copy = json!({ "match": { "hosts": ["copy.invalid"] }, "targets": ["http://127.0.0.1:2"] });
     expect_warnings(&[

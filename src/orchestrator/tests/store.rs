@@ -45,7 +45,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn what_was_acknowledged_is_in_a_copy_made_at_any_moment() {
+fn acknowledged_writes_survive_unclean_shutdown() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();
     assert!(opened.is_new);
@@ -75,7 +75,7 @@ fn what_was_acknowledged_is_in_a_copy_made_at_any_moment() {
 
 #[test]
 #[ignore = "slow"]
-fn a_flipped_bit_anywhere_is_refused_or_harmless() {
+fn bit_flip_in_store_is_detected_or_harmless() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();
     let mut heads = vec![*opened.held.commits.ledger().signed()];
@@ -103,7 +103,7 @@ fn a_flipped_bit_anywhere_is_refused_or_harmless() {
 }
 
 #[test]
-fn a_lost_store_is_fenced_until_it_has_recovered() {
+fn lost_store_stays_fenced_across_restarts() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();
     commit(&mut opened, &write("a", "1", "w"));
@@ -116,7 +116,7 @@ fn a_lost_store_is_fenced_until_it_has_recovered() {
 }
 
 #[test]
-fn a_first_start_that_was_cut_short_goes_on() {
+fn interrupted_store_initialisation_resumes() {
     let home = tempfile::tempdir().unwrap();
     let key = KeyFile::within(home.path()).begun().unwrap();
     let opened = Store::open(home.path(), home.path()).unwrap();
@@ -131,7 +131,7 @@ fn a_first_start_that_was_cut_short_goes_on() {
 }
 
 #[test]
-fn the_key_is_private_and_its_loss_is_refused() {
+fn key_file_is_private_and_required() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().unwrap();
     drop(Store::open(home.path(), home.path()).unwrap());
@@ -142,14 +142,14 @@ fn the_key_is_private_and_its_loss_is_refused() {
 }
 
 #[test]
-fn a_second_process_is_refused() {
+fn open_store_cannot_be_opened_again() {
     let home = tempfile::tempdir().unwrap();
     let _opened = Store::open(home.path(), home.path()).unwrap();
     assert!(matches!(Store::open(home.path(), home.path()), Err(StoreError::Locked(_))));
 }
 
 #[test]
-fn a_flipped_byte_never_becomes_a_rule() {
+fn corrupt_rule_body_is_never_loaded() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();
     for number in 0..20 {
@@ -177,7 +177,7 @@ fn a_flipped_byte_never_becomes_a_rule() {
 }
 
 #[test]
-fn a_deleted_store_takes_no_writes_and_its_key_is_written_again() {
+fn detects_deleted_store_and_rewrites_key_file() {
     let home = tempfile::tempdir().unwrap();
     let opened = Store::open(home.path(), home.path()).unwrap();
     opened.store.check_file_identity(&opened.keys).unwrap();
@@ -191,7 +191,7 @@ fn a_deleted_store_takes_no_writes_and_its_key_is_written_again() {
 }
 
 #[test]
-fn a_store_of_a_newer_release_is_named_and_left_as_it_is() {
+fn store_from_newer_release_is_rejected_unmodified() {
     let home = tempfile::tempdir().unwrap();
     Store::open(home.path(), home.path()).unwrap().store.close();
     let path = home.path().join(STORE_FILE);
@@ -218,7 +218,7 @@ fn a_store_of_a_newer_release_is_named_and_left_as_it_is() {
 }
 
 #[test]
-fn only_the_owner_can_read_the_store_and_its_copies() {
+fn store_and_backups_are_readable_only_by_owner() {
     use std::os::unix::fs::PermissionsExt;
 
     let home = tempfile::tempdir().unwrap();

@@ -186,7 +186,7 @@ impl Model {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn no_token_exceeds_its_issuer_or_survives_a_limited_one_whatever_is_restored() {
+async fn delegated_tokens_never_exceed_or_outlive_limited_issuer() {
     let mut ended_with_issuer = 0;
     for seed in seeds(4, 60) {
         println!("TEST_SEED={seed} replays this sequence");
@@ -215,7 +215,7 @@ async fn no_token_exceeds_its_issuer_or_survives_a_limited_one_whatever_is_resto
 }
 
 #[tokio::test]
-async fn all_pages_list_each_token_once_and_expired_records_are_removed() {
+async fn token_list_paginates_and_omits_expired_tokens() {
     let cluster = Cluster::start().await;
     for valid_ms in [1].into_iter().chain([HOUR_MS; 80]) {
         issue(&cluster, &cluster.operator, operator("ci", valid_ms)).await.unwrap();
@@ -235,7 +235,7 @@ async fn all_pages_list_each_token_once_and_expired_records_are_removed() {
 }
 
 #[tokio::test]
-async fn a_chain_of_tokens_is_bounded_and_its_signatures_at_nodes_end_with_its_first_holder() {
+async fn delegation_chain_is_bounded_and_revoked_with_its_root() {
     let cluster = Cluster::start().await;
     let mut token = cluster.operator.clone();
     for name in "a a a b c d e f g h i".split(' ') {
@@ -251,7 +251,7 @@ async fn a_chain_of_tokens_is_bounded_and_its_signatures_at_nodes_end_with_its_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_a_revoked_operator_made_at_a_restored_store_is_an_error() {
+async fn reports_token_issued_by_revoked_operator_after_restore() {
     let cluster = Cluster::start().await;
     let anna = issue(&cluster, &cluster.operator, operator("anna", HOUR_MS)).await.unwrap();
     issue(&cluster, &anna, operator("bert", HOUR_MS)).await.unwrap();
@@ -269,7 +269,7 @@ async fn a_token_that_a_revoked_operator_made_at_a_restored_store_is_an_error() 
 }
 
 #[tokio::test]
-async fn a_limited_operator_cannot_take_the_name_of_a_node_or_of_another_issuers_token() {
+async fn limited_operator_cannot_take_token_name_in_use() {
     let cluster = Cluster::start().await;
     let make = async |by: &str, name: &str| issue(&cluster, by, limited(name)).await;
     let shop = make(&cluster.operator, "shop").await.unwrap();
@@ -294,7 +294,7 @@ async fn a_limited_operator_cannot_take_the_name_of_a_node_or_of_another_issuers
 }
 
 #[tokio::test]
-async fn a_limited_operator_renews_its_tokens_and_may_use_a_name_that_is_free_again() {
+async fn limited_operator_can_renew_tokens_and_reuse_freed_names() {
     let cluster = Cluster::start().await;
     let make = async |by: &str, name: &str| issue(&cluster, by, limited(name)).await.unwrap();
     let shop = make(&cluster.operator, "shop").await;
@@ -312,7 +312,7 @@ async fn a_limited_operator_renews_its_tokens_and_may_use_a_name_that_is_free_ag
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_teams_that_ask_for_one_name_at_once_only_one_gets_it() {
+async fn only_one_concurrent_request_for_token_name_succeeds() {
     let cluster = Cluster::start().await;
     let shop = issue(&cluster, &cluster.operator, limited("shop")).await.unwrap();
     let bank = issue(&cluster, &cluster.operator, limited("bank")).await.unwrap();

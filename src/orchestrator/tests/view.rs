@@ -29,7 +29,7 @@ fn frame(next: NextFrame) -> Arc<DeltaFrame> {
 }
 
 #[test]
-fn followers_at_one_place_share_their_bytes_wherever_it_is() {
+fn followers_at_same_position_share_encoded_delta() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
     let mut view = LedgerView::new(&commits, &RulesByHost::of(commits.ledger()));
@@ -52,7 +52,7 @@ fn followers_at_one_place_share_their_bytes_wherever_it_is() {
 }
 
 #[test]
-fn frames_kept_are_bounded() {
+fn delta_cache_size_is_bounded() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
     let mut view = LedgerView::new(&commits, &RulesByHost::of(commits.ledger()));

@@ -16,7 +16,7 @@ fn write(kind: Kind) -> RuleWrite {
 }
 
 #[tokio::test]
-async fn a_rule_is_written_read_and_retired() {
+async fn put_get_and_delete_rule() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -40,7 +40,7 @@ async fn a_rule_is_written_read_and_retired() {
 }
 
 #[tokio::test]
-async fn five_errors_in_one_apply_are_all_listed_and_nothing_is_written() {
+async fn invalid_batch_reports_all_errors_without_writing() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -72,7 +72,7 @@ async fn five_errors_in_one_apply_are_all_listed_and_nothing_is_written() {
 }
 
 #[tokio::test]
-async fn every_precondition_that_fails_is_listed_and_nothing_is_written() {
+async fn batch_reports_all_failed_preconditions_without_writing() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -111,7 +111,7 @@ async fn every_precondition_that_fails_is_listed_and_nothing_is_written() {
 }
 
 #[tokio::test]
-async fn an_apply_is_one_commit_or_none() {
+async fn batch_write_is_atomic() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -135,7 +135,7 @@ async fn an_apply_is_one_commit_or_none() {
 }
 
 #[tokio::test]
-async fn of_many_writers_on_one_version_exactly_one_wins() {
+async fn only_one_concurrent_conditional_write_succeeds() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let client = rules(&orchestrator).await;
@@ -159,7 +159,7 @@ async fn of_many_writers_on_one_version_exactly_one_wins() {
 }
 
 #[tokio::test]
-async fn a_repeat_gets_the_first_answer_even_after_a_restart() {
+async fn retried_write_returns_original_response_after_restart() {
     let home = tempfile::tempdir().unwrap();
     let mut orchestrator = start(home.path()).await;
     let request = PutRuleRequest { write_id: "once".into(), ..put("shop", 9001) };
@@ -178,7 +178,7 @@ async fn a_repeat_gets_the_first_answer_even_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_write_id_used_for_something_else_is_refused_even_after_a_restart() {
+async fn rejects_reused_write_id_with_different_content() {
     let home = tempfile::tempdir().unwrap();
     let mut orchestrator = start(home.path()).await;
     let named = |port| PutRuleRequest { write_id: "once".into(), ..put("shop", port) };
@@ -211,7 +211,7 @@ async fn a_write_id_used_for_something_else_is_refused_even_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_watcher_sees_every_change_from_its_position_on() {
+async fn watch_streams_all_changes_after_given_position() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -262,7 +262,7 @@ impl tonic::codec::Encoder for Raw {
 }
 
 #[tokio::test]
-async fn a_field_of_a_later_release_is_refused_by_its_place() {
+async fn rejects_unknown_protobuf_field_with_its_path() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut grpc = tonic::client::Grpc::new(super::bed::channel(&orchestrator).await);
@@ -288,7 +288,7 @@ async fn a_field_of_a_later_release_is_refused_by_its_place() {
 }
 
 #[tokio::test]
-async fn a_history_is_read_in_pages_that_later_writes_do_not_shift() {
+async fn history_pagination_is_stable_across_writes() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;

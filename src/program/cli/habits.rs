@@ -135,7 +135,7 @@ mod tests {
     use crate::cli::arguments::Arguments;
 
     #[test]
-    fn only_words_in_the_place_of_a_command_or_a_share_are_rewritten() {
+    fn normalises_help_and_wait_arguments() {
         let words = |line: &str| -> Vec<OsString> {
             format!("tradewind {line}").split_whitespace().map(OsString::from).collect()
         };
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_other_programs_point_to_our_command() {
+    fn suggests_equivalents_for_commands_from_other_tools() {
         let failure = |line: &str| {
             let words = format!("tradewind {line}").split(' ').map(OsString::from).collect();
             rewrite(words, &Arguments::command()).err()

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_and_every_flag_of_a_server_is_under_one_heading() {
+    fn every_command_and_server_flag_has_one_help_heading() {
         let command = Arguments::command();
         let commands: BTreeSet<&str> = command.get_subcommands().map(Command::get_name).collect();
         assert_eq!(sorted(&COMMANDS), Vec::from_iter(commands));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn every_example_is_shown_and_is_a_valid_command() {
+    fn help_examples_are_valid_commands() {
         let root = grouped(Arguments::command());
         let of_root = FIRST_STEPS.map(|(_, line)| (&root, format!("tradewind {line}")));
         let of_commands = EXAMPLES.map(|(name, arguments)| {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_help_shows_the_headings_in_order() {
+    fn help_shows_headings_in_order() {
         let mut command = grouped(Arguments::command());
         let help = command.render_help().to_string();
         assert!(help.contains("\n\nRun:\n  demo ") && help.contains("\n\nOptions:\n"), "{help}");

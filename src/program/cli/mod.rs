@@ -134,12 +134,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_holds_together() {
+    fn cli_definition_is_valid() {
         Arguments::command().debug_assert();
     }
 
     #[test]
-    fn wait_takes_an_optional_share() {
+    fn wait_flag_takes_optional_percentage() {
         for (text, expected) in [("--wait", "all"), ("--wait=90%", "90%")] {
             let parsed = Arguments::parse_from(["tradewind", "apply", "-f", "x", text]);
             let Command::Apply(arguments) = parsed.command else { panic!("not apply") };

@@ -224,7 +224,7 @@ fn escaped(text: &str) -> String {
 }
 
 #[test]
-fn the_reference_of_commands_is_current() {
+fn cli_reference_is_up_to_date() {
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (introduction, stored) = page.split_once(MARKER).expect("the page has the marker");
     let generated = reference();
@@ -238,7 +238,7 @@ fn the_reference_of_commands_is_current() {
 }
 
 #[test]
-fn a_row_has_the_variable_and_the_default_before_its_description() {
+fn option_docs_show_env_var_and_default() {
     let row = |argument: Arg| {
         let mut command = Command::new("a").arg(argument.long("wait").value_name("all|N"));
         command.build();

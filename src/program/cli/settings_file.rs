@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_wins_then_the_environment_then_the_file() {
+    fn flags_and_environment_override_config_file() {
         let text = "id = \"from-file\"\nregion = \"file\"\nnear = 3\nfar = 1\n\
                     listen = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\n\
                     [drain]\ndelay = \"2s\"\n[label]\ndisk = \"fast\"\nrack = 7\n";
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_of_a_file_is_named_at_once() {
+    fn reports_all_config_file_errors_together() {
         let text = "id = [\"a\", \"b\"]\nlisten = \"here\"\nnear = \"many\"\nregoin = \"fra\"\n\
                     config = \"other.toml\"\nfar = 1979-05-27\n[drain]\nwait = \"2s\"\n";
         let said = expanded(text, &["--near=1"], &[]).unwrap_err();
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn every_flag_can_be_set_in_a_file() {
+    fn every_flag_can_be_set_in_config_file() {
         let mut command = Arguments::command();
         command.build();
         let roles = command.get_subcommands().filter(|role| argument(role, CONFIG_FLAG).is_some());
@@ -313,20 +313,20 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_documentation_is_valid() {
+    fn example_config_from_docs_is_valid() {
         let node =
             node(expanded(include_str!("../../../docs/examples/node.toml"), &[], &[]).unwrap());
         assert_eq!((node.id.as_str(), node.common.drain_timeout.as_deref()), ("fra1", Some("30s")));
     }
 
     #[test]
-    fn a_file_may_have_a_byte_order_mark() {
+    fn config_file_may_start_with_bom() {
         let node = node(expanded("\u{feff}id = \"fra1\"\r\n", &[], &[]).unwrap());
         assert_eq!(node.id, "fra1");
     }
 
     #[test]
-    fn commands_without_a_file_are_left_as_they_are() {
+    fn arguments_are_unchanged_without_config_file() {
         for words in [&["tradewind"][..], &["tradewind", "status"], &["tradewind", "node"]] {
             let words: Vec<OsString> = words.iter().map(OsString::from).collect();
             let same = expand(words.clone(), &Arguments::command(), &|_| None);

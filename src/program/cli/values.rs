@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_for_others_is_one_that_they_can_connect_to() {
+    fn advertised_address_must_be_connectable() {
         for (text, read) in [
             ("orch.example.com", "orch.example.com"),
             (" orch-1:7400", "orch-1:7400"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_are_read_as_other_servers_read_them() {
+    fn parses_common_listen_address_formats() {
         let all = all_interfaces();
         assert!(all.is_unspecified());
         for (text, expected) in [
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_may_have_blanks_and_a_last_comma() {
+    fn lists_allow_whitespace_and_trailing_comma() {
         let list = |text: &str| text.split(',').map(str::to_string).collect::<Vec<String>>();
         assert_eq!(entries(&list("a, b ,c,")), ["a", "b", "c"]);
         assert!(entries(&list("")).is_empty());

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_usable_token_of_the_same_kind_replaces_the_last_one() {
+    fn token_reload_keeps_last_valid_token() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let bearer = Bearer::new(Some("the first shared token"));
         bearer.clone().follow(file.path());

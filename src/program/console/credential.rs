@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_of_the_current_cluster_goes_to_the_hosts_of_its_orchestrators_only() {
+    fn saved_token_is_sent_only_to_orchestrator_hosts() {
         let mut clusters = Clusters::default();
         clusters.log_in_shared(None, vec!["http://10.0.0.1:7400".to_owned()], "the other token");
         clusters.log_in_shared(None, vec!["http://127.0.0.1:7400".to_owned()], "the token");

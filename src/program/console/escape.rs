@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terminal_control_characters_are_visible() {
+    fn escapes_terminal_control_characters() {
         let hostile = "a\u{1b}[2Jb\r\n\tc\u{202e}d\u{9b}e\u{e0041}";
         assert_eq!(printable(hostile), "a\\u001b[2Jb\\u000d\n\tc\\u202ed\\u009be\\udb40\\udc41");
         assert_eq!(one_line("a\nb\tc"), "a\\u000ab\\u0009c");
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_json_has_the_same_value() {
+    fn escaping_preserves_json_value() {
         let value = serde_json::json!({ "region": "a\u{1b}\u{202e}\u{7f}\u{e0041}" });
         let text = format!("{value:#}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&printable(&text)).unwrap(), value);

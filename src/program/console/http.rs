@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_without_a_certificate_of_the_cluster_may_be_provisional() {
+    async fn untrusted_certificate_error_hints_at_provisional_node() {
         let http = Http::new("http://127.0.0.1:7500", None);
         let error = HttpError::Failed(io::Error::other(OtherCluster).into());
         let said = http.unreachable(&error).to_string();

@@ -156,14 +156,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_stays_in_its_row() {
+    fn table_cells_escape_newlines() {
         let text = table(&["REGION"], vec![vec!["fra\nsin\u{1b}[2J".to_string()]]);
         assert_eq!(text.lines().count(), 2, "{text}");
         assert!(text.contains("fra\\u000asin\\u001b[2J"), "{text}");
     }
 
     #[test]
-    fn a_row_takes_one_line_of_the_terminal() {
+    fn table_rows_fit_terminal_width() {
         let target = "http://catalogue.internal.example.com:8080".to_owned();
         let row = [&target, "fra", "-", "ready", "many words about a target that fails"];
         let heading = ["TARGET", "REGION", "SET", "STATE", "DETAIL"];

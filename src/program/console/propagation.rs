@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_wait_prints_is_the_wording_of_the_specification() {
+    fn propagation_summary_matches_documented_format() {
         let state = Propagation {
             connected: 1000,
             reached: 1000,

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_editors_save_it() {
+    fn reads_token_file_with_bom_crlf_or_utf16() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
         let token = "0123456789abcdef0123456789abcdef";

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_matching_prefix_gives_the_region() {
+    fn longest_address_prefix_determines_region() {
         let text = "[rtt]\n\"fra-iad\" = \"88\"\n[regions]\n\"127.0.0.1:9\" = \"iad\"\n\
                     \"127.0.0.1:9001\" = \"fra\"\n";
         let milliseconds = |text: &str| text.parse().ok().map(Duration::from_millis);

@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_due_as_often_as_is_said() {
+    fn load_schedule_matches_configured_rate() {
         let even = moments(Arrivals::Even(1_000.0));
         assert_eq!((even[0].as_millis(), even[9_999].as_millis()), (0, 9_999));
         let some = moments(Arrivals::Random(1_000.0, 1));
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_missed_is_dropped_and_the_rate_follows_the_machine() {
+    fn load_generator_backs_off_instead_of_bursting_after_stall() {
         let mut schedule = LoadSchedule::new(LoadProfile {
             arrivals: Arrivals::AtMost(100.0),
             ..LoadProfile::default()
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_are_answered_and_none_before_it_is_due() {
+    async fn load_generator_paces_requests_and_counts_errors() {
         let origin = crate::lab::bench::origin::start(100).await.unwrap();
         for (expected, errors) in [(100, 0), (99, 500)] {
             let requests = RequestSet::get("any", "/", Some(expected));

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_chosen_is_not_chosen_again_before_it_listens() {
+    fn free_ports_are_never_handed_out_twice() {
         let chosen: HashSet<SocketAddr> =
             (0..1_000).flat_map(|_| free_ports::<2>().unwrap()).collect();
         assert_eq!(chosen.len(), 2_000);

@@ -310,7 +310,7 @@ mod tests {
     use super::lost;
 
     #[test]
-    fn the_error_of_a_lost_connection_has_the_path_without_its_query() {
+    fn connection_error_omits_query_string() {
         assert_eq!(lost("/events?filters=%7B%22")("refused").why, "/events: refused");
         assert_eq!(lost("/version")("refused").why, "/version: refused");
     }

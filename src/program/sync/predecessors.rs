@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_selector_is_encoded_and_needs_a_namespace() {
+    fn pod_selector_is_url_encoded_and_requires_namespace() {
         let parsed: PredecessorPods = "edge/a/b!=c".parse().unwrap();
         assert_eq!(parsed.path, "/api/v1/namespaces/edge/pods?labelSelector=a%2Fb%21%3Dc");
         for invalid in ["edge", "edge/", "app.kubernetes.io/name=sync"] {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_ready_pod_is_awaited() {
+    fn waits_only_for_ready_pods() {
         let pod = |kind, status| {
             let condition = json!({ "type": kind, "status": status });
             let pod =

@@ -28,7 +28,7 @@ async fn replaced_and_revoked(orchestrator: &Orchestrator, authority: &Authority
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_account_is_kept_with_a_new_key_after_rotations_of_the_cluster_key() {
+async fn acme_account_survives_cluster_key_rotation() {
     for (rotations, key_changes) in
         [(1, KeyChanges::Work), (2, KeyChanges::Work), (1, KeyChanges::LoseTheResponse)]
     {
@@ -46,7 +46,7 @@ async fn the_account_is_kept_with_a_new_key_after_rotations_of_the_cluster_key()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_change_that_only_the_ca_has_seen_is_completed_after_a_restart() {
+async fn interrupted_account_key_rollover_completes_after_restart() {
     for rotates_again in [false, true] {
         let (home, authority) = with_certificate().await;
         authority.state().key_changes = KeyChanges::EndInAnOutage;
@@ -71,7 +71,7 @@ async fn a_key_change_that_only_the_ca_has_seen_is_completed_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_old_key_is_used_until_the_ca_changes_it() {
+async fn keeps_old_account_key_until_rollover_succeeds() {
     for key_changes in [KeyChanges::AreUnavailable, KeyChanges::AreNotOffered] {
         let (home, authority) = with_certificate().await;
         let before = authority.state().keys.clone();
@@ -93,7 +93,7 @@ async fn the_old_key_is_used_until_the_ca_changes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_account_that_cannot_be_kept_is_replaced() {
+async fn creates_new_acme_account_when_rollover_is_impossible() {
     for is_rotated_by_earlier_release in [false, true] {
         let (home, authority) = with_certificate().await;
         rotate_keys(home.path()).unwrap();
@@ -113,7 +113,7 @@ async fn an_account_that_cannot_be_kept_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_ordered_anew_at_another_ca_and_only_there() {
+async fn reissues_certificates_after_switching_ca() {
     let (home, staging) = with_certificate().await;
     // Earlier releases do not record the CA of a certificate.
     let orchestrator = start(home.path(), &staging).await;
@@ -142,7 +142,7 @@ async fn certificates_are_ordered_anew_at_another_ca_and_only_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_orchestrator_does_not_take_the_fleet_back_from_another_ca() {
+async fn orchestrator_reports_ca_mismatch_instead_of_switching_back() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();

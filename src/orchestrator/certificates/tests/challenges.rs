@@ -15,7 +15,7 @@ async fn choose(shared: &OrchestratorContext, challenge: Challenge) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_orchestrator_without_a_hook_asks_the_ca_for_nothing_and_names_both_remedies() {
+async fn dns_challenge_without_hook_fails_before_ordering() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
@@ -29,7 +29,7 @@ async fn an_orchestrator_without_a_hook_asks_the_ca_for_nothing_and_names_both_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_failure_of_a_running_http_order_does_not_delay_the_dns_challenge() {
+async fn failed_http_order_does_not_delay_dns_challenge() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     // The HTTP order ends with its timeout.
     authority.state().holds = true;

@@ -98,7 +98,7 @@ async fn add_name(shared: &OrchestratorContext) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_is_renewed_when_the_authority_says() {
+async fn renews_certificate_in_window_suggested_by_ca() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     // In the past: at once.
     authority.state().window = Some((1_000, 2_000));
@@ -121,7 +121,7 @@ async fn a_certificate_is_renewed_when_the_authority_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_nonces_fail_an_order_only_if_the_refusals_do_not_end() {
+async fn order_fails_only_if_bad_nonce_errors_persist() {
     for (refusals, is_issued) in [(4, true), (u64::from(u32::MAX), false)] {
         let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
         authority.state().bad_nonces = refusals;
@@ -140,7 +140,7 @@ async fn refused_nonces_fail_an_order_only_if_the_refusals_do_not_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_is_told_and_its_time_respected() {
+async fn rate_limited_order_waits_for_retry_after() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let kind = "urn:ietf:params:acme:error:rateLimited";
     let refusal = json!({ "type": kind, "detail": "too many certificates" });
@@ -164,7 +164,7 @@ async fn a_refusal_is_told_and_its_time_respected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_order_goes_on_after_its_orchestrator_was_killed() {
+async fn pending_certificate_order_resumes_after_restart() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     authority.state().holds = true;
     let orchestrator = start(home.path(), &authority).await;
@@ -184,7 +184,7 @@ async fn an_order_goes_on_after_its_orchestrator_was_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_revoked_node_knew_is_replaced() {
+async fn certificates_exposed_to_revoked_node_are_replaced() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
@@ -218,7 +218,7 @@ async fn what_a_revoked_node_knew_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewal_information_does_not_postpone_the_replacement_of_an_exposed_key() {
+async fn renewal_window_does_not_postpone_replacing_exposed_key() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let records = &orchestrator.shared().records;
@@ -252,7 +252,7 @@ async fn renewal_information_does_not_postpone_the_replacement_of_an_exposed_key
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rate_limit_for_one_name_holds_up_no_other() {
+async fn rate_limited_domain_does_not_block_other_domains() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let kind = "urn:ietf:params:acme:error:rateLimited";
     let detail = "too many certificates (5) already issued for this exact set of identifiers";

@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_choice_that_an_older_orchestrator_has_dropped_is_reported() {
+    fn reports_dns_challenge_dropped_by_older_orchestrator() {
         let row = CertificateRow { name: "shop.example.com".to_owned(), ..Default::default() };
         assert!(check_order(&row, None).is_ok());
         assert!(check_order(&row, Some(Challenge::Http)).is_ok());

@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unknown_field_leads_to_the_advice_to_upgrade() {
+    fn suggests_upgrade_only_for_unknown_field_errors() {
         let is_older = |evidence: &str| {
             let failure = CommandFailure::failed("the rules were not applied").evidence(evidence);
             older_orchestrator(&failure).is_some()

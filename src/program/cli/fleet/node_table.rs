@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_node_that_may_run_is_behind_and_a_long_time_is_not_in_milliseconds() {
+    fn node_table_formats_lag_and_omits_it_for_stopped_nodes() {
         for (state, behind_ms, shown) in [
             ("live", 0, "-"),
             ("behind", 1_200, "1200 ms"),

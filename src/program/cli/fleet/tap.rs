@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_one_line() {
+    fn tap_prints_one_line_per_request() {
         let request = json!({
             "time": "2026-03-01T12:00:00.104Z", "node": "fra1", "method": "GET", "status": 200,
             "host": "shop.example", "path": "/a\nb", "rule": "shop", "duration_ms": 4.3,
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_the_target_and_the_cause() {
+    fn tap_shows_target_and_cause_of_failure() {
         let mut request =
             json!({ "target": "http://web:80", "replica": "10.0.0.7", "grpc_status": 0 });
         assert!(!line(&request).contains('['));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_client_the_filter_and_the_site() {
+    fn tap_shows_which_filter_refused_request() {
         let shown = |mut request: Value| {
             request["client"] = "10.0.0.7".into();
             refusal(&request).unwrap()

@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_lines_stay_on_the_screen() {
+    fn top_truncates_output_to_terminal_size() {
         let text = format!("{}\nsecond\nthird\nfourth", "é".repeat(100));
         assert_eq!(first_lines(&text, (80, 4)), format!("{}\nsecond\nthird", "é".repeat(80)));
     }

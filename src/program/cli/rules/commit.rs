@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_rejects_a_rule_does_not_have_it_in_force() {
+    fn wait_fails_when_too_many_nodes_reject_rule() {
         let wait = |share| Wait { share, time: Some(Duration::ZERO) };
         let rejection = NodeRejection { node: "n1".to_owned(), rejected: None };
         let state = Propagation {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_all_or_a_percentage() {
+    fn parses_wait_threshold_as_all_or_percentage() {
         assert_eq!(read_share("all").ok(), Some(1.0));
         assert_eq!(read_share("90%").ok(), Some(0.9));
         for bad in ["", "90", "101%", "x%"] {

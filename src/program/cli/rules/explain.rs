@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_of_an_earlier_release_is_shown_with_what_it_leaves_out() {
+    fn explain_renders_response_from_older_release() {
         let target = json!({ "url": "http://a:80", "share": 1.0, "state": "ready", "unknown": 1 });
         let filter =
             json!({ "setting": "filters", "value": { "basicAuth": {} }, "from": "office" });

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn since_takes_a_duration_a_date_a_time_or_all() {
+    fn since_flag_accepts_duration_date_time_or_all() {
         assert_eq!(since_ms("all"), Ok(0));
         assert_eq!(since_ms("1970-01-03"), Ok(2 * 86_400_000));
         assert_eq!(since_ms("1970-01-01T02:00:01+01:00"), Ok(3_601_000));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_writes_the_newest_version_with_other_contents() {
+    fn rollback_picks_latest_version_with_different_content() {
         let versions = || {
             vec![
                 stored(4, Some("b"), "written"),
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_new_while_its_whole_history_has_the_same_contents() {
+    fn rule_is_new_if_its_content_never_changed() {
         let written = |version, data| stored(version, Some(data), "written");
         assert_eq!(version_of_new_rule(&[written(1, "a")]), Some(1));
         let lost = stored(2, Some("b"), "conflict");
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_brings_a_retired_rule_back() {
+    fn rollback_restores_deleted_rule() {
         let versions = vec![stored(2, None, "retired"), stored(1, Some("a"), "written")];
         assert_eq!(written(versions, None), Some(("a".to_string(), 0)));
     }
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_restores_what_was_in_force_before_and_around_a_rollout() {
+    fn rollback_restores_version_active_before_rollout() {
         let written = |version, data| stored(version, Some(data), "written");
         let retired = |version| stored(version, None, "retired");
         let (a, b) = (|| written(1, "a"), || written(2, "b"));

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_renews_the_retry_period_but_not_the_timeout() {
+    fn response_extends_retry_period_but_not_timeout() {
         let begun = Instant::now();
         let after = |seconds| begun + Duration::from_secs(seconds);
         for (timeout, end) in [(None, 360), (Some(Duration::from_secs(310)), 310)] {

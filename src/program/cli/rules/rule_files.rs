@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn recursive_reads_each_visible_file_once() {
+    fn recursive_scan_reads_each_visible_file_once() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         for (folder, id) in
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_read_as_people_and_systems_leave_it() {
+    fn rule_directory_ignores_editor_and_system_files() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         for (name, text) in [

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_known_by_its_name_or_by_its_url() {
+    fn acme_flag_accepts_ca_name_or_url() {
         assert!(settings(&[]).unwrap().is_none());
         let found = settings(&["--acme", "letsencrypt", "--acme-contact", "ops@example.com"]);
         let found = found.unwrap().unwrap();
@@ -224,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn the_application_may_be_asked_over_https() {
+    fn acme_ask_url_supports_https() {
         let found = settings(&["--acme", "letsencrypt", "--acme-ask", "https://app.test/may"]);
         assert!(found.unwrap().unwrap().ask_dialer.tls.is_some());
     }
 
     #[test]
-    fn wrong_settings_are_refused_with_the_cause() {
+    fn rejects_invalid_acme_flags_with_reason() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("key");
         std::fs::write(&file, "no base64!").unwrap();

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mapping_names_one_valid_port() {
+    fn rejects_malformed_or_ambiguous_port_mappings() {
         assert_eq!(mapped_listener("a/b:443=default"), Ok((("a/b".to_owned(), 443), None)));
         for text in ["b:22=ssh", "a/b=ssh", "a/b:ssh=ssh", "a/b:22", "a/b:22=2222"] {
             assert!(mapped_listener(text).is_err(), "{text}");

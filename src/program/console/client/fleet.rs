@@ -310,7 +310,7 @@ mod tests {
     use crate::console::http::read;
 
     #[test]
-    fn the_notices_in_the_document_of_a_node_are_listed() {
+    fn fleet_status_lists_notices_from_node() {
         let problems = json!([
             { "severity": "warning", "text": "slow" },
             { "severity": "notice", "text": "office refuses all", "next": "tradewind tap" },
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_document_of_a_node_gets_a_warning() {
+    fn warns_when_fleet_status_is_stale() {
         let problems =
             |age_ms: u64| FleetStatus::of_node(read(&json!({ "ageMs": age_ms })).unwrap()).problems;
         assert!(problems(OUTDATED_MS).is_empty());

@@ -465,7 +465,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_was_lost_counts_as_failed_only_if_its_repeat_was_judged() {
+    fn lost_write_stays_uncertain_until_retry_is_rejected() {
         let broken = || FailedWrite::first(Status::from_error(Box::new(Error::other("reset"))));
         assert!(broken().may_be_made);
         let refused = ConnectError(Box::new(Error::other("refused")));

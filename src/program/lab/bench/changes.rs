@@ -358,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rules_and_their_changes_are_rules() {
+    fn generated_benchmark_rules_are_valid() {
         let at = "127.0.0.1:80".parse().unwrap();
         assert_eq!(rules_from_yaml_or_json(&rules(7, at, at)).unwrap().len(), 9);
         let change = format!("{{{}}}", changing("changing-3", "c3.example", 17, at));

@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rule_is_met_by_its_own_request() {
+    fn generates_distinct_request_for_each_benchmark_rule() {
         for by in ["hosts", "paths"] {
             let at = "127.0.0.1:80".parse().unwrap();
             let (text, mut sent): (Vec<String>, Vec<Bytes>) =

@@ -422,7 +422,7 @@ mod tests {
 
     /// A node may not say that it is another one, whatever its certificate is good for otherwise.
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_speaks_for_its_own_name_only() {
+    async fn node_cannot_impersonate_another_node() {
         let home = tempfile::tempdir().unwrap();
         let mut options = OrchestratorOptions::local(home.path().join("orchestrator"));
         options.advertise = Some("127.0.0.1".to_string());

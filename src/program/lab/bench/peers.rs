@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_that_is_none_is_refused_with_its_place() {
+    fn invalid_proxy_description_reports_file_and_key() {
         assert!(KNOWN.iter().all(|text| Description::parse(text, "here").is_ok()));
         let failed = Description::parse("name = 'x'\ncomand = []\n", "here").unwrap_err();
         assert!(failed.to_string().contains("here"), "{failed}");
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_of_the_site_apply_only_to_the_site() {
+    fn site_placeholders_apply_only_to_site_benchmark() {
         let text = "name = 'x'\ncommand = ['true']\nfiles.f = '{site.a} {site.b}'\n\
                     site = { a = 'on', b = '{origin}' }\nwithout_site.a = 'off'\n";
         let description = Description::parse(text, "here").unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_run_decides_is_filled_in() {
+    fn substitutes_placeholders_in_proxy_config() {
         let directory = tempfile::tempdir().unwrap();
         let text = "name = 'x'\ncommand = ['sh', '-c', 'cat {dir}/f >&2']\n[files]\n\
                     f = '''\n{origin_host}:{origin_port} {certificate}\n{number} {target}\n'''\n";

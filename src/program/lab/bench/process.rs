@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-    fn what_a_process_takes_is_seen_and_it_ends() {
+    fn measures_resource_usage_of_child_process() {
         let directory = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", "echo here >&2; exec sleep 60"]);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_process_is_noticed() {
+    async fn detects_child_process_exit() {
         let directory = tempfile::tempdir().unwrap();
         let mut command = Command::new("sleep");
         command.arg("600");

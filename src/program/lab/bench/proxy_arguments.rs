@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn every_proxy_that_a_flag_names_is_selected() {
+    fn benchmark_selects_proxies_given_by_flags() {
         let directory = tempfile::tempdir().unwrap();
         for name in ["mine", "nginx"] {
             let text = format!("name = '{name}'\ncommand = ['from-a-file']\n");
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_reported_unless_a_selected_work_uses_it() {
+    fn warns_about_flags_unused_by_selected_workloads() {
         for (flag, ignoring, using) in [
             ("--connections 1", "idle", "tls"),
             ("--requests 1", "idle", "rules"),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_measure_nothing_are_refused() {
+    fn rejects_zero_or_nan_benchmark_parameters() {
         assert!(parse("--rate 0.5 --rounds 1").validate().is_ok());
         for line in ["--connections 0", "--rounds 0", "--rules 5,0", "--rate 0", "--rate NaN"] {
             assert!(parse(line).validate().is_err(), "{line}");

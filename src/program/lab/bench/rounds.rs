@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_makes_both_slow_is_no_difference() {
+    fn cpu_ratio_cancels_out_shared_slowdown() {
         let of = |cpu: [f64; 3]| {
             let round =
                 |cpu_us| RoundResults { cpu_us, ..RoundResults::of(&LoadResults::default(), 0.0) };

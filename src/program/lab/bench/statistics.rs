@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_were_there_and_medians_lean_to_neither_side() {
+    fn computes_quantiles_and_median() {
         let sorted: Vec<f64> = (1..=100).map(f64::from).collect();
         let found = [0.0, 0.5, 0.99, 0.999].map(|share| quantile(&sorted, share));
         assert_eq!(found, [1.0, 50.0, 99.0, 100.0]);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn means_and_slopes_have_the_error_that_the_scatter_makes() {
+    fn standard_error_reflects_scatter_of_samples() {
         // A variance of 4/3 over four values.
         let values = [1.0, 3.0, 1.0, 3.0];
         assert!((standard_error(&values) - (1.0_f64 / 3.0).sqrt()).abs() < 1e-12);

@@ -610,13 +610,13 @@ mod tests {
     use crate::lab::load::{LoadClient, request};
 
     #[test]
-    fn clients_try_their_own_region_first_and_then_the_nearest_one() {
+    fn demo_clients_try_nearest_region_first() {
         assert_eq!(by_distance_from(0), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(by_distance_from(7), [7, 8, 6, 1, 2, 0, 4, 5, 3]);
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_first_request_through_each_node_is_answered_in_its_region() {
+    async fn demo_serves_first_request_from_local_region() {
         let home = tempfile::tempdir().unwrap();
         let fleet =
             DemoFleet::start(home.path(), DemoAddresses::anywhere().unwrap(), 0).await.unwrap();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_only_while_the_server_is_overloaded() {
+    fn backoff_grows_only_while_api_server_is_overloaded() {
         let lost = ApiRequestError::lost("");
         let busy = ApiRequestError { status: Some(StatusCode::TOO_MANY_REQUESTS), ..lost.clone() };
         let asking = ApiRequestError { retry_after: Some(Duration::from_secs(40)), ..busy.clone() };

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_rule_depends_on_is_translated() {
+    fn retranslates_only_when_relevant_objects_change() {
         for (has_pools, of_unused) in [(false, Due::Nothing), (true, Due::Everything)] {
             let mut bed = Bed::new(has_pools, true);
             let grpc = json!({ "nginx.ingress.kubernetes.io/backend-protocol": "GRPC" });
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn changed_endpoints_give_the_same_rules_as_a_whole_translation() {
+    fn incremental_endpoint_updates_match_full_translation() {
         let nginx = |key: &str| format!("nginx.ingress.kubernetes.io/{key}");
         let settings = [
             json!({ nginx("backend-protocol"): "HTTPS" }),

@@ -48,7 +48,7 @@ fn numbered_tokens(expires: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_first_file_of_a_list_that_has_an_entry_takes_precedence() {
+async fn first_kubeconfig_in_list_takes_precedence() {
     let (_, script) = serve(answers(&[200])).await;
     let url = script.lock().unwrap().url.clone();
     let folder = tempfile::tempdir().unwrap();
@@ -66,7 +66,7 @@ async fn the_first_file_of_a_list_that_has_an_entry_takes_precedence() {
 }
 
 #[tokio::test]
-async fn the_token_of_a_plugin_is_used_until_it_expires_or_is_refused() {
+async fn exec_plugin_token_is_cached_until_expired_or_rejected() {
     let cases: [(&str, &[u16], &[&str]); 3] = [
         ("2999-01-01T00:00:00Z", &[200, 200], &["t1", "t1"]),
         ("2001-01-01T02:00:00+02:00", &[200, 200], &["t1", "t2"]),
@@ -89,7 +89,7 @@ async fn the_token_of_a_plugin_is_used_until_it_expires_or_is_refused() {
 }
 
 #[tokio::test]
-async fn a_failing_plugin_is_reported_without_its_output() {
+async fn exec_plugin_failure_does_not_leak_its_output() {
     for (plugin, reason) in [("echo secret; exit 3", "failed"), ("echo secret", "ExecCredential")] {
         let (_, script) = serve(answers(&[200])).await;
         let url = script.lock().unwrap().url.clone();
@@ -101,7 +101,7 @@ async fn a_failing_plugin_is_reported_without_its_output() {
 }
 
 #[tokio::test]
-async fn the_next_step_fits_the_reason_why_the_cluster_cannot_be_read() {
+async fn kubernetes_access_errors_suggest_matching_fix() {
     let working = numbered_tokens("");
     for (plugin, status, step) in [
         ("exit 3", 200, "exec plugin"),
@@ -141,7 +141,7 @@ fn with_keys(url: &str, cluster: &Value, user: &Value) -> Result<Api, String> {
 }
 
 #[tokio::test]
-async fn a_user_with_as_is_impersonated_in_every_request() {
+async fn kubeconfig_impersonation_sets_request_headers() {
     let (_, script) = serve(answers(&[200])).await;
     let url = script.lock().unwrap().url.clone();
     let user = json!({
@@ -156,7 +156,7 @@ async fn a_user_with_as_is_impersonated_in_every_request() {
 }
 
 #[test]
-fn a_key_that_is_not_applied_is_refused_without_showing_a_value() {
+fn rejects_unsupported_kubeconfig_keys_without_leaking_values() {
     let pem = std::fs::read(repository_path("tests/data/certificates/version1.pem")).unwrap();
     let lines = pem.chunks(48).map(|part| STANDARD.encode(part) + "\n");
     let wrapped: String = lines.collect();

@@ -89,7 +89,7 @@ fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Ve
 }
 
 #[test]
-fn a_certificate_is_served_only_for_the_hosts_of_its_ingress() {
+fn certificate_is_served_only_for_hosts_of_its_ingress() {
     let secrets = Secrets::from([secret("shop", &["*.example.com", "bank.example"])]);
     for (rules, tls, expected) in [
         (&["a.example.com"][..], &[][..], &["+a.example.com shop"][..]),
@@ -111,7 +111,7 @@ fn a_certificate_is_served_only_for_the_hosts_of_its_ingress() {
 }
 
 #[test]
-fn annotations_that_add_rules_for_a_host_allow_its_certificate() {
+fn certificate_covers_alias_and_www_redirect_hosts() {
     let secrets = Secrets::from([secret("shop", &["www.example.com"])]);
     for (name, value, uploads) in [
         ("server-alias", "x.example, www.example.com", 1),
@@ -130,7 +130,7 @@ fn annotations_that_add_rules_for_a_host_allow_its_certificate() {
 }
 
 #[test]
-fn a_host_that_does_not_get_the_secret_of_its_ingress_is_named() {
+fn warns_when_tls_secret_is_not_used_for_host() {
     let secrets = Secrets::from([secret("shop", &["a.example", "c.example"])]);
     let warnings = |cluster: &Cluster| {
         let references = ServedObjects::of(cluster, &Choices::default()).tls_references();
@@ -147,7 +147,7 @@ fn a_host_that_does_not_get_the_secret_of_its_ingress_is_named() {
 }
 
 #[test]
-fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
+fn uploaded_certificates_track_secret_lifecycle() {
     let mut cluster = cluster();
     put(&mut cluster, "Ingress", "shop/web", ingress("1", &["a.example"], &[]));
     let foreign = |source: &str| UploadRow {
@@ -177,7 +177,7 @@ fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
 }
 
 #[test]
-fn the_oldest_object_with_a_usable_secret_keeps_its_host() {
+fn oldest_ingress_with_valid_secret_wins_host() {
     let mut cluster = cluster();
     put(&mut cluster, "Ingress", "shop/web", ingress("1", &["a.example"], &[]));
     put(&mut cluster, "Ingress", "blog/web", ingress("2", &["a.example", "b.example"], &[]));
@@ -189,7 +189,7 @@ fn the_oldest_object_with_a_usable_secret_keeps_its_host() {
 }
 
 #[test]
-fn a_listener_uses_a_secret_of_another_namespace_only_with_a_grant() {
+fn cross_namespace_secret_requires_reference_grant() {
     let mut cluster = cluster();
     let tls = json!({ "certificateRefs": [{ "name": "tls", "namespace": "vault" }] });
     let listener = json!({ "protocol": "HTTPS", "hostname": "*.example.com", "tls": tls });
@@ -213,7 +213,7 @@ fn a_listener_uses_a_secret_of_another_namespace_only_with_a_grant() {
 }
 
 #[test]
-fn an_address_is_removed_only_if_sync_has_written_it() {
+fn sync_clears_only_ingress_addresses_it_wrote() {
     let ours = [PublishedAddress::parse("192.0.2.1").unwrap()];
     let (set, cleared) = (Some(json!([{ "ip": "192.0.2.1" }])), Some(Value::Null));
     for (class, held, manager, addresses, expected) in [
@@ -241,7 +241,7 @@ fn an_address_is_removed_only_if_sync_has_written_it() {
 }
 
 #[test]
-fn a_load_balancer_without_an_address_does_not_publish_its_cluster_ip() {
+fn pending_load_balancer_does_not_publish_cluster_ip() {
     let publish = Publish::Service { namespace: "edge".to_owned(), name: "nodes".to_owned() };
     let mut cluster = cluster();
     assert_eq!(publish.addresses(&cluster), None);
@@ -263,7 +263,7 @@ fn a_load_balancer_without_an_address_does_not_publish_its_cluster_ip() {
 }
 
 #[test]
-fn a_broken_ingress_has_a_warning_and_an_event_and_a_closed_one_gets_no_address() {
+fn broken_ingress_produces_warning_and_event() {
     let snippet = json!({ "nginx.ingress.kubernetes.io/server-snippet": "deny all;" });
     let unknown = json!({ "nginx.ingress.kubernetes.io/something": "on" });
     for (service, annotations, reason, warnings, addresses) in [
@@ -292,7 +292,7 @@ fn a_broken_ingress_has_a_warning_and_an_event_and_a_closed_one_gets_no_address(
 }
 
 #[test]
-fn a_certificate_without_names_is_served_for_its_hosts_and_takes_none_from_others() {
+fn certificate_without_sans_does_not_displace_others() {
     let secrets = Secrets::from([secret("old", &[]), secret("shop", &["a.example"])]);
     let mut cluster = cluster();
     put(&mut cluster, "Ingress", "old/web", ingress("1", &["a.example"], &[]));

@@ -39,7 +39,7 @@ fn after(
 }
 
 #[test]
-fn an_incomplete_source_keeps_what_it_cannot_explain_and_updates_the_rest() {
+fn incomplete_source_preserves_inherited_rules_and_filters() {
     let office = [json!({ "access": { "allow": [{ "clientAddress": ["192.0.2.0/24"] }] } })];
     let written = |inherited: &mut InheritedRules, is_incomplete, new: Option<Value>| {
         let input = InputState { is_incomplete, hides_routes: true, ..InputState::default() };
@@ -58,7 +58,7 @@ fn an_incomplete_source_keeps_what_it_cannot_explain_and_updates_the_rest() {
 }
 
 #[test]
-fn only_an_older_prefix_with_the_same_source_and_routes_is_replaced() {
+fn replaces_older_prefix_only_if_source_and_routes_match() {
     let rules = |prefix: &str, source: &str, revision, routes: &[&str]| {
         let site = json!({ "site": {}, "match": { "hosts": [source] } });
         let mut all =
@@ -83,7 +83,7 @@ fn only_an_older_prefix_with_the_same_source_and_routes_is_replaced() {
 }
 
 #[test]
-fn an_unreadable_secret_closes_no_route_and_an_unreadable_policy_sends_no_clear_text() {
+fn unreadable_secret_or_policy_keeps_previous_auth_and_tls() {
     let passwords =
         [json!({ "basicAuth": { "users": ["anna:$apr1$k7Zq2mPx$cK0/xSoEJjE9sGyaZusti1"] } })];
     let closed = [json!({ "access": deny_all() })];

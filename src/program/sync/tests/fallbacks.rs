@@ -80,7 +80,7 @@ fn is_closed(rules: &Rules, text: &str) -> bool {
 }
 
 #[test]
-fn a_foreign_host_is_left_out_and_all_other_changes_are_made() {
+fn denied_host_does_not_block_other_changes() {
     let held =
         rules(&[("a", "a.test", OPEN), ("gone", "g.test", PROTECTED), ("x", "b.test", OPEN)]);
     let own = [("a", "a.test", PROTECTED), ("new", "n.test", OPEN)];
@@ -92,7 +92,7 @@ fn a_foreign_host_is_left_out_and_all_other_changes_are_made() {
 }
 
 #[test]
-fn a_denied_route_stays_only_while_its_protection_is_the_same() {
+fn denied_route_is_kept_only_if_protection_is_unchanged() {
     let held = rules(&[("a", "a.test", OPEN), ("b", "b.test", OPEN)]);
     let moved = "targets: [{ pool: other/web }]";
     let wanted =
@@ -103,7 +103,7 @@ fn a_denied_route_stays_only_while_its_protection_is_the_same() {
 }
 
 #[test]
-fn the_routes_of_a_denied_site_do_not_become_open() {
+fn routes_of_denied_site_fail_closed() {
     let held = rules(&[("a", "a.test", PROTECTED), ("old", "c.test", PROTECTED)]);
     let routes = [("a", "a.test", OPEN), ("b", "b.test", OPEN), ("far", "f.example", OPEN)];
     for (hosts, is_far_closed) in [("'*.test'", false), ("", true)] {
@@ -116,13 +116,13 @@ fn the_routes_of_a_denied_site_do_not_become_open() {
 }
 
 #[test]
-fn a_protecting_rule_is_not_deleted_while_its_successor_is_denied() {
+fn protected_rule_is_kept_while_replacement_is_denied() {
     let held = rules(&[("old", "x.org", PROTECTED)]);
     assert_eq!(after(&held, &rules(&[("new", "x.org", PROTECTED)]), &["new"], true), held);
 }
 
 #[test]
-fn pools_and_auth_services_stay_while_a_rule_uses_them() {
+fn pools_and_auth_services_are_kept_while_referenced() {
     let route =
         "targets: [{ pool: prod/web }], filters: [{ forwardAuth: { rule: login, path: /a } }]";
     let kept = [
@@ -142,7 +142,7 @@ fn pools_and_auth_services_stay_while_a_rule_uses_them() {
 }
 
 #[test]
-fn a_route_whose_new_port_is_refused_leaves_the_ordinary_ports_and_closes_nothing_there() {
+fn route_moved_to_denied_port_leaves_default_ports() {
     let private = |rest: &str| format!("match: {{ ports: [in] }}, {rest}");
     let held = rules(&[("admin", "a.test", PROTECTED)]);
     let public = ("shop", "b.test", OPEN);
@@ -155,7 +155,7 @@ fn a_route_whose_new_port_is_refused_leaves_the_ordinary_ports_and_closes_nothin
 }
 
 #[test]
-fn with_an_incomplete_source_a_route_takes_its_protection_to_its_new_port() {
+fn route_keeps_protection_on_new_port_despite_incomplete_source() {
     let with_tls = "targets: [{ url: 'https://web' }]";
     let input = InputState { is_incomplete: true, hides_routes: true, ..InputState::default() };
     for (former, expected) in [(PROTECTED, "192.0.2.0/24"), (with_tls, "403")] {

@@ -48,7 +48,7 @@ fn in_fleet(import: &Import) -> PublishedRules {
 }
 
 #[test]
-fn a_published_host_keeps_its_hsts_and_a_new_one_gets_none_from_an_unreadable_config_map() {
+fn unreadable_config_map_preserves_hsts_of_published_hosts() {
     let name = ("ingress-nginx".to_owned(), "ingress-nginx-controller".to_owned());
     let named = Choices { nginx_config_map: Some(name), ..Choices::default() };
     for (data, sent) in [
@@ -77,7 +77,7 @@ fn a_published_host_keeps_its_hsts_and_a_new_one_gets_none_from_an_unreadable_co
 }
 
 #[test]
-fn a_config_map_that_can_be_read_changes_the_hsts_of_published_hosts() {
+fn config_map_changes_update_hsts_of_published_hosts() {
     let mut cluster = cluster(&["old.test"]);
     cluster.unreadable.insert("Secret");
     let off = json!({ "hsts": "false" });
@@ -89,7 +89,7 @@ fn a_config_map_that_can_be_read_changes_the_hsts_of_published_hosts() {
 }
 
 #[tokio::test]
-async fn a_config_map_that_may_be_listed_but_not_read_turns_no_hsts_on() {
+async fn forbidden_config_map_does_not_enable_hsts() {
     let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned())]).await;
     let mut objects = Objects::new(cluster(&["new.test"]), &[]);
     objects.apply(ObjectChange::Listed("ConfigMap", vec![config_map(&Value::Null)]));

@@ -105,7 +105,7 @@ fn events(events: &[(&str, Value)]) -> (StatusCode, String) {
 }
 
 #[tokio::test]
-async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
+async fn watch_survives_bookmarks_disconnects_and_expired_versions() {
     let gone = json!({ "kind": "Status", "code": 410, "message": "too old resource version" });
     let (api, script) = serve(vec![
         list(&["a", "b"], 10, "more"),
@@ -140,7 +140,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
 }
 
 #[tokio::test]
-async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
+async fn reports_required_resource_until_it_can_be_listed() {
     for (kind, is_needed) in [("Service", true), ("Secret", true), ("Namespace", false)] {
         let (api, _) = serve(forbidden_and(list(&[], 1, ""))).await;
         let resource =
@@ -163,7 +163,7 @@ async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
 }
 
 #[tokio::test]
-async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
+async fn forbidden_resource_is_empty_only_if_not_installed() {
     let kinds =
         |kind: &str| (StatusCode::OK, json!({ "resources": [{ "kind": kind }] }).to_string());
     for (discovery, is_empty) in [
@@ -183,7 +183,7 @@ async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
 }
 
 #[tokio::test]
-async fn the_403_of_a_starting_server_is_no_missing_permission() {
+async fn retries_403_while_api_server_is_starting() {
     let answer = |code| (StatusCode::from_u16(code).unwrap(), "{}".to_owned());
     let (api, script) =
         serve(vec![answer(403), answer(403), answer(500), answer(200), list(&["a"], 1, "")]).await;
@@ -197,7 +197,7 @@ async fn the_403_of_a_starting_server_is_no_missing_permission() {
 }
 
 #[tokio::test]
-async fn requests_share_a_connection_and_name_the_program() {
+async fn api_client_reuses_connections_and_sets_user_agent() {
     let (api, script) = serve(vec![(StatusCode::OK, "{}".to_owned()); 20]).await;
     for _ in 0..20 {
         api.get::<Value>("/").await.unwrap();
@@ -209,7 +209,7 @@ async fn requests_share_a_connection_and_name_the_program() {
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_a_warning_within_a_minute() {
+async fn warns_about_unresponsive_api_server() {
     let (api, _) = serve(vec![list(&[], 1, "")]).await;
     let (sender, mut changes) = mpsc::channel(16);
     let health = SyncHealth::starting();
@@ -223,7 +223,7 @@ async fn a_frozen_server_is_a_warning_within_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_is_never_silent_does_not_delay_a_change() {
+async fn continuous_changes_do_not_delay_batch_indefinitely() {
     let (sender, mut changes) = mpsc::channel(16);
     tokio::spawn(async move {
         while sender.send(ObjectChange::Listed("Service", Vec::new())).await.is_ok() {
@@ -286,7 +286,7 @@ pub(super) fn state(status: &Value, kind: &str) -> String {
 }
 
 #[test]
-fn statuses_say_what_became_of_gateways_and_routes_and_are_written_once() {
+fn gateway_and_route_statuses_are_written_only_when_changed() {
     let mut cluster = Cluster::for_controller(Some("example.com/edge".to_owned()));
     for (kind, body) in manifests() {
         cluster.put(AnyObject::of_kind(kind, body).unwrap());

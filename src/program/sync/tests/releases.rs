@@ -21,7 +21,7 @@ fn forms(text: &str, id: &str, lacking: &[u32]) -> [Value; 2] {
 }
 
 #[test]
-fn earlier_releases_keep_the_authentication_that_they_had() {
+fn older_nodes_get_compatible_auth_filters() {
     let text = r#"
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -61,7 +61,7 @@ stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE----
 }
 
 #[test]
-fn earlier_releases_get_nothing_of_a_named_port_and_keep_the_other_rules() {
+fn named_port_rules_are_omitted_for_older_nodes() {
     let text = r#"
 entryPoints:
   web: { address: ":80", http: { redirections: { entryPoint: { to: websecure } } } }
@@ -98,7 +98,7 @@ tcp:
 }
 
 #[test]
-fn earlier_releases_get_no_health_check_that_would_ask_the_wrong_port() {
+fn health_check_with_custom_port_is_omitted_for_older_nodes() {
     let text = r#"
 http:
   routers: { web: { rule: "Host(`a.example`)", service: web } }
@@ -114,7 +114,7 @@ http:
 }
 
 #[test]
-fn earlier_releases_get_closed_rules_in_place_of_those_that_check_peers() {
+fn peer_address_rules_fail_closed_on_older_nodes() {
     let text = r#"
 entryPoints: { web: { address: ":80", forwardedHeaders: { insecure: true } } }
 http:
@@ -143,7 +143,7 @@ http:
 }
 
 #[test]
-fn earlier_releases_get_a_route_without_its_mirror_but_not_without_its_headers() {
+fn older_nodes_skip_mirrors_but_fail_closed_on_backend_headers() {
     let text = "
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -171,7 +171,7 @@ spec:
 }
 
 #[test]
-fn an_older_node_that_joins_takes_no_published_rule_out_of_service() {
+fn published_rules_stay_active_when_older_node_joins() {
     let text = r#"
 entryPoints: { lan: { address: ":81" } }
 tcp:
@@ -202,7 +202,7 @@ tcp:
 }
 
 #[test]
-fn earlier_releases_keep_a_check_without_the_fields_that_they_lack() {
+fn older_nodes_get_health_checks_without_unsupported_fields() {
     let text = r#"
 http:
   routers:

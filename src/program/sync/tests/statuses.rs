@@ -61,7 +61,7 @@ fn rules(cluster: &Cluster, choices: &Choices) -> String {
 }
 
 #[test]
-fn only_our_own_entries_are_written_and_only_to_the_version_that_was_read() {
+fn status_patch_preserves_entries_of_other_controllers() {
     let mut cluster = cluster();
     let choices = Choices::default();
     assert_eq!(patch_for(&route(&["foreign"]), &mut cluster, &choices), None);
@@ -84,7 +84,7 @@ fn only_our_own_entries_are_written_and_only_to_the_version_that_was_read() {
 }
 
 #[test]
-fn syncs_for_different_gateways_of_one_controller_keep_each_other_s_entries() {
+fn syncs_for_different_gateways_do_not_overwrite_each_other() {
     let mut cluster = cluster();
     add_gateway(&mut cluster, "internal", &Value::Null);
     let syncs = ["public", "internal"]
@@ -100,7 +100,7 @@ fn syncs_for_different_gateways_of_one_controller_keep_each_other_s_entries() {
 }
 
 #[test]
-fn a_route_is_accepted_only_while_one_of_its_rules_works() {
+fn route_is_accepted_if_any_rule_is_valid() {
     let mut cluster = cluster();
     // Timeouts are only checked in a rule with targets.
     let slice = json!({
@@ -130,7 +130,7 @@ fn a_route_is_accepted_only_while_one_of_its_rules_works() {
 }
 
 #[test]
-fn a_selector_accepts_no_route_until_the_labels_of_its_namespace_are_known() {
+fn namespace_selector_rejects_routes_until_labels_are_known() {
     let mut cluster = cluster();
     let selector = json!({ "matchLabels": { "public": "yes" } });
     add_gateway(&mut cluster, "public", &json!({ "from": "Selector", "selector": selector }));
@@ -145,7 +145,7 @@ fn a_selector_accepts_no_route_until_the_labels_of_its_namespace_are_known() {
 }
 
 #[test]
-fn a_running_sync_stays_with_its_sole_gateway() {
+fn running_sync_keeps_its_gateway_when_another_appears() {
     let mut cluster = cluster();
     put(&mut cluster, "HTTPRoute", "web", route(&["public"]));
     put(&mut cluster, "HTTPRoute", "admin", route(&["internal"]));
@@ -163,7 +163,7 @@ fn a_running_sync_stays_with_its_sole_gateway() {
 }
 
 #[test]
-fn what_is_published_stays_served_unless_valid_flags_say_otherwise() {
+fn published_gateway_stays_selected_unless_flags_override_it() {
     let mut cluster = cluster();
     add_gateway(&mut cluster, "internal", &Value::Null);
     put(&mut cluster, "HTTPRoute", "web", route(&["public"]));
@@ -194,7 +194,7 @@ fn gateway_status(cluster: &Cluster, choices: &Choices, name: &str) -> Value {
 }
 
 #[test]
-fn an_invalid_listener_has_its_reason() {
+fn invalid_listener_reports_reason_in_status() {
     let mut cluster = cluster();
     let other_kind = json!({ "kinds": [{ "kind": "OtherRoute" }, { "kind": "HTTPRoute" }] });
     for (key, value, condition, of_listener, of_gateway) in [
@@ -234,7 +234,7 @@ fn route_at(port: u16) -> Value {
 }
 
 #[test]
-fn a_gateway_with_only_other_ports_takes_new_routes_unless_the_flag_names_another_port() {
+fn nonstandard_listener_ports_are_served_unless_flag_excludes_them() {
     let mut cluster = cluster();
     listen_at(&mut cluster, &[8000, 8443], &Value::Null);
     put(&mut cluster, "HTTPRoute", "web", route_at(8000));
@@ -253,7 +253,7 @@ fn a_gateway_with_only_other_ports_takes_new_routes_unless_the_flag_names_anothe
 }
 
 #[test]
-fn removing_the_listener_at_port_80_publishes_no_other_one() {
+fn removing_port_80_listener_does_not_expose_other_listeners() {
     let mut cluster = cluster();
     listen_at(&mut cluster, &[80, 9000], &Value::Null);
     put(&mut cluster, "HTTPRoute", "admin", route_at(9000));
@@ -280,7 +280,7 @@ fn removing_the_listener_at_port_80_publishes_no_other_one() {
 }
 
 #[test]
-fn a_gateway_that_moves_from_port_80_to_another_one_takes_new_routes() {
+fn gateway_moved_from_port_80_accepts_new_routes() {
     let mut cluster = cluster();
     put(&mut cluster, "HTTPRoute", "web", route_at(8000));
     let mut running = Entrances::new(Choices::default());
@@ -290,7 +290,7 @@ fn a_gateway_that_moves_from_port_80_to_another_one_takes_new_routes() {
 }
 
 #[test]
-fn a_listener_at_another_port_keeps_only_the_hosts_that_are_published() {
+fn listener_on_extra_port_keeps_only_published_hosts() {
     let mut cluster = cluster();
     listen_at(&mut cluster, &[80, 8080], &Value::Null);
     let mut web = route_at(8080);
@@ -305,7 +305,7 @@ fn a_listener_at_another_port_keeps_only_the_hosts_that_are_published() {
 }
 
 #[test]
-fn check_names_a_route_that_stays_public_at_a_port_that_the_flag_leaves_out() {
+fn warns_about_route_still_public_on_excluded_port() {
     let mut cluster = cluster();
     listen_at(&mut cluster, &[80, 9000], &Value::Null);
     cluster.published.rules.insert("default.web.01".into(), Vec::new());
@@ -330,7 +330,7 @@ fn mapping(gateway: &str, number: u16) -> Choices {
 }
 
 #[test]
-fn a_rule_at_a_named_port_does_not_count_as_public_once_the_flag_is_gone() {
+fn removing_port_mapping_does_not_make_route_public() {
     let mut cluster = cluster();
     listen_at(&mut cluster, &[9000], &Value::Null);
     put(&mut cluster, "HTTPRoute", "web", route_at(9000));
@@ -344,7 +344,7 @@ fn a_rule_at_a_named_port_does_not_count_as_public_once_the_flag_is_gone() {
 }
 
 #[test]
-fn a_refused_port_shows_only_at_its_own_listener_and_parent() {
+fn refused_port_affects_only_its_listener_and_parent_status() {
     let mut cluster = cluster();
     add_gateway(&mut cluster, "internal", &Value::Null);
     put(&mut cluster, "HTTPRoute", "web", route(&["public", "internal"]));
@@ -365,7 +365,7 @@ fn a_refused_port_shows_only_at_its_own_listener_and_parent() {
 }
 
 #[test]
-fn a_mapped_tcp_listener_serves_one_route_and_opens_no_other_listener() {
+fn mapped_tcp_listener_serves_one_route_without_exposing_others() {
     let mut cluster = cluster();
     let listeners =
         json!([{ "name": "ssh", "port": 22, "protocol": "TCP" }, { "name": "http", "port": 80 }]);
@@ -395,7 +395,7 @@ fn a_mapped_tcp_listener_serves_one_route_and_opens_no_other_listener() {
 }
 
 #[test]
-fn terminating_endpoints_are_used_only_if_no_other_is_ready() {
+fn terminating_endpoints_are_used_only_when_none_are_ready() {
     let mut cluster = cluster();
     put(&mut cluster, "HTTPRoute", "web", route(&["public"]));
     let mut with_slice = |name: &str, address: &str, conditions: Value| {
@@ -415,7 +415,7 @@ fn terminating_endpoints_are_used_only_if_no_other_is_ready() {
 }
 
 #[tokio::test]
-async fn a_status_that_is_undone_again_and_again_is_not_written_forever() {
+async fn stops_rewriting_status_that_keeps_being_reverted() {
     let mut answers = vec![(StatusCode::OK, "{}".to_owned()); 8];
     answers[0].0 = StatusCode::CONFLICT;
     answers[5].0 = StatusCode::CONFLICT;

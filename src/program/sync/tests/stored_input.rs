@@ -187,7 +187,7 @@ fn random_paths(rng: &mut ChaCha8Rng) -> Vec<&'static str> {
 
 #[test]
 #[ignore = "slow"]
-fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
+fn random_edits_never_expose_protected_or_deleted_paths() {
     for seed in seeds(24, 400) {
         let mut rng: ChaCha8Rng = rand::SeedableRng::seed_from_u64(seed);
         let (is_named, is_upgrade) = (rng.random_bool(0.5), rng.random_bool(0.4));
@@ -241,7 +241,7 @@ fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
 }
 
 #[test]
-fn a_named_config_map_that_was_never_read_closes_only_new_paths() {
+fn unread_config_map_blocks_only_new_paths() {
     let mut bed = Bed::new(true);
     bed.set_paths("hr", &["/payroll/"]);
     bed.update();
@@ -261,7 +261,7 @@ fn a_named_config_map_that_was_never_read_closes_only_new_paths() {
 }
 
 #[test]
-fn without_any_config_map_a_list_that_is_edited_during_a_restart_replaces_the_old_one() {
+fn edited_allowlist_applies_after_restart_without_config_map() {
     let mut bed = Bed::new(false);
     bed.lose_config_map(false);
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
@@ -280,7 +280,7 @@ fn without_any_config_map_a_list_that_is_edited_during_a_restart_replaces_the_ol
 }
 
 #[test]
-fn the_stored_copy_gives_the_same_rules_and_no_other_config_map_replaces_it() {
+fn lost_config_map_falls_back_to_stored_copy() {
     let mut bed = Bed::new(false);
     let data = json!({
         "block-cidrs": OFFICE, "hsts": "false", "proxy-body-size": "9m", "worker-processes": "2",
@@ -307,7 +307,7 @@ fn the_stored_copy_gives_the_same_rules_and_no_other_config_map_replaces_it() {
 }
 
 #[test]
-fn the_stored_copy_also_protects_an_ingress_that_moves_to_a_new_class() {
+fn stored_config_map_protects_ingress_of_new_class() {
     let mut bed = Bed::new(false);
     bed.set_paths("hr", &["/"]);
     bed.update();
@@ -326,7 +326,7 @@ fn the_stored_copy_also_protects_an_ingress_that_moves_to_a_new_class() {
 }
 
 #[test]
-fn a_long_input_is_stored_completely() {
+fn large_stored_input_round_trips() {
     for filler in ["10.0.0.0/8,", "ü"] {
         let config_maps =
             BTreeMap::from([("nginx".to_owned(), json!(filler.repeat(200_000 / filler.len())))]);
@@ -338,7 +338,7 @@ fn a_long_input_is_stored_completely() {
 }
 
 #[test]
-fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
+fn unreadable_reference_grants_allow_only_existing_backends() {
     let mut bed = Bed::new(false);
     let listeners = [json!({ "name": "http", "port": 80 })];
     let from =
@@ -376,7 +376,7 @@ fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
 }
 
 #[test]
-fn only_a_config_map_or_secret_that_may_be_needed_causes_a_translation() {
+fn unrelated_config_maps_and_secrets_do_not_trigger_translation() {
     let mut objects = Objects::new(Bed::new(false).cluster, &[]);
     let of_team = |kind| object(kind, "team", "settings", json!({}));
     assert_eq!(objects.apply(ObjectChange::Put(of_team("Secret"))), Due::Nothing);

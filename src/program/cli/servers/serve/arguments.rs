@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_served_on_80_and_443_and_control_ports_stay_on_the_loopback() {
+    fn serve_defaults_to_public_web_ports_and_loopback_control_ports() {
         let https = settings("--from shop.example.com --to :3000 --acme letsencrypt").unwrap();
         assert_eq!(https.node.listen, [SocketAddr::new(all_interfaces(), 80)]);
         assert_eq!(https.node.traffic.listen_tls, [SocketAddr::new(all_interfaces(), 443)]);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_for_https_need_certificates() {
+    fn https_flags_require_certificates() {
         for flag in ["--http3", "--redirect-https"] {
             let why = settings(flag).err().unwrap();
             assert!(why.contains("needs certificates") && why.contains("--acme"), "{why}");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_has_the_name_of_its_machine_where_that_is_possible() {
+    fn node_name_defaults_to_hostname_if_valid() {
         assert_eq!(node_name("Web-1.example.com"), "web-1");
         for machine in ["", "my_box", "local"] {
             assert_eq!(node_name(machine), "first");

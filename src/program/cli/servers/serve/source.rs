@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_read_as_people_write_them_and_those_on_the_loopback_are_found() {
+    fn parses_target_shorthands_and_detects_loopback_targets() {
         let to = ["3000, :3001,localhost:3002", "https://[::1]:3003", "192.0.2.1:80,app.example"];
         let source = source(&["Shop.Example.com,www.example.com"], &to, true).unwrap();
         let rules = source.with_flags(Vec::new()).unwrap();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_flag_and_the_next_step() {
+    fn invalid_serve_flags_produce_actionable_errors() {
         for (from, to, has_acme, expected) in [
             (&["a.example", "b.example"][..], &[":1", ":2"][..], false, "--rules FILE"),
             (&["a.example"], &[], false, "add --to"),

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_the_command_line_are_written_and_those_of_commands_stay() {
+    fn restart_applies_changed_flags_but_preserves_manual_edits() {
         let (old, new, edited) = (Some("old"), Some("new"), Some("edited"));
         for (wanted, written, held, expected, what) in [
             (new, None, None, new, "the first start"),

@@ -100,7 +100,7 @@ fn setting(fields: &str) -> TokenSecret {
 }
 
 #[tokio::test]
-async fn a_token_is_issued_for_each_setting_and_renewed_after_thirty_days() {
+async fn token_secret_is_renewed_after_thirty_days() {
     let fixture = Fixture::start().await;
     let other_region = "group=edge,region=iad,prefix=a-";
     let with_ports = "writer=sync,prefix=b-,port=ssh,port=db";
@@ -115,7 +115,7 @@ async fn a_token_is_issued_for_each_setting_and_renewed_after_thirty_days() {
 }
 
 #[tokio::test]
-async fn a_writer_keeps_its_former_rights_until_their_token_is_removed() {
+async fn writer_keeps_previous_permissions_until_old_token_is_removed() {
     let fixture = Fixture::start().await;
     let changed = "key=new,writer=sync,prefix=b-,pool=test/*";
     for fields in [WRITER, "key=other,writer=other,prefix=c-", changed] {
@@ -136,7 +136,7 @@ async fn a_writer_keeps_its_former_rights_until_their_token_is_removed() {
 }
 
 #[tokio::test]
-async fn a_token_of_another_cluster_key_is_replaced_and_passes_on_no_rights() {
+async fn token_signed_by_other_key_is_replaced_without_inheriting_permissions() {
     let fixture = Fixture::start().await;
     fixture.update(WRITER, 0).await.unwrap();
     let key = PrivateKey::from_seed([1; 32]).public();
@@ -147,7 +147,7 @@ async fn a_token_of_another_cluster_key_is_replaced_and_passes_on_no_rights() {
 }
 
 #[tokio::test]
-async fn a_revoked_name_gets_no_token_but_another_name_does() {
+async fn no_token_is_issued_for_revoked_name() {
     let fixture = Fixture::start().await;
     let client = fixture.keeper.client().await.unwrap();
     client.revoke("sync", false).await.unwrap();
@@ -161,7 +161,7 @@ async fn a_revoked_name_gets_no_token_but_another_name_does() {
 }
 
 #[tokio::test]
-async fn the_token_of_another_fleet_stays_and_a_damaged_one_is_replaced() {
+async fn replaces_corrupt_token_but_keeps_token_of_other_fleet() {
     let first = Fixture::start().await;
     first.update(GROUP, 0).await.unwrap();
     let second = Fixture::start().await;
@@ -173,7 +173,7 @@ async fn the_token_of_another_fleet_stays_and_a_damaged_one_is_replaced() {
 }
 
 #[test]
-fn an_invalid_setting_is_refused_with_its_cause() {
+fn rejects_invalid_token_secret_setting_with_reason() {
     for (text, cause) in [
         ("tokens", "secret=NAMESPACE/NAME"),
         ("secret=a/b", "either group=NAME"),

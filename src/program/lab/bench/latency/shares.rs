@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_moments_of_leaving_and_of_coming_back_are_found() {
+    fn detects_when_traffic_leaves_and_returns_to_target() {
         // A hundred a second, every other one to target 0, but for the seconds 10 to 17.
         let came = (0..3_000).map(|number| {
             let at = f64::from(number) / 100.0;

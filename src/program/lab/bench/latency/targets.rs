@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_take_the_median_and_the_mean_of_their_distribution() {
+    fn simulated_service_times_match_expected_median_and_mean() {
         let mut rng = SmallRng::seed_from_u64(3);
         let mut drawn: Vec<f64> = (0..40_000).map(|_| service_ms(&mut rng)).collect();
         drawn.sort_by(f64::total_cmp);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_with_less_work_is_refused() {
+    fn benchmark_rejects_responses_that_skip_required_work() {
         let (text, image) = (&PAGE_VIEW[0], &PAGE_VIEW[PAGE_VIEW.len() - 1]);
         let (mut parts, ()) = http::Response::new(()).into_parts();
         for name in SECURITY_HEADERS {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_logged_request_is_counted_once_when_its_line_is_complete() {
+    fn log_reader_counts_only_complete_lines() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let mut log = LogReader::open(file.path()).unwrap();
         write!(file, "started\nGET /shop/a /shop/a\nGET /sh").unwrap();

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rules_are_rules() {
+    fn soak_test_rules_are_valid() {
         let at = "127.0.0.1:80".parse().unwrap();
         let all = rules_from_yaml_or_json(&rules(at, "127.0.0.1:81".parse().unwrap())).unwrap();
         assert_eq!(all.len(), load::CHANGING_RULES + 2);

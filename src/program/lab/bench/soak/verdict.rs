@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_flat_and_a_rise_is_growth() {
+    fn soak_verdict_distinguishes_leaks_from_noise() {
         let judged =
             |samples: &[ResourceSample], failed, panics| match judge(samples, failed, panics) {
                 Ok(()) => String::new(),

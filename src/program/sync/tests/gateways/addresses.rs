@@ -13,7 +13,7 @@ const MINUTE: u64 = 60_000;
 
 #[test]
 #[ignore = "slow"]
-fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
+fn gateways_never_share_routes_or_recently_used_ports() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
     for seed in seeds(8, 200) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -50,7 +50,7 @@ fn no_gateway_gets_the_routes_or_the_recent_port_of_another() {
 }
 
 #[test]
-fn a_gateway_waits_for_a_port_until_a_freed_one_has_rested() {
+fn freed_gateway_port_is_reused_only_after_cooldown() {
     let mut world = World::new().with_ports(1);
     ["old", "new"].iter().for_each(|name| world.add(name));
     world.sync();
@@ -70,7 +70,7 @@ fn a_gateway_waits_for_a_port_until_a_freed_one_has_rested() {
 }
 
 #[test]
-fn a_service_outlives_a_missing_class_and_a_missing_permission() {
+fn gateway_service_survives_missing_class_or_permission() {
     let mut world = World::new().with_ports(2);
     world.add("web");
     world.sync();
@@ -87,7 +87,7 @@ fn a_service_outlives_a_missing_class_and_a_missing_permission() {
 }
 
 #[test]
-fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
+fn published_routes_stay_on_shared_address_until_gateway_opts_out() {
     let mut world = World::new();
     world.add("web");
     world.sync();
@@ -117,7 +117,7 @@ fn published_routes_stay_at_the_shared_address_until_their_gateway_leaves_it() {
 }
 
 #[test]
-fn a_route_that_is_published_at_port_80_does_not_make_another_port_seem_served() {
+fn listener_on_unserved_port_reports_port_unavailable() {
     let mut world = World::new();
     world.add("web");
     world.gateway("web", &[listener("http", 80, ""), listener("admin", 9000, "")]);
@@ -127,7 +127,7 @@ fn a_route_that_is_published_at_port_80_does_not_make_another_port_seem_served()
 }
 
 #[test]
-fn a_gateway_takes_no_new_route_while_it_lacks_the_address_that_it_asks_for() {
+fn new_routes_wait_until_gateway_has_requested_address() {
     let mut world = World::new();
     world.add("web");
     world.sync();
@@ -144,7 +144,7 @@ fn a_gateway_takes_no_new_route_while_it_lacks_the_address_that_it_asks_for() {
 }
 
 #[test]
-fn the_service_asks_for_the_address_and_has_the_infrastructure_of_its_gateway() {
+fn service_inherits_address_and_metadata_from_gateway() {
     let mut world = World::new().with_ports(1);
     world.add("web");
     world.edit("Gateway", "web", |it| {
@@ -168,7 +168,7 @@ fn the_service_asks_for_the_address_and_has_the_infrastructure_of_its_gateway() 
 }
 
 #[test]
-fn a_route_that_moves_to_a_new_gateway_leaves_the_shared_address() {
+fn route_moved_to_new_gateway_leaves_shared_address() {
     for (has_services, has_record) in [(true, true), (true, false), (false, true)] {
         let mut world = World::new();
         world.add("web");

@@ -12,7 +12,7 @@ fn add_office(world: &mut World) {
 }
 
 #[test]
-fn an_unlisted_class_keeps_what_is_published_unless_another_release_owns_it() {
+fn unlisted_gateway_class_keeps_routes_unless_another_release_owns_it() {
     let mut world = World::new().with_ports(2);
     add_office(&mut world);
     world.sync();
@@ -38,7 +38,7 @@ fn an_unlisted_class_keeps_what_is_published_unless_another_release_owns_it() {
 }
 
 #[test]
-fn a_new_gateway_of_an_unlisted_class_is_reported_until_some_fleet_serves_it() {
+fn warns_about_gateway_of_unlisted_class_until_served() {
     for mut world in [World::new(), World::new().with_ports(2)] {
         world.flags.gateway_classes = vec!["edge".to_owned()];
         add_office(&mut world);
@@ -56,7 +56,7 @@ fn a_new_gateway_of_an_unlisted_class_is_reported_until_some_fleet_serves_it() {
 }
 
 #[test]
-fn without_services_the_default_name_of_the_chart_excludes_only_other_releases() {
+fn default_class_name_excludes_only_other_helm_releases() {
     let mut world = World::new();
     world.flags.gateway_classes = vec!["tradewind".to_owned()];
     world.add("web");
@@ -69,7 +69,7 @@ fn without_services_the_default_name_of_the_chart_excludes_only_other_releases()
 }
 
 #[test]
-fn parameters_refuse_new_routes_and_leave_the_service_and_the_published_ones() {
+fn gateway_with_parameters_ref_keeps_old_routes_but_rejects_new() {
     let parameters = json!({ "kind": "ConfigMap", "name": "private" });
     for is_of_class in [false, true] {
         let mut world = World::new().with_ports(2);

@@ -25,7 +25,7 @@ fn allow_sets(world: &mut World) {
 
 #[test]
 #[ignore = "slow"]
-fn a_request_gets_only_the_routes_of_its_most_specific_listener() {
+fn request_matches_only_routes_of_most_specific_listener() {
     // From the most specific to the most general.
     const PATTERNS: [&str; 5] = ["a.b.example", "c.example", "*.b.example", "*.example", ""];
     let has = |pattern: &str, host: &str| host.ends_with(pattern.trim_start_matches('*'));
@@ -67,7 +67,7 @@ fn a_request_gets_only_the_routes_of_its_most_specific_listener() {
 
 #[test]
 #[ignore = "slow"]
-fn a_route_for_all_hosts_works_beside_two_thousand_listeners() {
+fn catch_all_route_works_with_two_thousand_listeners() {
     let mut world = World::new().with_ports(1);
     world.gateway("web", &[listener("all", 80, "")]);
     allow_sets(&mut world);
@@ -84,7 +84,7 @@ fn a_route_for_all_hosts_works_beside_two_thousand_listeners() {
 }
 
 #[test]
-fn a_listener_set_needs_permission_and_takes_nothing_from_older_listeners() {
+fn listener_set_requires_permission_and_yields_to_older_listeners() {
     let mut world = World::new().with_ports(4);
     world.gateway("web", &[listener("own", 80, "a.example")]);
     add_set(&mut world, "older", &[listener("taken", 80, "a.example"), listener("new", 81, "")]);
@@ -120,7 +120,7 @@ fn a_listener_set_needs_permission_and_takes_nothing_from_older_listeners() {
 }
 
 #[test]
-fn a_listener_is_programmed_once_its_secret_is_served_and_stays_so_over_a_restart() {
+fn listener_is_programmed_once_its_secret_is_served() {
     let mut world = World::new();
     let mut https = listener("https", 443, "");
     https["tls"] = json!({ "certificateRefs": [{ "name": "tls" }] });
@@ -141,7 +141,7 @@ fn a_listener_is_programmed_once_its_secret_is_served_and_stays_so_over_a_restar
 }
 
 #[test]
-fn a_missing_client_ca_closes_only_https() {
+fn missing_client_ca_blocks_only_https() {
     let mut world = World::new();
     world.gateway("web", &[listener("http", 80, ""), listener("https", 443, "")]);
     let validation = json!({ "caCertificateRefs": [{ "kind": "ConfigMap", "name": "missing" }] });

@@ -32,7 +32,7 @@ struct Trial {
 }
 
 #[test]
-fn a_route_is_served_only_at_its_parents_and_no_port_passes_straight_to_another_gateway() {
+fn random_gateway_changes_never_leak_routes_or_ports() {
     let mut served = BTreeSet::new();
     for seed in seeds(12, 500) {
         let mut trial = Trial::new(seed);

@@ -16,7 +16,7 @@ fn filters(world: &mut World, key: &str, value: Value) -> Value {
 }
 
 #[test]
-fn a_mirror_is_translated_only_on_request_and_never_closes_its_route() {
+fn ignored_or_broken_mirror_does_not_disable_route() {
     for (name, is_ignored, percent, resolved) in [
         ("next", false, json!("33.33%"), "True ResolvedRefs"),
         ("next", true, Value::Null, "True ResolvedRefs"),
@@ -34,7 +34,7 @@ fn a_mirror_is_translated_only_on_request_and_never_closes_its_route() {
 }
 
 #[test]
-fn the_share_of_an_invalid_backend_fails_only_with_gateway_services() {
+fn invalid_backend_fails_its_share_only_with_gateway_services() {
     let backends =
         json!([{ "name": "app", "port": 80, "weight": 3 }, { "name": "missing", "port": 80 }]);
     assert_eq!(filters(&mut World::new(), "backendRefs", backends.clone()), Value::Null);
@@ -43,7 +43,7 @@ fn the_share_of_an_invalid_backend_fails_only_with_gateway_services() {
 }
 
 #[test]
-fn a_backend_gets_its_own_request_headers_and_any_other_filter_closes_the_rule() {
+fn backend_filters_support_only_request_headers() {
     let edits = json!({ "remove": ["x-a"] });
     let own = json!({ "type": "RequestHeaderModifier", "requestHeaderModifier": edits });
     let other = json!({ "type": "ResponseHeaderModifier", "responseHeaderModifier": edits });
@@ -62,7 +62,7 @@ fn a_backend_gets_its_own_request_headers_and_any_other_filter_closes_the_rule()
 }
 
 #[test]
-fn a_tls_route_without_its_service_still_takes_whole_connections() {
+fn tls_route_with_missing_service_remains_passthrough() {
     let mut world = World::new();
     let tls =
         json!({ "name": "tls", "port": 443, "protocol": "TLS", "tls": { "mode": "Passthrough" } });
@@ -84,7 +84,7 @@ fn a_tls_route_without_its_service_still_takes_whole_connections() {
 }
 
 #[test]
-fn a_backend_tls_policy_has_an_entry_for_each_gateway_that_uses_it() {
+fn backend_tls_policy_reports_status_per_gateway() {
     let mut world = World::new();
     let missing = json!([{ "kind": "ConfigMap", "name": "missing" }]);
     let policies = [

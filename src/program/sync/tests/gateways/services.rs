@@ -11,7 +11,7 @@ fn annotate(world: &mut World, gateway: &str, annotations: Value) {
 }
 
 #[test]
-fn services_and_leases_outlive_the_nodes_service_but_not_the_release() {
+fn gateway_services_survive_until_release_is_uninstalled() {
     let mut world = World::new().with_ports(2);
     world.put("Service", "peers", json!({ "clusterIP": "None", "selector": { "app": "nodes" } }));
     world.add("web");
@@ -39,7 +39,7 @@ fn services_and_leases_outlive_the_nodes_service_but_not_the_release() {
 }
 
 #[test]
-fn edited_fields_are_restored_and_those_of_others_stay() {
+fn reverts_edits_to_managed_service_fields_only() {
     let mut world =
         World::new().with_template(2, json!({ "loadBalancerSourceRanges": ["10.0.0.0/8"] }));
     world.add("web");
@@ -65,7 +65,7 @@ fn edited_fields_are_restored_and_those_of_others_stay() {
 }
 
 #[test]
-fn a_new_route_waits_until_the_service_has_the_annotations_that_came_with_it() {
+fn new_route_waits_for_service_annotations() {
     let mut world = World::new().with_ports(1);
     world.add("web");
     world.sync();
@@ -87,7 +87,7 @@ fn a_new_route_waits_until_the_service_has_the_annotations_that_came_with_it() {
 }
 
 #[test]
-fn a_load_balancer_admits_only_the_ranges_of_both_the_chart_and_its_gateway() {
+fn load_balancer_source_ranges_intersect_chart_and_gateway() {
     let of_chart = json!(["10.0.0.0/8", "192.0.2.0/24", "fd00::/8"]);
     for (annotation, expected) in [
         ("10.1.0.0/16, 172.16.0.0/12", Some(json!(["10.1.0.0/16"]))),
@@ -112,7 +112,7 @@ fn a_load_balancer_admits_only_the_ranges_of_both_the_chart_and_its_gateway() {
 }
 
 #[test]
-fn the_service_of_a_refused_gateway_can_only_become_more_private() {
+fn service_of_rejected_gateway_can_only_become_more_restrictive() {
     let limited = |world: World, ranges: &[&str]| {
         world.with_template(1, json!({ "loadBalancerSourceRanges": ranges }))
     };
@@ -142,7 +142,7 @@ fn the_service_of_a_refused_gateway_can_only_become_more_private() {
 }
 
 #[test]
-fn a_service_has_no_field_that_metallb_or_the_api_server_would_refuse() {
+fn service_avoids_conflicting_or_immutable_field_changes() {
     let mut world = World::new().with_template(2, json!({ "loadBalancerClass": "old" }));
     world.add("web");
     world.add("fixed");
