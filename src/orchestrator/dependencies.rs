@@ -138,20 +138,23 @@ mod tests {
     async fn reports_unreachable_etcd_member_until_it_recovers() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let there = listener.local_addr().unwrap();
-        // Nobody listens, and nobody else can take the port.
+        // Nothing listens on this port, and no other process can take it.
         let silent = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         silent.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         let gone = silent.local_addr().unwrap().as_socket().unwrap();
         let options = EtcdOptions::parse(&format!("etcd://{there},{gone}/shop")).unwrap();
         let home = tempfile::tempdir().unwrap();
         let dependencies = Dependencies::new(home.path(), Some(&options));
+
         let now = Moment::START + Duration::from_secs(1);
         dependencies.run_checks(now).await;
+
         let members = dependencies.members();
         assert_eq!(members, [(there.to_string(), true), (gone.to_string(), false)]);
         let problems = dependencies.silent_members();
         assert_eq!(problems[0].text(), format!("the member {gone} of etcd does not answer"));
         assert!(dependencies.free_bytes().is_some_and(|free| free > 0));
+
         silent.listen(1).unwrap();
         dependencies.run_checks(now).await;
         assert!(dependencies.silent_members().is_empty());

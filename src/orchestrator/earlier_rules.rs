@@ -139,14 +139,17 @@ mod tests {
             filed(4, "b", Written),
             filed(2, "a", Written),
         ];
+
         let at = |revision| earlier(versions.iter(), Revision(revision));
         assert_eq!(at(1), RuleAtRevision::NoRule);
         assert_eq!(at(3), RuleAtRevision::Rule(versions[3].record.clone()));
         assert_eq!([at(6), at(8)], [RuleAtRevision::NoRule, RuleAtRevision::NoRule]);
         assert_eq!(at(9), RuleAtRevision::Rule(versions[0].record.clone()));
-        // It came from a node, and may have lived there for long.
+
+        // A merged version came from a node, which may have held it for a long time.
         let merged = [filed(9, "c", Written), filed(4, "b", Merged)];
         assert_eq!(earlier(merged.iter(), Revision(3)), RuleAtRevision::Forgotten);
+
         let full: Vec<Filed> =
             (0..limits::HISTORY as u64).map(|at| filed(100 - at, "x", Written)).collect();
         assert_eq!(earlier(full.iter(), Revision(3)), RuleAtRevision::Forgotten);

@@ -324,6 +324,7 @@ mod tests {
         let private = rcgen::generate_simple_self_signed(["ca.test".to_owned()]).unwrap();
         let (certificate, key) = (private.cert.pem(), private.signing_key.serialize_pem());
         let bundles = [format!("{own}{certificate}"), format!("{own}{key}")];
+
         for content in bundles.into_iter().chain([certificate, of_other_fleet, "text".to_owned()]) {
             fs::write(&path, &content).unwrap();
             start(data.path(), &keys(1));

@@ -63,8 +63,10 @@ mod tests {
         leaf.use_authority_key_identifier_extension = true;
         leaf.serial_number = Some(SerialNumber::from(vec![0x87, 0x65, 0x43, 0x21]));
         let leaf = leaf.signed_by(&key, &issuer).unwrap();
+
         let name = identifier(leaf.der()).unwrap().to_string();
         assert_eq!(name, format!("{}.AIdlQyE", BASE64.encode(id)));
+
         let issued = Issued::read(&leaf.pem(), key.serialize_der()).unwrap();
         assert!(issued.begins < issued.ends && issued.chain == [leaf.der().to_vec()]);
         assert!(Issued::read("nothing", Vec::new()).is_err());

@@ -216,13 +216,16 @@ mod tests {
                 rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()], |_| true).await;
             done.map_err(|failed| failed.why)
         };
+
         assert_eq!(rehearse(server(200, ".thumb").await).await, Ok(()));
         let why = rehearse(server(404, "").await).await.unwrap_err();
         let expected = "shop.example.com leads to 127.0.0.1, which is not a node of this fleet (it \
                         answered 404)";
         assert_eq!(why, expected);
+
         let why = rehearse(server(200, ".other").await).await.unwrap_err();
         assert!(why.contains("a node of another fleet"), "{why}");
+
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let why = rehearse(closed).await.unwrap_err();
         assert!(why.contains("does not answer (Connection refused"), "{why}");
@@ -292,6 +295,7 @@ mod tests {
             stream.write_all(answer.as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
         });
+
         for origin in
             ["https://other.example.com", "http://shop.example.com", "https://shop.example.com"]
         {

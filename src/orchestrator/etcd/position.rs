@@ -143,11 +143,13 @@ mod tests {
         let other = start.after(&logged(1, start.hash, "other"), false).unwrap();
         assert_ne!(one.hash, other.hash);
         assert!(!one.is_end(&other));
+
         let next = logged(2, one.hash, "next");
         assert!(one.after(&next, true).is_some());
         assert!(other.after(&next, true).is_none(), "equal numbers, another history");
         assert!(one.after(&logged(3, one.hash, "next"), true).is_none());
-        // The first release names nothing; the next entry names its one.
+
+        // Entries of the first release have no hash of their predecessor, but later ones do.
         let unnamed = logged(2, None, "unnamed");
         assert!(one.after(&unnamed, false).is_none());
         let unnamed = one.after(&unnamed, true).unwrap();
@@ -163,7 +165,8 @@ mod tests {
             let (bytes, name) = (position.encode(), position.encode_name());
             assert_eq!(LogPosition::decode(&bytes, Some(&name)), Some(position));
         }
-        // It goes on, and leaves the name of an earlier position.
+
+        // The first release advances the position, but leaves the hash of an earlier one.
         let read = LogPosition::decode(&later.encode(), Some(&position.encode_name())).unwrap();
         assert_eq!(read, LogPosition { hash: None, is_named: false, ..later });
         assert_eq!(LogPosition::decode(&later.encode(), None), Some(read));

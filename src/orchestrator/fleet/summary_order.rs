@@ -70,6 +70,7 @@ mod tests {
         let (mut order, node) = (SummaryOrder::default(), NodeId::parse("sin1").unwrap());
         let [own, other] = [1, 2].map(|seed| PrivateKey::from_seed([seed; 32]));
         let signed = |made, key| SignedSummary::new(&node, WallTime(made), "good".into(), key);
+
         assert!(order.admits_streamed(&node, WallTime(1)));
         for (summary, is_admitted) in [
             (signed(1, &own), false),
@@ -86,9 +87,10 @@ mod tests {
                 "{summary:?}"
             );
         }
-        assert_eq!(
-            [2, 3, 4, 1].map(|made| order.admits_streamed(&node, WallTime(made))),
-            [false, false, true, true]
-        );
+
+        assert!(!order.admits_streamed(&node, WallTime(2)), "older than the forwarded summary");
+        assert!(!order.admits_streamed(&node, WallTime(3)), "already forwarded");
+        assert!(order.admits_streamed(&node, WallTime(4)), "newer than the forwarded summary");
+        assert!(order.admits_streamed(&node, WallTime(1)), "the node's clock was set back");
     }
 }

@@ -199,6 +199,7 @@ mod tests {
     async fn closes_grpc_connection_when_handshake_times_out() {
         let quick = Duration::from_millis(100);
         let (at, mut accepted) = port(PortBounds { head: quick, ..BOUNDS }).await;
+
         for preface in ["", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
             let begun = Instant::now();
             let mut client = TcpStream::connect(at).await.unwrap();
@@ -210,6 +211,7 @@ mod tests {
             assert!(begun.elapsed() >= quick);
             assert_eq!(heard, preface.as_bytes());
         }
+
         let mut client = TcpStream::connect(at).await.unwrap();
         let whole = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &[0; 9]].concat();
         client.write_all(&whole).await.unwrap();

@@ -86,9 +86,11 @@ mod tests {
         let limited = Hello { writes: vec!["shop-".to_owned()], ..hello("fra1") };
         let node = limited.node.clone();
         shared.fleet.followers().hello(limited, shared.clock.now());
-        let ids = ["shop-a", "blog", "tradewind.drain.sin"];
-        let allowed = ids.map(|id| is_allowed_at(shared, &node, &RuleId::parse(id).unwrap()));
-        assert_eq!(allowed, [true, false, false]);
+        let is_allowed = |id| is_allowed_at(shared, &node, &RuleId::parse(id).unwrap());
+
+        assert!(is_allowed("shop-a"));
+        assert!(!is_allowed("blog"));
+        assert!(!is_allowed("tradewind.drain.sin"));
         orchestrator.shutdown().await;
     }
 }

@@ -233,14 +233,17 @@ mod tests {
         keys.vouched = Some(Signature([5; 64]));
         keys.former_account_keys.insert(1, SealingKey::for_account(&old));
         file.replace(&keys).unwrap();
+
         fs::rename(&file.path, &file.new_path).unwrap();
         let text = fs::read_to_string(&file.new_path).unwrap();
         fs::write(&file.path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+
         let read = file.settled().unwrap().unwrap();
         assert_eq!(read.key.seed(), keys.key.seed());
         assert_eq!(read.cluster(), cluster);
         assert_eq!(read.former_account_keys, keys.former_account_keys);
         assert_eq!((read.links, read.vouched), (keys.links, keys.vouched));
+
         fs::write(&file.path, text.replace("link ", "knot ")).unwrap();
         assert!(file.settled().is_err());
     }

@@ -275,12 +275,15 @@ mod tests {
         let ledger = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
         let mut commits = Commits::new(ledger, key.public(), None);
         let changed = |id: &str, from, to| ChangedRule { id: super::tests::id(id), from, to };
+
         let first = write(&mut commits, vec![intent("b", Some("1")), intent("a", Some("1"))]);
         assert_eq!(first.unwrap().rules, [changed("a", 0, Some(1)), changed("b", 0, Some(1))]);
         assert_eq!(write(&mut commits, vec![intent("a", Some("1"))]), None);
+
         let second = write(&mut commits, vec![intent("a", None), intent("b", Some("2"))]).unwrap();
         assert_eq!(second.rules, [changed("a", 1, None), changed("b", 1, Some(2))]);
         assert_eq!(second.position.revision.0, 2);
+
         let many = (0..30).map(|number| intent(&format!("r{number}"), Some("1"))).collect();
         let many = write(&mut commits, many).unwrap();
         assert_eq!((many.rules.len(), many.rules_total), (limits::RECENT_COMMIT_RULES, 30));
@@ -299,9 +302,11 @@ mod tests {
             rules: Vec::new(),
             rules_total: 0,
         };
+
         recent.add(vec![change(1), change(HOUR_MS), change(HOUR_MS + 1)]);
         let times = |now| recent.list(WallTime(now)).iter().map(|it| it.at.0).collect::<Vec<_>>();
         assert_eq!(times(HOUR_MS + 2), [HOUR_MS + 1, HOUR_MS]);
+
         recent.add((0..500).map(|number| change(HOUR_MS + number)).collect());
         assert_eq!(times(HOUR_MS).len(), limits::RECENT_COMMITS);
         assert_eq!(times(HOUR_MS)[0], HOUR_MS + 499);

@@ -16,7 +16,7 @@ use tradewind_proto::v1::{
     WatchRulesRequest,
 };
 
-use super::bed::{Node, channel, eventually, put, rule, rules, start};
+use super::fixtures::{Node, channel, eventually, put, rule, rules, start};
 use crate::indexes::ledger_index::LedgerIndex;
 
 fn ids(rules: &[StoredRule]) -> Vec<&str> {
@@ -118,7 +118,7 @@ async fn watch_falls_back_to_snapshot_after_deletions_are_compacted() {
 }
 
 #[tokio::test]
-async fn rules_are_listed_by_host_and_deleted_idempotently() {
+async fn lists_rules_by_host_with_pagination() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
@@ -140,6 +140,16 @@ async fn rules_are_listed_by_host_and_deleted_idempotently() {
     assert_eq!(request.page_token, "");
     request.page_token = "not a token".into();
     assert_eq!(client.list_rules(request).await.unwrap_err().code(), Code::InvalidArgument);
+
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test]
+async fn delete_with_allow_missing_is_idempotent() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut client = rules(&orchestrator).await;
+    client.put_rule(put("a", 9001)).await.unwrap();
 
     for (expected_version, outcome) in [
         (Some(7), None),

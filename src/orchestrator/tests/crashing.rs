@@ -22,7 +22,7 @@ use tower::service_fn;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::{GetRuleRequest, ListRulesRequest, PutRuleRequest};
 
-use super::bed::{eventually, put};
+use super::fixtures::{eventually, put};
 use crate::{Orchestrator, OrchestratorOptions};
 
 const DIRECTORY: &str = "TRADEWIND_TEST_DIRECTORY";
@@ -48,14 +48,14 @@ async fn child_process_serves_until_killed() {
 }
 
 /// An orchestrator in a process of its own.
-struct Served {
+struct OrchestratorProcess {
     process: Child,
     at: SocketAddr,
 }
 
-impl Served {
+impl OrchestratorProcess {
     /// `shell` goes before it, in its process.
-    fn try_start(directory: &Path, shell: &str) -> Result<Served, String> {
+    fn try_start(directory: &Path, shell: &str) -> Result<OrchestratorProcess, String> {
         let mut process = Command::new("sh")
             .args(["-c", &format!("{shell} exec \"$0\" \"$@\"")])
             .arg(std::env::current_exe().unwrap())
@@ -70,7 +70,7 @@ impl Served {
         for line in BufReader::new(process.stdout.take().unwrap()).lines() {
             let line = line.unwrap();
             if let Some(at) = line.strip_prefix(SERVES) {
-                return Ok(Served { process, at: at.parse().unwrap() });
+                return Ok(OrchestratorProcess { process, at: at.parse().unwrap() });
             }
             if let Some(why) = line.strip_prefix(FAILED) {
                 process.wait().unwrap();
@@ -80,8 +80,8 @@ impl Served {
         panic!("the process ended without a word: {:?}", process.wait());
     }
 
-    fn start(directory: &Path) -> Served {
-        Served::try_start(directory, "").unwrap()
+    fn start(directory: &Path) -> OrchestratorProcess {
+        OrchestratorProcess::try_start(directory, "").unwrap()
     }
 
     /// Over one connection and no second one: once the process is killed its port may be another
@@ -108,7 +108,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for OrchestratorProcess {
     fn drop(&mut self) {
         // It may have ended already.
         drop(self.process.kill());
@@ -183,12 +183,13 @@ async fn kill_under_writers(kills: usize, seed: u64) -> usize {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let home = tempfile::tempdir().unwrap();
     let mut writers: Vec<Writer> = (0..8).map(Writer::new).collect();
+
     for _ in 0..kills {
-        let mut served = Served::start(home.path());
+        let mut child = OrchestratorProcess::start(home.path());
         let (acknowledged, mut heard) = mpsc::unbounded_channel();
         let mut writing = JoinSet::new();
         for mut writer in writers {
-            let (mut client, acknowledged) = (served.client().await, acknowledged.clone());
+            let (mut client, acknowledged) = (child.client().await, acknowledged.clone());
             writer.look(&mut client).await;
             writing.spawn(async move {
                 while writer.write(&mut client).await {
@@ -200,17 +201,19 @@ async fn kill_under_writers(kills: usize, seed: u64) -> usize {
         for _ in 0..rng.random_range(1..60) {
             eventually(heard.recv()).await.unwrap();
         }
-        served.kill();
+        child.kill();
         writers = eventually(writing.join_all()).await;
     }
-    let served = Served::start(home.path());
-    let mut client = served.client().await;
+
+    let child = OrchestratorProcess::start(home.path());
+    let mut client = child.client().await;
     let mut revisions = Vec::new();
     for writer in &mut writers {
         writer.look(&mut client).await;
         assert!(writer.write(&mut client).await);
         revisions.extend(writer.revisions.iter().copied());
     }
+
     revisions.sort_unstable();
     let all: Vec<u64> = (1..=revisions.len() as u64).collect();
     assert_eq!(revisions, all, "every write is one commit, and nobody's commit is missing");
@@ -237,14 +240,16 @@ async fn nightly_writes_apply_exactly_once_across_fifty_kills() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn rejects_writes_on_full_disk_until_space_is_freed() {
     let home = tempfile::tempdir().unwrap();
-    let mut served = Served::try_start(home.path(), "trap '' XFSZ;").unwrap();
-    let mut client = served.client().await;
+    let mut child = OrchestratorProcess::try_start(home.path(), "trap '' XFSZ;").unwrap();
+    let mut client = child.client().await;
     client.put_rule(put("before", 9001)).await.unwrap();
-    served.limit_files("4096");
+
+    child.limit_files("4096");
     let named = |rule: &str| PutRuleRequest { write_id: rule.to_owned(), ..put(rule, 9001) };
     let reason = |status: &tonic::Status| {
         status.get_error_details().error_info().map(|info| info.reason.clone())
     };
+
     let unknown = client.put_rule(named("full")).await.unwrap_err();
     assert_eq!(reason(&unknown).as_deref(), Some("OUTCOME_UNKNOWN"), "{unknown}");
     let refused = client.put_rule(named("later")).await.unwrap_err();
@@ -252,33 +257,40 @@ async fn rejects_writes_on_full_disk_until_space_is_freed() {
         matches!(reason(status).as_deref(), Some("OUTCOME_UNKNOWN" | "STORE_UNAVAILABLE"))
     };
     assert!(is_refused(&refused), "{refused}");
+
     let read = async |client: &mut RuleServiceClient<Channel>, id: &str| {
         client.get_rule(GetRuleRequest { id: id.to_owned() }).await.map(drop)
     };
     read(&mut client, "before").await.unwrap();
     read(&mut client, "full").await.unwrap_err();
-    // It goes on by itself once there is room.
-    served.limit_files("unlimited");
+
+    // Writes resume without a restart once space is available.
+    child.limit_files("unlimited");
     let healed = async {
         while client.put_rule(named("later")).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
     eventually(healed).await;
-    served.limit_files("4096");
+
+    child.limit_files("4096");
     client.put_rule(named("again")).await.unwrap_err();
-    served.kill();
-    // A full disk is no damage: it starts, shows what it has, and takes nothing.
-    let mut full = Served::try_start(home.path(), "trap '' XFSZ; ulimit -f 4;").unwrap();
+    child.kill();
+
+    // With a full disk, the orchestrator starts and serves reads, but rejects writes.
+    let mut full =
+        OrchestratorProcess::try_start(home.path(), "trap '' XFSZ; ulimit -f 4;").unwrap();
     let mut client = full.client().await;
     read(&mut client, "before").await.unwrap();
     let refused = client.put_rule(named("again")).await.unwrap_err();
     assert!(is_refused(&refused), "{refused}");
     full.kill();
-    let again = Served::start(home.path());
+
+    let again = OrchestratorProcess::start(home.path());
     let mut client = again.client().await;
     read(&mut client, "before").await.unwrap();
-    // A repeat tells what became of the one that nobody knew.
+
+    // A retry reveals the outcome of the write that was uncertain.
     let answer = client.put_rule(named("full")).await.unwrap().into_inner();
     assert_eq!(answer.result.unwrap().version, 1);
     client.put_rule(named("again")).await.unwrap();

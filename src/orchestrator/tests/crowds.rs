@@ -8,7 +8,7 @@ use tradewind_proto::v1::rule_write::Kind;
 use tradewind_proto::v1::{ApplyRulesRequest, RuleWrite, WatchRulesRequest};
 use tradewind_test_support::sized;
 
-use super::bed::{Node, channel, eventually, put, rule, rules, start};
+use super::fixtures::{Node, channel, eventually, put, rule, rules, start};
 
 #[tokio::test]
 async fn applies_thousands_of_rules_in_one_commit() {
@@ -23,14 +23,18 @@ async fn applies_thousands_of_rules_in_one_commit() {
         version: None,
         ..Default::default()
     };
+
     let writes: Vec<RuleWrite> = (0..count).map(|number| write(number, None)).collect();
     let request = ApplyRulesRequest { writes, write_id: "all".into(), dry_run: false };
     let answer = client.apply_rules(request.clone()).await.unwrap().into_inner();
     assert_eq!((answer.results.len(), answer.position.unwrap().revision), (count, 1));
+
     node.reach(1).await;
     assert_eq!(node.ledger.as_ref().map(Ledger::live_count), Some(count));
+
     let again = client.apply_rules(request).await.unwrap().into_inner();
     assert_eq!(again, answer);
+
     let writes = (0..count).map(|number| write(number, Some(7))).collect();
     let stale = ApplyRulesRequest { writes, ..ApplyRulesRequest::default() };
     let refused = client.apply_rules(stale).await.unwrap_err();
@@ -47,6 +51,7 @@ async fn thousand_slow_watchers_all_receive_latest_change() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut writer = rules(&orchestrator).await;
+
     let mut watchers = Vec::new();
     for _ in 0..8 {
         let mut client = RuleServiceClient::new(channel(&orchestrator).await);
@@ -55,14 +60,17 @@ async fn thousand_slow_watchers_all_receive_latest_change() {
             watchers.push(watch.into_inner());
         }
     }
+
     let mut late = rules(&orchestrator).await;
     let one_more = late.watch_rules(WatchRulesRequest::default()).await;
     assert_eq!(one_more.err().unwrap().code(), Code::ResourceExhausted);
-    // Nobody reads while all this is written; nothing waits for them.
+
+    // Writes must not block, although no watcher is reading.
     let writes = sized(5, 50);
     for port in 9_000..9_000 + writes {
         writer.put_rule(put("a", port)).await.unwrap();
     }
+
     for watch in &mut watchers {
         let mut revision = 0;
         while revision < u64::from(writes) {
@@ -72,6 +80,7 @@ async fn thousand_slow_watchers_all_receive_latest_change() {
             revision = position;
         }
     }
+
     watchers.clear();
     let another = eventually(async {
         loop {

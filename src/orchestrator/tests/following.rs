@@ -14,7 +14,7 @@ use tradewind_proto::v1::{
     GetPropagationRequest, GetPropagationResponse, GetRuleHistoryRequest, ListNodesRequest,
 };
 
-use super::bed::{Node, channel, eventually, node_key, put, rules, start};
+use super::fixtures::{Node, channel, eventually, node_key, put, rules, start};
 use crate::fleet::document_cache::DocumentReader;
 use crate::fleet_document;
 
@@ -31,16 +31,20 @@ async fn follower_receives_snapshot_then_deltas_and_beacons() {
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
     client.put_rule(put("a", 9001)).await.unwrap();
+
     let mut node = Node::join(&orchestrator, "n1", None).await;
     assert!(!node.welcome.fenced && node.welcome.certificate.is_some());
     node.reach(1).await;
     assert!(node.deltas[0].is_replace());
+
     client.put_rule(put("b", 9001)).await.unwrap();
     node.reach(2).await;
     assert!(!node.deltas.last().unwrap().is_replace());
+
     let first = node.hear(tick).await.unwrap();
     assert!(node.hear(tick).await.unwrap() > first);
-    // Who comes back gets only what is new.
+
+    // A reconnecting node receives only the changes that it missed.
     let held = node.ledger.clone();
     drop(node);
     client.put_rule(put("c", 9001)).await.unwrap();
@@ -75,6 +79,7 @@ async fn slow_follower_skips_ahead_without_blocking_others() {
     let mut slow = Node::join(&orchestrator, "slow", None).await;
     let mut quick = Node::join(&orchestrator, "quick", None).await;
     slow.reach(0).await;
+
     // More than all windows and buffers on the way hold, while `slow` reads nothing.
     let commits = 600;
     let writing = async {
@@ -92,8 +97,10 @@ async fn slow_follower_skips_ahead_without_blocking_others() {
             client.put_rule(request).await.unwrap();
         }
     };
+
     tokio::join!(writing, quick.reach(commits));
     slow.reach(commits).await;
+
     assert!(slow.deltas.len() < quick.deltas.len(), "nothing was skipped");
     let held = slow.ledger.as_ref().map(Ledger::signed);
     assert_eq!(held, quick.ledger.as_ref().map(Ledger::signed));
@@ -108,6 +115,7 @@ async fn orchestrator_adopts_and_acknowledges_node_override() {
     client.put_rule(put("a", 9001)).await.unwrap();
     let mut node = Node::join(&orchestrator, "n1", None).await;
     node.reach(1).await;
+
     let record = node.ledger.as_ref().unwrap().record(&RuleId::parse("a").unwrap()).cloned();
     let offered = Override {
         cluster: orchestrator.cluster(),
@@ -124,14 +132,17 @@ async fn orchestrator_adopts_and_acknowledges_node_override() {
         requires: Vec::new(),
     };
     let retired = Override { body: Body::Retired, ..offered }.sign(&node_key(9));
+
     node.say(&FromNode::HandIn(vec![retired.clone()])).await;
     let settled = node.hear(|said| match said {
         FromOrchestrator::Settled(settled) => Some(settled.clone()),
         _ => None,
     });
     let settled = settled.await.unwrap();
+
     assert_eq!(settled[0].outcome, SettledOutcome::Adopted);
     assert_eq!(settled[0].mark, retired.mark());
+
     node.reach(2).await;
     let held = node.ledger.as_ref().unwrap().record(&retired.id).unwrap();
     assert!(held.body.is_retired() && held.version == retired.version);
@@ -151,12 +162,14 @@ async fn propagation_status_shows_reached_and_unreachable_nodes() {
     for name in ["n1", "n2", "n3"] {
         nodes.push(Node::join(&orchestrator, name, None).await);
     }
+
     client.put_rule(put("a", 9001)).await.unwrap();
     for node in &mut nodes[..2] {
         node.reach(1).await;
         node.report().await;
     }
     drop(nodes.pop());
+
     let mut spread = async || -> GetPropagationResponse {
         let request = GetPropagationRequest { rule: "a".into(), ..Default::default() };
         fleet.get_propagation(request).await.unwrap().into_inner()
@@ -171,8 +184,10 @@ async fn propagation_status_shows_reached_and_unreachable_nodes() {
         }
     });
     let settled = settled.await;
+
     assert!(settled.timed && settled.last_ms > 0.0 && settled.by_stream == 2);
     assert_eq!(settled.unreachable[0].node, "n3");
+
     let table = FleetServiceClient::new(channel(&orchestrator).await)
         .list_nodes(ListNodesRequest::default())
         .await
@@ -193,10 +208,12 @@ async fn node_rejecting_commit_is_not_counted_as_reached() {
     for name in ["n1", "n2", "n3"] {
         nodes.push(Node::join(&orchestrator, name, None).await);
     }
+
     let rejected = |version| {
         let (id, why) = (RuleId::parse("a").unwrap(), "no such region".to_owned());
         vec![RejectedRule { id, version: Version::new(version).unwrap(), why }]
     };
+
     // Active, rejected and unreached; then a commit of another rule; then the rule again.
     client.put_rule(put("a", 9001)).await.unwrap();
     for node in &mut nodes[..2] {
@@ -204,6 +221,7 @@ async fn node_rejecting_commit_is_not_counted_as_reached() {
     }
     nodes[0].report().await;
     nodes[1].report_rejecting(rejected(1)).await;
+
     let mut settles = async |revision: u64, wanted: (u32, u32, u32)| -> GetPropagationResponse {
         let request = GetPropagationRequest { revision, ..Default::default() };
         eventually(async {
@@ -217,20 +235,24 @@ async fn node_rejecting_commit_is_not_counted_as_reached() {
         })
         .await
     };
+
     let spread = settles(1, (1, 1, 1)).await;
     assert_eq!((spread.connected, spread.waiting.as_slice()), (3, &["n3".to_owned()][..]));
     assert_eq!((spread.rejections.len(), spread.rejections[0].node.as_str()), (1, "n2"));
     assert_eq!((spread.by_stream, spread.last_node.as_str()), (1, "n1"));
+
     client.put_rule(put("b", 9001)).await.unwrap();
     nodes[1].reach(2).await;
     nodes[1].report_rejecting(rejected(1)).await;
     let spread = settles(2, (1, 0, 2)).await;
     assert!(spread.rejections.is_empty(), "it rejects another commit");
     settles(1, (1, 1, 1)).await;
+
     client.put_rule(put("a", 9002)).await.unwrap();
     nodes[1].reach(3).await;
     nodes[1].report_rejecting(rejected(2)).await;
     settles(3, (0, 1, 2)).await;
+
     let document: serde_json::Value = serde_json::from_slice(&fleet_document::text(
         orchestrator.shared(),
         DocumentReader::Command,
@@ -239,6 +261,7 @@ async fn node_rejecting_commit_is_not_counted_as_reached() {
     .unwrap();
     let change = &document["changes"][0];
     assert_eq!((&change["reached"], &change["rejected"]), (&0.into(), &1.into()), "{change}");
+
     nodes[1].report().await;
     settles(3, (1, 0, 2)).await;
     orchestrator.shutdown().await;
@@ -288,12 +311,15 @@ async fn duplicate_node_name_is_reported_alongside_other_alarms() {
         })
         .await;
     };
+
     let first = Node::join(&orchestrator, "n1", None).await;
     first.report_with(Vec::new(), "the disk is full").await;
     alarm("the disk is full").await;
+
     let second = Node::try_join_with(&orchestrator, "n1", None, node_key(8)).await.unwrap();
     second.report_with(Vec::new(), "the disk is full").await;
     alarm("another node goes by the same name; the disk is full").await;
+
     second.report().await;
     alarm("another node goes by the same name").await;
     orchestrator.shutdown().await;
@@ -307,6 +333,7 @@ async fn lagging_follower_still_receives_beacons() {
     let mut client = rules(&orchestrator).await;
     let mut slow = Node::join(&orchestrator, "slow", None).await;
     slow.reach(0).await;
+
     let writing = async {
         for number in 0u16.. {
             let mut request = put("a", 9001);
@@ -320,8 +347,9 @@ async fn lagging_follower_still_receives_beacons() {
             client.put_rule(request).await.unwrap();
         }
     };
+
     let reading = async {
-        // Slower than commits come. A delta takes 30 ms to take in; beacons come every 50 ms.
+        // Read more slowly than commits arrive: 30 ms per delta, with a beacon every 50 ms.
         let (mut deltas, mut gap, mut widest) = (0, 0, 0);
         while deltas < 40 {
             match slow.next().await.unwrap() {
@@ -337,10 +365,12 @@ async fn lagging_follower_still_receives_beacons() {
         }
         widest
     };
+
     let widest = tokio::select! {
         () = writing => panic!("the writer goes on for ever"),
         widest = reading => widest,
     };
+
     assert!(widest <= 20, "{widest} deltas between two beacons");
     orchestrator.shutdown().await;
 }
@@ -351,6 +381,7 @@ async fn rejects_override_with_malformed_body() {
     let orchestrator = start(home.path()).await;
     let mut node = Node::join(&orchestrator, "n1", None).await;
     node.reach(0).await;
+
     let garbage = Override {
         cluster: orchestrator.cluster(),
         id: RuleId::parse("a").unwrap(),
@@ -366,11 +397,13 @@ async fn rejects_override_with_malformed_body() {
         requires: Vec::new(),
     }
     .sign(&node_key(9));
+
     node.say(&FromNode::HandIn(vec![garbage])).await;
     let settled = node.hear(|said| match said {
         FromOrchestrator::Settled(settled) => Some(settled.clone()),
         _ => None,
     });
+
     assert_eq!(settled.await.unwrap()[0].outcome, SettledOutcome::Refused);
     orchestrator.shutdown().await;
 }

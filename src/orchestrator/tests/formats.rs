@@ -9,7 +9,7 @@ use tradewind_rules::wire::document::{ParsedRule, rule_to_proto, rules_from_yaml
 use tradewind_rules::wire::fields::FEATURES;
 use tradewind_rules::wire::format::newest_feature;
 
-use super::bed::{Node, channel, rules, start};
+use super::fixtures::{Node, channel, rules, start};
 use crate::Orchestrator;
 
 /// An example of each field and kind of value from format 6 on. The fields within one of them need no

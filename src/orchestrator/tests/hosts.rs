@@ -20,7 +20,7 @@ use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 
-use super::bed::{node_key, start};
+use super::fixtures::{node_key, start};
 use super::protection::{app, site};
 use crate::Orchestrator;
 use crate::command::DriverError;
@@ -115,13 +115,16 @@ fn earlier_override_wins_host_conflict_between_teams() {
             requires: Vec::new(),
         }
     };
+
     let offered = [
         written("blog", "a.test", 2),
         written("shop", "a.test", 1),
         written("shop", "a.test", 3),
         written("blog", "b.test", 4),
     ];
+
     let (allowed, refused) = check_overrides(&offered, &RulesByHost::of(&ledger));
+
     assert_eq!(allowed, offered[1..]);
     assert_eq!(Vec::from_iter(refused.into_iter().map(|it| it.mark)), [offered[0].mark()]);
 }

@@ -5,7 +5,7 @@ use tonic::{Request, Status};
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::follow::Hello;
 
-use super::bed::{Node, node_key, rules, start};
+use super::fixtures::{Node, node_key, rules, start};
 use super::protection::{apply, problems_by_kind, request, site};
 use crate::Orchestrator;
 

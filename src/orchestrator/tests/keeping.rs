@@ -9,7 +9,7 @@ use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::exchange::PullFrame;
 
-use super::bed::{Node, put, rules, start};
+use super::fixtures::{Node, put, rules, start};
 use crate::keeping::{RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key};
 use crate::store::Store;
 use crate::store::error::StoreError;
@@ -54,13 +54,16 @@ async fn offline_recovery_restores_rules_from_node() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
+
     let dead = String::from("http://127.0.0.1:1");
     let alone = recover(options(home.path(), vec![dead.clone()])).await.unwrap_err();
     assert!(matches!(alone, RecoverFailure::Refused(RecoverError::NothingFound)), "{alone}");
+
     let from = vec![dead.clone(), peer(&ledger).await];
     let report = recover(options(home.path(), from)).await.unwrap();
     assert_eq!((report.branch, report.rules, report.orphaned), (ledger.position(), 2, 0));
     assert_eq!(report.failures[0].0, dead);
+
     let orchestrator = start(home.path()).await;
     assert_eq!(orchestrator.fenced(), None);
     let mut node = Node::join(&orchestrator, "n1", Some(ledger)).await;
@@ -75,7 +78,8 @@ async fn new_fleet_requires_flag_and_never_overwrites_existing_fleet() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
-    // Without the word it stays fenced, start after start.
+
+    // Without --new-fleet, the orchestrator stays fenced across restarts.
     for _ in 0..2 {
         let orchestrator = start(home.path()).await;
         assert!(orchestrator.fenced().unwrap().contains("--new-fleet"));
@@ -83,17 +87,21 @@ async fn new_fleet_requires_flag_and_never_overwrites_existing_fleet() {
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
         orchestrator.shutdown().await;
     }
+
     let dead = vec![String::from("http://127.0.0.1:1")];
     let anew = |from| RecoverOptions { new_fleet: true, ..options(home.path(), from) };
     let report = recover(anew(dead.clone())).await.unwrap();
     assert_eq!((report.rules, report.position.revision.0), (0, 0));
+
     let orchestrator = start(home.path()).await;
     assert_eq!(orchestrator.fenced(), None);
     rules(&orchestrator).await.put_rule(put("c", 9001)).await.unwrap();
-    // The fleet was there after all: it keeps what it has, and is asked for it.
+
+    // A node of the previous fleet connects, which fences the orchestrator again.
     let node = Node::join(&orchestrator, "n1", Some(ledger.clone())).await;
     assert!(node.welcome.fenced);
     orchestrator.shutdown().await;
+
     let refused = recover(anew(dead)).await.unwrap_err();
     assert!(matches!(refused, RecoverFailure::Refused(RecoverError::Less { .. })), "{refused}");
     let report = recover(anew(vec![peer(&ledger).await])).await.unwrap();
@@ -107,9 +115,11 @@ async fn recovery_leaves_keyless_running_or_healthy_store_untouched() {
     let refused = recover(options(&empty, Vec::new())).await.unwrap_err();
     assert!(matches!(refused, RecoverFailure::NoKey(_)), "{refused}");
     assert!(!empty.exists());
+
     stopped(home.path()).await;
     let well = recover(options(home.path(), Vec::new())).await.unwrap();
     assert_eq!((well.position, well.rules), (well.branch, 2));
+
     let running = start(home.path()).await;
     let refused = recover(options(home.path(), Vec::new())).await.unwrap_err();
     assert!(matches!(refused, RecoverFailure::Start(_)), "{refused}");
@@ -122,11 +132,14 @@ async fn backup_is_restorable_and_never_overwrites_files() {
     let (home, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ledger = stopped(home.path()).await;
     let copy = restored.path().join("store.redb");
+
     back_up(home.path(), &copy).unwrap();
     let again = back_up(home.path(), &copy).unwrap_err();
     assert!(matches!(again, StoreError::Io { .. }), "{again}");
+
     fs::rename(home.path().join("cluster.key"), restored.path().join("cluster.key")).unwrap();
     back_up(home.path(), &home.path().join("second")).expect("the keys may be kept elsewhere");
+
     let orchestrator = start(restored.path()).await;
     let mut node = Node::join(&orchestrator, "n2", None).await;
     node.reach(2).await;
@@ -169,11 +182,13 @@ fn backup_without_store_fails_and_creates_no_files() {
 async fn rotated_key_takes_effect_after_restart() {
     let home = tempfile::tempdir().unwrap();
     let ledger = stopped(home.path()).await;
+
     let old = show_key(home.path()).unwrap();
     let new = rotate_keys(home.path()).unwrap();
     let orchestrator = start(home.path()).await;
     assert_eq!((orchestrator.public_key(), orchestrator.cluster()), (new, old.cluster()));
     rules(&orchestrator).await.put_rule(put("c", 9001)).await.unwrap();
+
     for held in [Some(ledger), None] {
         let mut node = Node::join(&orchestrator, "n1", held).await;
         assert_eq!(node.welcome.key, old);
@@ -182,6 +197,7 @@ async fn rotated_key_takes_effect_after_restart() {
         assert_eq!((ledger.signed().key, ledger.live_count()), (new, 3));
     }
     orchestrator.shutdown().await;
+
     // The store opens with the new key, and after the next one as well.
     let newest = rotate_keys(home.path()).unwrap();
     let orchestrator = start(home.path()).await;
@@ -189,7 +205,8 @@ async fn rotated_key_takes_effect_after_restart() {
     let mut node = Node::join(&orchestrator, "n1", None).await;
     node.reach(5).await;
     orchestrator.shutdown().await;
-    // Epochs of three keys are in the store by now.
+
+    // The store now contains epochs of three keys.
     let orchestrator = start(home.path()).await;
     assert_eq!(orchestrator.fenced(), None);
     orchestrator.shutdown().await;
@@ -199,6 +216,7 @@ async fn rotated_key_takes_effect_after_restart() {
 async fn recovers_lost_store_after_key_rotations() {
     let home = tempfile::tempdir().unwrap();
     let mut ledger = stopped(home.path()).await;
+
     for revision in [3, 4] {
         rotate_keys(home.path()).unwrap();
         let orchestrator = start(home.path()).await;
@@ -207,12 +225,14 @@ async fn recovers_lost_store_after_key_rotations() {
         ledger = node.ledger.unwrap();
         orchestrator.shutdown().await;
     }
+
     fs::remove_file(home.path().join("store.redb")).unwrap();
     for _ in 0..2 {
         let orchestrator = start(home.path()).await;
         assert!(orchestrator.fenced().is_some());
         orchestrator.shutdown().await;
     }
+
     let report = recover(options(home.path(), vec![peer(&ledger).await])).await.unwrap();
     assert_eq!(report.rules, 2);
     let orchestrator = start(home.path()).await;

@@ -21,7 +21,7 @@ use tradewind_proto::v1::{
 };
 use tradewind_rules::schema::read_state::ReadState;
 
-use super::bed::{Node, channel, eventually, put, rules, start};
+use super::fixtures::{Node, channel, eventually, put, rules, start};
 use crate::Orchestrator;
 use crate::command::DriverCommand;
 
@@ -76,24 +76,28 @@ async fn lost_store_rejects_writes_until_recovered() {
     let ledger = fleet(&orchestrator).await;
     orchestrator.shutdown().await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
+
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
     let refused = client.put_rule(put("b", 9001)).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert_eq!(refused.get_error_details().error_info().unwrap().reason, "FENCED");
+
     let node = Node::join(&orchestrator, "n1", Some(ledger.clone())).await;
     assert!(node.welcome.fenced);
     let (mut node, recovered) = tokio::join!(give(node), recover(&orchestrator, Vec::new()));
     let recovered = recovered.unwrap();
     assert_eq!((recovered.rules, recovered.orphaned), (1, 0));
     assert_eq!(recovered.position.unwrap().epoch, 2);
-    // The stream goes on, without a replacement.
+
+    // The stream continues without a full snapshot.
     node.reach(4).await;
     assert!(node.deltas.iter().all(|delta| !delta.is_replace()));
     client.put_rule(put("b", 9001)).await.unwrap();
     node.reach(5).await;
     assert_eq!(node.ledger.as_ref().unwrap().head().epoch, Epoch(2));
-    // And it stays so.
+
+    // The recovery survives a restart.
     orchestrator.shutdown().await;
     let orchestrator = start(home.path()).await;
     assert_eq!(orchestrator.fenced(), None);
@@ -107,13 +111,16 @@ async fn relay_list_is_withheld_until_store_is_recovered() {
     let ledger = fleet(&orchestrator).await;
     orchestrator.shutdown().await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
+
     let orchestrator = start(home.path()).await;
     let mut listed = orchestrator.shared().fleet.relays.listen();
     let _relay = Node::join_as_relay(&orchestrator, "sin", None).await;
     eventually(listed.changed()).await.unwrap();
+
     let node = Node::join_as_relay(&orchestrator, "fra", Some(ledger)).await;
     let (mut node, recovered) = tokio::join!(give(node), recover(&orchestrator, Vec::new()));
     recovered.unwrap();
+
     let relays = |said: &FromOrchestrator| match said {
         FromOrchestrator::Relays(list) => Some(list.relays.len()),
         _ => None,
@@ -130,6 +137,7 @@ async fn recovery_succeeds_with_one_reachable_node() {
     let ledger = fleet(&orchestrator).await;
     orchestrator.shutdown().await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
+
     let mut body = BytesMut::new();
     encode_pull_frame(&PullFrame::Delta(ledger.replacement()), &mut body);
     let body = body.freeze();
@@ -137,9 +145,11 @@ async fn recovery_succeeds_with_one_reachable_node() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let good = format!("http://{}", listener.local_addr().unwrap());
     let serving = tokio::spawn(async move { axum::serve(listener, peer).await });
+
     let orchestrator = start(home.path()).await;
     let bad = "http://127.0.0.1:1".to_owned();
     let recovered = recover(&orchestrator, vec![bad.clone(), good]).await.unwrap();
+
     assert_eq!(recovered.rules, 1);
     assert_eq!(recovered.failures[0].from, bad);
     assert_eq!(orchestrator.fenced(), None);
@@ -151,26 +161,30 @@ async fn recovery_succeeds_with_one_reachable_node() {
 async fn diverged_backup_merges_with_follower_state() {
     let (home, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let ledger = old_copy(home.path(), copy.path()).await;
-    // The copy knows of no nodes, and takes writes before any of them comes.
+
+    // The copy knows no nodes, so it accepts writes before any of them connects.
     let restored = start(copy.path()).await;
     let mut client = rules(&restored).await;
     for (rule, port) in [("only-here", 9009), ("a", 9010), ("a", 9011), ("a", 9012)] {
         client.put_rule(put(rule, port)).await.unwrap();
     }
+
     let node = Node::join(&restored, "n1", Some(ledger.clone())).await;
-    // Others that hold the same need not send it.
+    // A second node with the same ledger does not have to send it.
     let mut other = Node::join(&restored, "n2", Some(ledger)).await;
     let mut node = give(node).await;
     while node.ledger.as_ref().unwrap().head().epoch < Epoch(2) {
         node.next().await.unwrap();
     }
+
     let merged = node.ledger.clone().unwrap();
     assert_eq!(merged.live_count(), 2);
     other.reach(merged.head().revision.0).await;
     assert_eq!(restored.fenced(), None);
     client.put_rule(put("b", 9001)).await.unwrap();
     node.reach(merged.head().revision.0 + 1).await;
-    // Of the two versions that both wrote, one is in force and the other is archived.
+
+    // Both sides wrote the same version: one is now active, and the other is archived.
     let history = GetRuleHistoryRequest { id: "a".into(), ..Default::default() };
     let versions = client.get_rule_history(history).await.unwrap().into_inner().versions;
     let lost = versions.iter().find(|one| one.kind == "archived").unwrap();
@@ -178,6 +192,7 @@ async fn diverged_backup_merges_with_follower_state() {
     let all = ListArchivedRequest::default();
     let archived = control.list_archived(all.clone()).await.unwrap().into_inner();
     assert_eq!((archived.total, archived.versions[0].version.as_ref()), (1, Some(lost)));
+
     let back = RestoreArchivedRequest { rule: "a".into(), number: 0 };
     control.restore_archived(back).await.unwrap();
     let now = client.get_rule(GetRuleRequest { id: "a".into() }).await.unwrap().into_inner();
@@ -195,6 +210,7 @@ async fn merged_versions_stay_in_rule_history() {
     while node.ledger.as_ref().unwrap().head().epoch < Epoch(2) {
         node.next().await.unwrap();
     }
+
     let mut client = rules(&restored).await;
     let history = || GetRuleHistoryRequest { id: "a".into(), ..Default::default() };
     let mut listed = Vec::new();
@@ -206,6 +222,7 @@ async fn merged_versions_stay_in_rule_history() {
         let line = |one: &HistoricRule| (one.rule.as_ref().unwrap().version, one.kind.clone());
         listed.push(versions.iter().map(line).collect::<Vec<_>>());
     }
+
     let line = |version: u64, kind: &str| (version, kind.to_owned());
     let (merged, next) = (line(3, "merged"), line(4, "written"));
     assert_eq!(listed[0], std::slice::from_ref(&merged));
@@ -241,10 +258,12 @@ async fn writes_wait_for_known_nodes_after_restore() {
     for name in ["store.redb", "cluster.key"] {
         fs::copy(home.path().join(name), copy.path().join(name)).unwrap();
     }
+
     client.put_rule(put("a", 9002)).await.unwrap();
     node.reach(2).await;
     let ledger = node.ledger.clone();
     orchestrator.shutdown().await;
+
     // The node is known to the copy: the write waits for it, and then for its ledger.
     let restored = start(copy.path()).await;
     let mut client = rules(&restored).await;
@@ -255,7 +274,8 @@ async fn writes_wait_for_known_nodes_after_restore() {
     let written = eventually(write).await.unwrap().unwrap().into_inner();
     assert_eq!(written.result.unwrap().version, 3);
     restored.shutdown().await;
-    // The one that is as far as its node opens at once.
+
+    // An orchestrator that is not behind its node accepts writes immediately.
     let orchestrator = start(home.path()).await;
     let _node = Node::join(&orchestrator, "n1", ledger).await;
     let written = rules(&orchestrator).await.put_rule(put("a", 9003)).await.unwrap();
@@ -272,6 +292,7 @@ async fn cancelled_queued_write_is_not_applied() {
     node.reach(1).await;
     let ledger = node.ledger.clone();
     orchestrator.shutdown().await;
+
     // Writes wait for the node that it knows.
     let orchestrator = start(home.path()).await;
     let (reply, answer) = oneshot::channel();
@@ -282,6 +303,7 @@ async fn cancelled_queued_write_is_not_applied() {
     );
     orchestrator.shared().records.commands.send(write).await.unwrap();
     drop(answer);
+
     let _node = Node::join(&orchestrator, "n1", ledger).await;
     let written = rules(&orchestrator).await.put_rule(put("a", 9003)).await.unwrap().into_inner();
     assert_eq!(written.result.unwrap().version, 2, "the one before it was not made");
@@ -292,18 +314,21 @@ async fn cancelled_queued_write_is_not_applied() {
 async fn refuses_to_recover_from_stale_node() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
-    // Where all is well there is nothing to do.
+    // Recovering a healthy store changes nothing.
     let well = recover(&orchestrator, Vec::new()).await.unwrap();
     assert_eq!(well.position, well.branch);
+
     let mut node = Node::join(&orchestrator, "n2", None).await;
     node.reach(0).await;
     let stale = node.ledger.clone().unwrap();
     let ledger = fleet(&orchestrator).await;
     orchestrator.shutdown().await;
     fs::remove_file(home.path().join("store.redb")).unwrap();
+
     let orchestrator = start(home.path()).await;
-    // It proves to hold more, and is gone before it is asked.
+    // This node reports a newer ledger, but disconnects before it can send it.
     drop(Node::join(&orchestrator, "n1", Some(ledger)).await);
+
     let mut body = BytesMut::new();
     encode_pull_frame(&PullFrame::Delta(stale.replacement()), &mut body);
     let body = body.freeze();
@@ -311,6 +336,7 @@ async fn refuses_to_recover_from_stale_node() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let serving = tokio::spawn(async move { axum::serve(listener, peer).await });
+
     let refused = recover(&orchestrator, vec![url]).await.unwrap_err();
     assert_eq!(refused.get_error_details().error_info().unwrap().reason, "LESS_THAN_THE_FLEET");
     assert!(orchestrator.fenced().is_some());

@@ -1,7 +1,7 @@
 //! Claims about an orchestrator over real sockets: each starts its own, at free ports.
 
-mod bed;
 mod cluster;
+mod fixtures;
 
 mod controllers;
 mod crashing;

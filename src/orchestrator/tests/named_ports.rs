@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_model::rule::RULE_FORMAT;
 
-use super::bed::{Node, eventually, start};
+use super::fixtures::{Node, eventually, start};
 use super::protection::{apply, problems_by_kind};
 
 fn tcp(port: &str, region: &str) -> Value {
@@ -26,6 +26,7 @@ async fn tcp_rule_cannot_share_its_port() {
     apply(&orchestrator, json!({ "git": tcp("ssh", "eu"), "admin": web("internal") }))
         .await
         .unwrap();
+
     let position = || orchestrator.shared().records.view().ledger.position();
     let before = position();
     for other in [tcp("ssh", "eu"), web("ssh"), tcp("internal", "eu")] {
@@ -33,6 +34,7 @@ async fn tcp_rule_cannot_share_its_port() {
         assert!(refused.unwrap_err().message().contains("cannot share the port"), "{other}");
     }
     assert_eq!(position(), before);
+
     for write in [
         json!({ "git-us": tcp("ssh", "us"), "site": { "site": {}, "match": { "ports": ["ssh"] } } }),
         json!({ "git": null, "renamed": tcp("ssh", "eu") }),
@@ -49,6 +51,7 @@ async fn unknown_port_is_reported_and_rejected_in_new_rules() {
     apply(&orchestrator, json!({ "early": web("gone") })).await.unwrap();
     let node = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
     node.report_port("spare=127.0.0.1:20000-20001").await;
+
     let is_warned = || problems_by_kind(&orchestrator).contains_key("port_unknown");
     eventually(async {
         while !is_warned() {
@@ -56,11 +59,13 @@ async fn unknown_port_is_reported_and_rejected_in_new_rules() {
         }
     })
     .await;
+
     let refused = apply(&orchestrator, json!({ "admin": web("spare-2") })).await.unwrap_err();
     assert!(refused.message().contains("spare-2, which none of its nodes has"), "{refused}");
     apply(&orchestrator, json!({ "admin": web("spare-1"), "early": tcp("gone", "eu") }))
         .await
         .unwrap();
+
     apply(&orchestrator, json!({ "early": null })).await.unwrap();
     assert!(!is_warned());
 }
@@ -102,13 +107,16 @@ async fn reports_hosts_blocked_by_node_without_named_port_support() {
     let rules =
         json!({ "orders": everywhere, "git": tcp("ssh", "other"), "admin": web("internal") });
     apply(&orchestrator, rules).await.unwrap();
+
     let is_closed = || problems_by_kind(&orchestrator).contains_key("host_closed");
     let _current = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
     assert!(!is_closed());
+
     // A member comes back with an earlier release.
     drop(Node::join(&orchestrator, "eu2", None).await);
     let _older = Node::join_with_format(&orchestrator, "eu2", 14).await;
     assert!(is_closed());
+
     apply(&orchestrator, json!({ "orders": null })).await.unwrap();
     assert!(!is_closed());
 }

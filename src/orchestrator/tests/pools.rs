@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
 
-use super::bed::{Node, start};
+use super::fixtures::{Node, start};
 use super::protection::{apply, rolling_out_shop, rollout, stage};
 use crate::Orchestrator;
 

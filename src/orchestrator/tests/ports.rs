@@ -12,7 +12,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tradewind_proto::v1::RecoverRequest;
 use tradewind_proto::v1::control_service_client::ControlServiceClient;
 
-use super::bed::{channel, eventually, put, rules, start};
+use super::fixtures::{channel, eventually, put, rules, start};
 use crate::{Orchestrator, OrchestratorError, OrchestratorOptions};
 
 async fn fetch(at: SocketAddr, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
@@ -48,15 +48,19 @@ async fn only_health_checks_work_without_token() {
     let options = OrchestratorOptions { token, ..OrchestratorOptions::local(home.path()) };
     assert!(!format!("{options:?}").contains("a-long-secret"));
     let orchestrator = Orchestrator::start(options).await.unwrap();
+
     let mut client = rules(&orchestrator).await;
     let refused = client.put_rule(put("a", 9001)).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unauthenticated);
+
     let mut request = Request::new(put("a", 9001));
     let bearer = "Bearer a-long-secret".parse().unwrap();
     request.metadata_mut().insert("authorization", bearer);
     client.put_rule(request).await.unwrap();
+
     let mut health = HealthClient::new(channel(&orchestrator).await);
     health.check(HealthCheckRequest::default()).await.unwrap();
+
     let at = orchestrator.http_addr();
     assert_eq!(fetch(at, "/livez", &[]).await.0, 200);
     for path in ["/metrics", "/v1/rules", "/v1/nodes", "/v1/propagation", "/v1/purges"] {
@@ -76,17 +80,20 @@ async fn fenced_orchestrator_reports_only_rule_service_as_not_serving() {
     std::fs::remove_file(home.path().join("store.redb")).unwrap();
     let orchestrator = start(home.path()).await;
     assert!(orchestrator.fenced().is_some());
+
     let mut client = HealthClient::new(channel(&orchestrator).await);
     let mut status = async |service: &str| {
         let request = HealthCheckRequest { service: service.to_owned() };
         let answer = client.check(request).await.unwrap().into_inner();
         ServingStatus::try_from(answer.status).unwrap()
     };
+
     let rules = "tradewind.v1.RuleService";
     assert_eq!(status(rules).await, NotServing);
     for service in ["", "tradewind.v1.FollowService", "tradewind.v1.ControlService"] {
         assert_eq!(status(service).await, Serving, "{service:?}");
     }
+
     let mut control = ControlServiceClient::new(channel(&orchestrator).await);
     let recover = RecoverRequest { new_fleet: true, ..RecoverRequest::default() };
     control.recover(recover).await.unwrap();
@@ -108,14 +115,17 @@ async fn http_api_serves_rules_metrics_and_status() {
     for path in ["/", "/livez", "/readyz", "/healthz", "/version", "/v1/nodes"] {
         assert_eq!(fetch(at, path, &[]).await.0, 200, "{path}");
     }
+
     let (_, listed) = fetch(at, "/v1/rules", &[]).await;
     let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
     assert_eq!(listed["rules"]["shop"]["version"], 1);
     assert_eq!(listed["rules"]["shop"]["data"]["targets"][0]["url"], "http://127.0.0.1:9001");
+
     let (_, text) = fetch(at, "/metrics", &[]).await;
     assert!(text.contains("tradewind_commits_total 1"), "{text}");
     let (_, spread) = fetch(at, "/v1/propagation?rule=shop", &[]).await;
     assert!(spread.contains("\"revision\":1"), "{spread}");
+
     assert_eq!(fetch(at, "/v1/propagation?rule=none", &[]).await.0, 404);
     assert_eq!(fetch(at, "/v1/rules?nonsense=1", &[]).await.0, 400);
     assert_eq!(fetch(at, "/nowhere", &[]).await.0, 404);
@@ -131,7 +141,7 @@ async fn http_api_rejects_request_bodies() {
     let at = orchestrator.http_addr();
     let connect = move || {
         let stream = std::net::TcpStream::connect(at).unwrap();
-        stream.set_read_timeout(Some(super::bed::PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(super::fixtures::TEST_TIMEOUT)).unwrap();
         stream
     };
     let blocking = tokio::task::spawn_blocking(move || {
@@ -176,12 +186,14 @@ async fn grpc_reflection_lists_services_and_descriptors() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = ServerReflectionClient::new(channel(&orchestrator).await);
+
     let mut ask = async |message| -> ServerReflectionResponse {
         let request =
             ServerReflectionRequest { host: String::new(), message_request: Some(message) };
         let answers = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap();
         answers.into_inner().message().await.unwrap().unwrap()
     };
+
     let listed = ask(MessageRequest::ListServices(String::new())).await.message_response;
     let Some(MessageResponse::ListServicesResponse(listed)) = listed else {
         panic!("a list of services")
@@ -190,6 +202,7 @@ async fn grpc_reflection_lists_services_and_descriptors() {
     for name in ["RuleService", "FollowService", "FleetService", "ControlService"] {
         assert!(names.contains(&format!("tradewind.v1.{name}").as_str()), "{name} in {names:?}");
     }
+
     let symbol = MessageRequest::FileContainingSymbol("tradewind.v1.RuleService".to_owned());
     let file = ask(symbol).await.message_response;
     assert!(matches!(file, Some(MessageResponse::FileDescriptorResponse(_))));
@@ -218,11 +231,13 @@ async fn dashboard_login_exchanges_token_for_cookie() {
     let orchestrator = Orchestrator::start(options).await.unwrap();
     let at = orchestrator.http_addr();
     let own = format!("http://{at}");
+
     let (status, asked) = fetch(at, "/", &[]).await;
     assert!(status == 200 && asked.contains("type=\"password\""), "{asked}");
     assert_eq!(fetch(at, "/v1/fleet", &[]).await.0, 401);
     assert_eq!(log_in(at, &own, "wrong").await.status(), 403);
     assert_eq!(log_in(at, "http://evil.example", "a%2Blong-secret").await.status(), 403);
+
     let answer = log_in(at, &own, "a%2Blong-secret").await;
     assert_eq!(
         (answer.status().as_u16(), &answer.headers()["location"]),
@@ -230,6 +245,7 @@ async fn dashboard_login_exchanges_token_for_cookie() {
     );
     let cookie = answer.headers()["set-cookie"].to_str().unwrap();
     let cookie = [("cookie", cookie.split(';').next().unwrap())];
+
     assert_eq!(fetch(at, "/v1/fleet", &cookie).await.0, 200);
     assert!(fetch(at, "/", &cookie).await.1.contains("id=\"pages\""));
     assert_eq!(fetch(at, "/v1/rules", &cookie).await.0, 401, "the page does not use it");
@@ -247,6 +263,7 @@ async fn dashboard_has_strict_content_security_policy() {
         let request = request.header("if-none-match", known).body(Empty::new()).unwrap();
         client.request(request).await.unwrap()
     };
+
     for path in ["/", "/page/app.js", "/page/style.css", "/page/none.js"] {
         let answer = get(path, "\"none\"").await;
         assert_eq!(
@@ -264,6 +281,7 @@ async fn dashboard_has_strict_content_security_policy() {
             assert_eq!(get(path, tag.to_str().unwrap()).await.status(), 304, "{path}");
         }
     }
+
     let page = get("/", "").await.into_body().collect().await.unwrap().to_bytes();
     let page = String::from_utf8(page.to_vec()).unwrap();
     let tables = page.split_once("<noscript>").unwrap().1;

@@ -13,7 +13,7 @@ use tradewind_proto::v1::rule_write;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_to_proto};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use super::bed::{Node, channel, eventually, rules, start};
+use super::fixtures::{Node, channel, eventually, rules, start};
 use crate::problems::all_problems;
 use crate::{Orchestrator, OrchestratorOptions};
 
@@ -91,6 +91,7 @@ async fn protection_unsupported_by_old_node_requires_force() {
     let _old = Node::join_with_format(&orchestrator, "old", 0).await;
     let open = &problems_by_kind(&orchestrator)["host_open"];
     assert!(open.starts_with("wiki.example is open at old:"), "{open}");
+
     let write =
         json!({ "shop-app": app("a.example", "a"), "shop-site": site("a.example", "staff") });
     let mut client = rules(&orchestrator).await;
@@ -105,6 +106,7 @@ async fn protection_unsupported_by_old_node_requires_force() {
         assert!(refused.message().contains("site shop-site protects"), "{refused}");
         assert!(refused.message().contains("at old,"), "{refused}");
     }
+
     assert_eq!(orchestrator.shared().records.view().ledger.live_count(), 1);
     let unchanged = json!({ "wiki": site("wiki.example", "staff"), "b": app("b.example", "b") });
     apply(&orchestrator, unchanged).await.unwrap();
@@ -123,8 +125,10 @@ async fn rejects_peer_address_match_unsupported_by_old_node() {
         rule["match"]["any"] = json!([{ "peerAddress": ["192.0.2.0/24"] }]);
         json!({ "locked": rule })
     };
+
     let _current = Node::join_with_format(&orchestrator, "current", 12).await;
     apply(&orchestrator, locked("one")).await.unwrap();
+
     // A member comes back with an earlier release.
     drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 9).await;
@@ -166,6 +170,7 @@ async fn warns_about_removed_or_unused_protection() {
     let both = json!({ "one": site("a.example", "staff"), "all": site("*.example", "staff") });
     assert_eq!(apply(&orchestrator, both).await.unwrap(), "");
     assert_eq!(apply(&orchestrator, json!({ "one": null })).await.unwrap(), "");
+
     let mut elsewhere = site("*.example", "staff");
     elsewhere["nodes"] = json!({ "regions": ["ue"] });
     let warnings = apply(&orchestrator, json!({ "all": elsewhere })).await.unwrap();
@@ -183,6 +188,7 @@ async fn warns_when_site_auth_blocks_tls_passthrough() {
         let (filters, targets) = (json!([{ "passthrough": {} }]), json!([{ "url": url }]));
         json!({ "match": { "hosts": ["db.a.example"] }, "filters": filters, "targets": targets })
     };
+
     assert_eq!(apply(&orchestrator, json!({ "db": passing("https://db") })).await.unwrap(), "");
     let staff = json!({ "staff": site(json!({ "basicAuth": { "usersFile": "staff" } })) });
     for write in [staff, json!({ "db": passing("https://db2") })] {
@@ -190,6 +196,7 @@ async fn warns_when_site_auth_blocks_tls_passthrough() {
         assert!(warnings.contains("for db, because the basicAuth of site staff"), "{warnings}");
     }
     assert!(problems_by_kind(&orchestrator).contains_key("passthrough_closed"));
+
     let by_address = site(json!({ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }));
     assert!(
         !apply(&orchestrator, json!({ "staff": by_address }))
@@ -198,6 +205,7 @@ async fn warns_when_site_auth_blocks_tls_passthrough() {
             .contains("passthrough")
     );
     assert_eq!(problems_by_kind(&orchestrator).get("passthrough_closed"), None);
+
     let staging =
         json!({ "basicAuth": { "usersFile": "staff" }, "when": [{ "hostRegex": "staging.*" }] });
     apply(&orchestrator, json!({ "staff": site(staging) })).await.unwrap();
@@ -212,16 +220,17 @@ async fn warns_when_passthrough_bypasses_access_control() {
         |list: &str, network: &str| json!({ "access": { list: [{ "clientAddress": [network] }] } });
     let rule = |host: &str, filters: Value| json!({ "match": { "hosts": [host] }, "filters": filters, "targets": [{ "url": "https://a" }] });
     let passing = |filter: Value| rule("a.example", json!([{ "passthrough": {} }, filter]));
-    let is_warned = async |write: Value| {
-        let warnings = apply(&orchestrator, write).await.unwrap();
-        let is_problem = problems_by_kind(&orchestrator).contains_key("protection_bypassed");
-        (warnings.contains("rule tls takes HTTPS for a.example from rule admin"), is_problem)
+    let check = async |write: Value, warns: bool, is_problem: bool| {
+        let warnings = apply(&orchestrator, write.clone()).await.unwrap();
+        let warning = "rule tls takes HTTPS for a.example from rule admin";
+        assert_eq!(warnings.contains(warning), warns, "{write}");
+        let problems = problems_by_kind(&orchestrator);
+        assert_eq!(problems.contains_key("protection_bypassed"), is_problem, "{write}");
     };
+
     let office = json!([access("allow", "10.0.0.0/16")]);
-    assert_eq!(
-        is_warned(json!({ "admin": rule("a.example", office.clone()) })).await,
-        (false, false)
-    );
+    check(json!({ "admin": rule("a.example", office.clone()) }), false, false).await;
+
     for (filter, lets_in) in [
         (access("allow", "10.0.0.0/16"), false),
         (access("allow", "10.0.0.0/15"), true),
@@ -229,20 +238,20 @@ async fn warns_when_passthrough_bypasses_access_control() {
         (access("deny", "192.0.2.0/24"), true),
         (json!({ "rateLimit": { "rate": "1/s" } }), true),
     ] {
-        let write = json!({ "tls": passing(filter) });
-        assert_eq!(is_warned(write.clone()).await, (lets_in, lets_in), "{write}");
+        check(json!({ "tls": passing(filter) }), lets_in, lets_in).await;
     }
+
     let mut plain = rule("a.example", office.clone());
     plain["match"]["any"] = json!([{ "scheme": "http" }]);
     let wildcard = json!({ "admin": rule("*.example", office.clone()) });
-    for (write, expected) in [
-        (json!({ "admin": plain }), (false, false)),
-        (wildcard.clone(), (true, false)),
-        (wildcard, (false, false)),
-        (json!({ "admin": rule("a.example", office.clone()) }), (true, true)),
-        (json!({ "all": { "site": {}, "filters": office } }), (false, false)),
+    for (write, warns, is_problem) in [
+        (json!({ "admin": plain }), false, false),
+        (wildcard.clone(), true, false),
+        (wildcard, false, false),
+        (json!({ "admin": rule("a.example", office.clone()) }), true, true),
+        (json!({ "all": { "site": {}, "filters": office } }), false, false),
     ] {
-        assert_eq!(is_warned(write.clone()).await, expected, "{write}");
+        check(write, warns, is_problem).await;
     }
 }
 
@@ -351,10 +360,12 @@ async fn rejects_balancing_options_unsupported_by_old_nodes() {
         json!({ "targets": [target], "balance": balance })
     };
     let regions = rule(json!({}), json!({ "regions": [{ "use": [["any"]] }] }));
+
     let _current = Node::join_with_format(&orchestrator, "current", 6).await;
     apply(&orchestrator, json!({ "a": regions })).await.unwrap();
     let _old = Node::join_with_format(&orchestrator, "old", 5).await;
     apply(&orchestrator, json!({ "a": regions, "b": rule(json!({}), json!({})) })).await.unwrap();
+
     for (field, data) in [
         ("balance.regions", regions.clone()),
         ("balance.sticky", rule(json!({}), json!({ "sticky": { "cookie": "at" } }))),
@@ -365,6 +376,7 @@ async fn rejects_balancing_options_unsupported_by_old_nodes() {
         let parts = [field, "at old,", "--force"];
         assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
     }
+
     let hedged = json!({ "site": {}, "retry": { "hedge": true } });
     let filters = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
     let unverified = json!({ "targets": [{ "url": "https://127.0.0.1:9" }], "filters": filters });
@@ -420,6 +432,7 @@ async fn stricter_validation_applies_only_to_new_or_changed_rules() {
         Intent { id: stored.id, body: Body::Live(stored.data), expected: None, version: None };
     let write = Write { intents: vec![intent], ..Write::default() };
     orchestrator.shared().records.write(write).await.unwrap();
+
     apply(&orchestrator, json!({ "api": api("one"), "shop": app("shop.example", "a") }))
         .await
         .unwrap();

@@ -17,7 +17,7 @@ use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use super::bed::{Node, PATIENCE, channel, eventually, put, rule, rules, start};
+use super::fixtures::{Node, TEST_TIMEOUT, channel, eventually, put, rule, rules, start};
 use crate::indexes::staged_rules::RuleInRollout;
 use crate::rollouts::controller::{old_body, write};
 use crate::{Orchestrator, OrchestratorOptions};
@@ -98,8 +98,10 @@ async fn rolls_back_version_that_fails_on_canary_node() {
     let mut rules = rules(&orchestrator).await;
     rules.put_rule(put("shop", 1)).await.unwrap();
     let mut client = client(&orchestrator).await;
+
     let started = client.stage_rules(staged("shop", 2)).await.unwrap().into_inner();
     assert_eq!(started.rules, ["shop"]);
+
     let mut users = 0;
     for node in &mut nodes {
         node.reach(2).await;
@@ -109,11 +111,13 @@ async fn rolls_back_version_that_fails_on_canary_node() {
         node.report_traffic("shop", 200, if uses_new { 20 } else { 0 }).await;
     }
     assert_eq!(users, 1, "the first stage is one node");
+
     nodes[0].reach(3).await;
     assert_eq!(nodes[0].staged("shop"), None, "the old version is all there is");
     let stored = rules.get_rule(proto::GetRuleRequest { id: "shop".into() }).await.unwrap();
     let stored = stored.into_inner().rule.unwrap();
     assert_eq!((stored.rule, stored.version), (Some(rule("shop", 1)), 3));
+
     let ended = state(&mut client, &started.rollout).await;
     assert_eq!((ended.state.as_str(), &ended.rules[..]), ("reverted", &["shop".to_owned()][..]));
     let why = "shop: 10.0 % of 200 requests failed at 1 node; 0.1 % of 5000 before the rollout";
@@ -128,17 +132,20 @@ async fn rollout_completes_after_orchestrator_restart() {
     let first = nodes(&orchestrator, 2).await;
     let mut rules_client = rules(&orchestrator).await;
     rules_client.put_rule(put("shop", 1)).await.unwrap();
+
     let request = proto::StageRulesRequest { stages: vec!["node".into()], ..staged("shop", 2) };
     let mut service = client(&orchestrator).await;
     let rollout = service.stage_rules(request).await.unwrap().into_inner().rollout;
     assert_eq!(state(&mut service, &rollout).await.state, "running");
     drop((first, service, rules_client));
     orchestrator.shutdown().await;
-    // It finds everything in the store, and in the next reports.
+
+    // The restarted orchestrator resumes from its store and from the next reports.
     let orchestrator = start(home.path()).await;
     let mut nodes = nodes(&orchestrator, 2).await;
     let mut service = client(&orchestrator).await;
     assert_eq!(state(&mut service, "shop").await.id, rollout);
+
     let completed = async {
         while nodes[0].revision() < 3 {
             for node in &mut nodes {
@@ -147,7 +154,8 @@ async fn rollout_completes_after_orchestrator_restart() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, completed).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, completed).await.unwrap();
+
     let mut rules_client = rules(&orchestrator).await;
     let stored = rules_client.get_rule(proto::GetRuleRequest { id: "shop".into() }).await.unwrap();
     let stored = stored.into_inner().rule.unwrap();
@@ -164,6 +172,7 @@ async fn rollout_can_be_superseded_paused_or_aborted() {
     let mut rules = rules(&orchestrator).await;
     let mut service = client(&orchestrator).await;
     rules.put_rule(put("shop", 1)).await.unwrap();
+
     let started = service.stage_rules(staged("shop", 2)).await.unwrap().into_inner();
     let again = service.stage_rules(staged("shop", 2)).await.unwrap().into_inner();
     let outcome = |answer: &proto::StageRulesResponse| {
@@ -171,11 +180,13 @@ async fn rollout_can_be_superseded_paused_or_aborted() {
         (result.outcome.clone(), result.ended_rollout)
     };
     assert_eq!(outcome(&again), ("unchanged".to_owned(), false), "the same again");
+
     let other = service.stage_rules(staged("shop", 3)).await.unwrap().into_inner();
     assert_eq!(outcome(&other), ("written".to_owned(), true), "another version begins anew");
     assert_ne!(started.rollout, other.rollout);
     let stored = rules.get_rule(proto::GetRuleRequest { id: "shop".into() }).await.unwrap();
     assert_eq!(stored.into_inner().rule.unwrap().rule, Some(rule("shop", 1)), "still the old one");
+
     let plain = rules.put_rule(put("shop", 4)).await.unwrap().into_inner().result.unwrap();
     assert!(plain.ended_rollout && plain.outcome == "written");
     let none = service.list_rollouts(proto::ListRolloutsRequest::default()).await.unwrap();
@@ -192,11 +203,13 @@ async fn rollout_can_be_superseded_paused_or_aborted() {
     service.control_rollout(act("abort")).await.unwrap();
     let stored = rules.get_rule(proto::GetRuleRequest { id: "shop".into() }).await.unwrap();
     assert_eq!(stored.into_inner().rule.unwrap().rule, Some(rule("shop", 4)));
+
     // Stages do not push other versions out of the history.
     let history = proto::GetRuleHistoryRequest { id: "shop".into(), ..Default::default() };
     let versions = rules.get_rule_history(history).await.unwrap().into_inner().versions;
     let numbers: Vec<u64> = versions.iter().map(|one| one.rule.as_ref().unwrap().version).collect();
     assert_eq!(numbers, [8, 7, 4, 3, 2, 1]);
+
     // A new rule has no old version to return to.
     service.stage_rules(staged("new", 1)).await.unwrap();
     let name =
@@ -213,6 +226,7 @@ async fn prefix_settings_select_rules_for_automatic_rollout() {
     let options = OrchestratorOptions { rollouts, ..OrchestratorOptions::local(home.path()) };
     let orchestrator = Orchestrator::start(options).await.unwrap();
     let mut service = client(&orchestrator).await;
+
     let writes = ["shop-a", "shop-test-a", "blog"].map(|id| {
         let kind = Some(rule_write::Kind::Put(rule(id, 1)));
         proto::RuleWrite { kind, ..proto::RuleWrite::default() }
@@ -220,11 +234,13 @@ async fn prefix_settings_select_rules_for_automatic_rollout() {
     let apply = proto::ApplyRulesRequest { writes: writes.to_vec(), ..Default::default() };
     let request =
         proto::StageRulesRequest { apply: Some(apply), by_prefix: true, ..Default::default() };
+
     let started = service.stage_rules(request).await.unwrap().into_inner();
     assert_eq!(started.rules, ["shop-a"]);
     let state = state(&mut service, "shop-a").await;
     assert_eq!(state.stages, ["node", "fra"]);
     assert_eq!(state.detail, "no connected node takes part in rollouts");
+
     let ledger = orchestrator.shared().records.view().ledger.clone();
     let in_stages: BTreeMap<&str, bool> = ledger
         .records()
@@ -244,7 +260,9 @@ async fn rolls_back_version_rejected_by_canary_node() {
     let mut nodes = nodes(&orchestrator, 3).await;
     let mut service = client(&orchestrator).await;
     rules(&orchestrator).await.put_rule(put("shop", 1)).await.unwrap();
+
     let rollout = service.stage_rules(staged("shop", 2)).await.unwrap().into_inner().rollout;
+
     for node in &mut nodes {
         node.reach(2).await;
         let (version, rollout) = node.staged("shop").unwrap();
@@ -253,12 +271,13 @@ async fn rolls_back_version_rejected_by_canary_node() {
             version,
             why: "no such target".to_owned(),
         };
-        // What others say about the rule is no matter of the new version.
+        // Rejections by nodes that run the old version are ignored.
         let (is_first, other) = (rollout.includes(&node.id, "eu"), "anything".to_owned());
         let why = if is_first { rejected.why.clone() } else { other };
         node.report_rejecting(vec![RejectedRule { why, ..rejected }]).await;
     }
     nodes[0].reach(3).await;
+
     let ended = state(&mut service, &rollout).await;
     assert_eq!(ended.state, "reverted");
     assert!(ended.detail.starts_with("shop cannot be activated at n"), "{}", ended.detail);
@@ -282,12 +301,15 @@ async fn rollout_stages_use_only_nodes_selected_by_rule() {
         }
         request
     };
+
     service.stage_rules(within("us")).await.unwrap();
     let waiting = state(&mut service, "shop").await;
     assert_eq!((waiting.stage_number, waiting.nodes_old), (0, 0), "{}", waiting.detail);
+
     service.stage_rules(within("eu")).await.unwrap();
     let running = state(&mut service, "shop").await;
     assert_eq!((running.stage_number, running.nodes_new, running.nodes_old), (1, 1, 1));
+
     // A rule that stays as it is does not widen the choice.
     rules(&orchestrator).await.put_rule(put("blog", 1)).await.unwrap();
     let mut both = within("us");
@@ -296,6 +318,7 @@ async fn rollout_stages_use_only_nodes_selected_by_rule() {
     let started = service.stage_rules(both).await.unwrap().into_inner();
     assert_eq!(started.rules, ["shop"]);
     assert_eq!(state(&mut service, "shop").await.stage_number, 0);
+
     let unknown = proto::StageRulesRequest { stages: vec!["su".into()], ..staged("shop", 2) };
     let refused = service.stage_rules(unknown).await.unwrap_err();
     assert_eq!(refused.message(), "no node is in region su; known: eu");
@@ -312,10 +335,12 @@ async fn concurrent_rollout_decisions_are_applied_once() {
     let shared = orchestrator.shared();
     let group = shared.records.rollouts_under_way().remove(0);
     let next = |staged: &RuleInRollout| Body::Live(staged.data.rollout.next.clone());
+
     let [first, second] = [(), ()].map(|()| write(&group, CommitNote::default(), next));
     let reverted = write(&group, CommitNote::default(), old_body);
     assert_eq!(first.write_id, second.write_id);
     assert_ne!(first.write_id, reverted.write_id);
+
     let done = shared.records.write(first).await.unwrap();
     assert_eq!(
         shared.records.write(second).await.unwrap(),

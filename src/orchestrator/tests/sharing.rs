@@ -21,7 +21,7 @@ use tradewind_proto::v1::{
     RuleWrite,
 };
 
-use super::bed::{Node, channel, eventually, put, rule, rules};
+use super::fixtures::{Node, channel, eventually, put, rule, rules};
 use crate::certificates::names::add;
 use crate::certificates::tests::authority::Authority;
 use crate::certificates::tests::{NAME, settings, until};
@@ -163,10 +163,11 @@ async fn etcd_serialises_writes_from_all_orchestrators() {
     let one = etcd.orchestrator("one").await;
     let two = etcd.orchestrator("two").await;
     assert_eq!(one.cluster(), two.cluster());
+
     let mut writers = tokio::task::JoinSet::new();
     for orchestrator in [&one, &two, &one, &two] {
         let mut client = rules(orchestrator).await;
-        // Each builds on what it has read: none may overwrite what it did not see.
+        // Each write is conditional on the version just read, so no update can be lost.
         writers.spawn(async move {
             let mut done = 0;
             while done < 25 {
@@ -182,6 +183,7 @@ async fn etcd_serialises_writes_from_all_orchestrators() {
     while let Some(writer) = writers.join_next().await {
         writer.unwrap();
     }
+
     for orchestrator in [&one, &two] {
         let mut client = rules(orchestrator).await;
         reaches(&mut client, "shared", 100).await;
@@ -192,7 +194,8 @@ async fn etcd_serialises_writes_from_all_orchestrators() {
         let versions: Vec<u64> = versions.collect();
         assert_eq!(versions, (81..=100).rev().collect::<Vec<u64>>(), "all have the same history");
     }
-    // A repeat gets the first answer, wherever it is sent.
+
+    // A retry gets the original response from any orchestrator.
     let write = || PutRuleRequest { write_id: "w1".to_owned(), ..put("once", 9001) };
     let first = rules(&one).await.put_rule(write()).await.unwrap().into_inner();
     let second = rules(&two).await.put_rule(write()).await.unwrap().into_inner();
@@ -209,10 +212,12 @@ async fn new_orchestrator_loads_ten_thousand_rules_from_etcd() {
     let two = etcd.orchestrator("two").await;
     let mut client = rules(&one).await.max_encoding_message_size(64 << 20);
     let ids = || (0..10_000).map(|number| format!("r{number}"));
+
     client.apply_rules(many(ids(), 9001)).await.unwrap();
     client.apply_rules(many(ids(), 9002)).await.unwrap();
     reaches(&mut rules(&two).await, "r9999", 2).await;
-    // What an orchestrator begins with after the entries were removed.
+
+    // Compact the log, so that a new orchestrator has to start from a snapshot.
     let log = etcd.log();
     let rebase = async || {
         let (position, entries) = one.shared().records.store.entries().unwrap();
@@ -223,6 +228,7 @@ async fn new_orchestrator_loads_ten_thousand_rules_from_etcd() {
     client.put_rule(put("later", 9001)).await.unwrap();
     let begun = LogPosition::start(rebase().await.log);
     assert!(matches!(log.newer(begun).await, Ok(Newer::Elsewhere)));
+
     let three = etcd.orchestrator("three").await;
     let mut client = rules(&three).await;
     assert_eq!(version(&mut client, "r9999").await, 2, "it does not serve before it has all");
@@ -230,6 +236,7 @@ async fn new_orchestrator_loads_ten_thousand_rules_from_etcd() {
     let request = GetRuleHistoryRequest { id: "r1".to_owned(), ..Default::default() };
     let history = client.get_rule_history(request).await.unwrap().into_inner().versions;
     assert_eq!(history.len(), 2);
+
     client.put_rule(put("r1", 9003)).await.unwrap();
     reaches(&mut rules(&two).await, "r1", 3).await;
     for orchestrator in [one, two, three] {
@@ -251,35 +258,42 @@ async fn rules_migrate_to_etcd_and_back() {
     let mut node = Node::join(&orchestrator, "n1", None).await;
     node.reach(2).await;
     orchestrator.shutdown().await;
+
     let shared = || OrchestratorOptions { store: Some(etcd.address.clone()), ..single() };
     let refused = async |options, why: &str| {
         let error = Orchestrator::start(options).await.err().expect("it is refused").to_string();
         assert!(error.contains(why), "{error}");
     };
     refused(shared(), "orchestrator move --to").await;
+
     move_to_etcd(&home, None, &etcd.address).await.unwrap();
     refused(single(), "start with --store").await;
     let moved = Orchestrator::start(shared()).await.unwrap();
-    // The node goes on where it was.
+
+    // The node resumes from its previous position.
     let mut node = Node::join(&moved, "n1", node.ledger).await;
     rules(&moved).await.put_rule(put("a", 9003)).await.unwrap();
     node.reach(3).await;
+
     copy_key(&home, &etcd.home.path().join("keys"));
     let other = etcd.orchestrator("other").await;
     assert_eq!(version(&mut rules(&other).await, "a").await, 3);
     other.shutdown().await;
     moved.shutdown().await;
+
     move_from_etcd(&home, None, &etcd.address).await.unwrap();
     let back = Orchestrator::start(single()).await.unwrap();
     assert_eq!(version(&mut rules(&back).await, "a").await, 3);
     rules(&back).await.put_rule(put("a", 9004)).await.unwrap();
-    // Others have a copy, and do not begin another history with it.
+
+    // Other orchestrators must not start a second history from their copies.
     let other = etcd.orchestrator("other").await;
     let refused = rules(&other).await.put_rule(put("a", 9005)).await.unwrap_err();
     assert!(refused.message().contains("not in etcd any more"), "{refused}");
     other.shutdown().await;
     back.shutdown().await;
-    // The same prefix again.
+
+    // Move back to the same etcd prefix.
     move_to_etcd(&home, None, &etcd.address).await.unwrap();
     let moved = Orchestrator::start(shared()).await.unwrap();
     let other = etcd.orchestrator("other").await;
@@ -302,6 +316,7 @@ async fn lost_etcd_is_rebuilt_from_local_copy() {
     for orchestrator in [one, two] {
         orchestrator.shutdown().await;
     }
+
     let (home, keys) = (lost.home.path().join("two"), lost.home.path().join("keys"));
     move_to_etcd(&home, Some(&keys), &new.address).await.unwrap();
     let with_new =
@@ -311,7 +326,8 @@ async fn lost_etcd_is_rebuilt_from_local_copy() {
     assert_eq!(version(&mut rules(&empty).await, "a").await, 2);
     rules(&empty).await.put_rule(put("a", 9003)).await.unwrap();
     reaches(&mut rules(&two).await, "a", 3).await;
-    // A copy of the lost log goes on, too.
+
+    // An orchestrator with a copy of the lost log also catches up.
     let one = Orchestrator::start(with_new("one")).await.unwrap();
     reaches(&mut rules(&one).await, "a", 3).await;
     for orchestrator in [one, two, empty] {
@@ -325,7 +341,7 @@ async fn orchestrator_using_etcd_cannot_restart_standalone() {
     let etcd = Etcd::start().await;
     for name in ["one", "two"] {
         etcd.orchestrator(name).await.shutdown().await;
-        // Alone it would sign rules beside the others.
+        // Without etcd, it would sign rules independently of its peers.
         let alone = OrchestratorOptions { store: None, ..etcd.options(name) };
         let error = Orchestrator::start(alone).await.err().expect("it is refused").to_string();
         assert!(error.contains("start with --store"), "{error}");
@@ -342,6 +358,7 @@ async fn acknowledged_writes_survive_etcd_snapshot_restore() {
     reaches(&mut rules(&two).await, "a", 1).await;
     two.shutdown().await;
     etcd.restart(copy_directory).await;
+
     let mut client = rules(&one).await;
     let newest = async |client: &mut RuleServiceClient<Channel>, rule: &str, port| {
         let write = PutRuleRequest { write_id: format!("{rule}-{port}"), ..put(rule, port) };
@@ -351,15 +368,18 @@ async fn acknowledged_writes_survive_etcd_snapshot_restore() {
         newest(&mut client, "a", port).await;
     }
     newest(&mut client, "b", 9001).await;
+
     etcd.restart(|disk, snapshot| {
         std::fs::remove_dir_all(disk).unwrap();
         copy_directory(snapshot, disk);
     })
     .await;
-    // Its copy is where the snapshot is: it may write before the other one finds out.
+
+    // This copy matches the snapshot, so it may write before its peer notices the restore.
     let two = etcd.orchestrator("two").await;
     newest(&mut rules(&two).await, "c", 9001).await;
     newest(&mut client, "d", 9001).await;
+
     for orchestrator in [&one, &two] {
         let mut client = rules(orchestrator).await;
         for (rule, version) in [("a", 3), ("b", 1), ("c", 1), ("d", 1)] {
@@ -382,16 +402,19 @@ async fn wiped_etcd_requires_explicit_recovery() {
     rules(&one).await.put_rule(put("a", 9001)).await.unwrap();
     reaches(&mut rules(&two).await, "a", 1).await;
     two.shutdown().await;
+
     etcd.log().remove("").await;
-    // The key is there, and no store: something was lost.
+    // A key without a store indicates data loss.
     let empty = etcd.orchestrator("empty").await;
     assert!(empty.fenced().is_some_and(|why| why.contains("recover")), "{:?}", empty.fenced());
+
     let two = etcd.orchestrator("two").await;
     assert_eq!(version(&mut rules(&two).await, "a").await, 1, "it serves what it has");
     for orchestrator in [&one, &two, &empty] {
         rules(orchestrator).await.put_rule(put("b", 9001)).await.unwrap_err();
     }
     assert!(etcd.log().state().await.unwrap().end.is_none());
+
     recover(&two).await;
     for orchestrator in [&one, &two, &empty] {
         let mut client = rules(orchestrator).await;
@@ -399,7 +422,8 @@ async fn wiped_etcd_requires_explicit_recovery() {
         eventually(async { while client.put_rule(put("b", 9001)).await.is_err() {} }).await;
         assert_eq!(orchestrator.fenced(), None);
     }
-    // They name themselves again, too.
+
+    // All orchestrators also register as members again.
     let log = etcd.log();
     eventually(async { while log.state().await.unwrap().members.len() < 3 {} }).await;
     for orchestrator in [one, two, empty] {
@@ -414,17 +438,20 @@ async fn corrupt_etcd_log_fences_new_orchestrator() {
     let one = etcd.orchestrator("one").await;
     let mut client = rules(&one).await.max_encoding_message_size(64 << 20);
     client.apply_rules(many((0..10_000).map(|number| format!("r{number}")), 9001)).await.unwrap();
+
     let (log, store) = (etcd.log(), &one.shared().records.store);
     let (position, entries) = store.entries().unwrap();
     log.rebase(position.unwrap(), join_entries(&entries).into()).await.unwrap();
     log.remove("log/").await;
     log.remove("base-part/").await;
+
     let two = etcd.orchestrator("two").await;
     assert!(two.fenced().is_some_and(|why| why.contains("not been read")), "{:?}", two.fenced());
     let refused = rules(&two).await.put_rule(put("b", 9001)).await.unwrap_err();
     assert!(refused.message().contains("recover"), "{refused}");
     eventually(two.shutdown()).await;
-    // The remedy of the message.
+
+    // Recover as the error message suggests.
     log.remove("").await;
     let gone = async {
         while one.shared().records.trouble().is_none() {
@@ -432,6 +459,7 @@ async fn corrupt_etcd_log_fences_new_orchestrator() {
         }
     };
     eventually(gone).await;
+
     recover(&one).await;
     let two = etcd.orchestrator("two").await;
     reaches(&mut rules(&two).await, "r9999", 1).await;
@@ -446,10 +474,12 @@ async fn undecodable_etcd_entry_blocks_writes() {
     let one = etcd.orchestrator("one").await;
     let mut client = rules(&one).await;
     client.put_rule(put("a", 9001)).await.unwrap();
+
     let log = etcd.log();
     let (position, key) = log.state().await.unwrap().end.unwrap();
     let unknown = Bytes::from_static(&[0xff; 3]);
     log.propose(position, key, ([7; 16], unknown)).await.unwrap();
+
     let refused = async {
         loop {
             let refused = client.put_rule(put("b", 9001)).await.unwrap_err();
@@ -460,7 +490,8 @@ async fn undecodable_etcd_entry_blocks_writes() {
     };
     eventually(refused).await;
     assert_eq!(version(&mut client, "a").await, 1, "nodes keep what they have");
-    // It does not go on trying when it is to end.
+
+    // Shutdown interrupts the retries.
     eventually(one.shutdown()).await;
 }
 
@@ -493,18 +524,22 @@ async fn peer_resumes_abandoned_certificate_order_via_etcd() {
         };
         Orchestrator::start(options).await.unwrap()
     };
+
     let (one, two) = (start("one").await, start("two").await);
     add(&one.shared().records, &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
+
     let held = until(one.shared(), NAME, "the order", |state, _| {
         state.order.as_ref().is_some_and(|order| !order.url.is_empty())
     });
     let by = held.await.state.value.order.map(|order| order.by);
     let is_by_one = one.shared().cluster.advertised == by;
     let (orders, other) = if is_by_one { (one, two) } else { (two, one) };
-    // Without a word to anybody.
+
+    // Stop it without notifying its peer.
     drop(orders);
     authority.state().holds = false;
     until(other.shared(), NAME, "the certificate", |_, certificate| certificate.is_some()).await;
+
     let (orders, accounts) = {
         let state = authority.state();
         (state.orders.len(), state.accounts)

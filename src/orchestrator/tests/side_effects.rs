@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::bed::start;
+use super::fixtures::start;
 use super::protection::{app, apply};
 
 /// Makes these writes in turn. Each gets a warning with its text, or none if that is empty.

@@ -49,6 +49,7 @@ fn acknowledged_writes_survive_unclean_shutdown() {
     let home = tempfile::tempdir().unwrap();
     let mut opened = Store::open(home.path(), home.path()).unwrap();
     assert!(opened.is_new);
+
     for number in 0..30 {
         let text = format!("text {number}");
         let answer = commit(&mut opened, &write("a", &text, &format!("w{number}")));
@@ -67,6 +68,7 @@ fn acknowledged_writes_survive_unclean_shutdown() {
         assert_eq!(again.unwrap().answer, answer);
         assert!(copied.held.commits.decide(&named("other"), WallTime(8)).is_err());
     }
+
     let id = RuleId::parse("a").unwrap();
     let history = opened.store.history(&id).unwrap();
     assert_eq!(history.len(), limits::HISTORY);
@@ -84,11 +86,13 @@ fn bit_flip_in_store_is_detected_or_harmless() {
         heads.push(*opened.held.commits.ledger().signed());
     }
     drop(opened);
+
     let path = home.path().join("store.redb");
     let whole = fs::read(&path).unwrap();
     let seed = 7;
     println!("seed {seed}");
     let mut rng = <rand_chacha::ChaCha8Rng as rand::SeedableRng>::seed_from_u64(seed);
+
     for _ in 0..300 {
         let at = rand::RngExt::random_range(&mut rng, 0..whole.len());
         let mut damaged = whole.clone();
@@ -156,8 +160,10 @@ fn corrupt_rule_body_is_never_loaded() {
         let (rule, text) = (format!("r{number}"), "body ".repeat(300));
         commit(&mut opened, &write(&rule, &text, &format!("w{number}")));
     }
+
     let truth = *opened.held.commits.ledger().signed();
     drop(opened);
+
     let path = home.path().join("store.redb");
     let whole = fs::read(&path).unwrap();
     let mut refused = 0;
@@ -206,6 +212,7 @@ fn store_from_newer_release_is_rejected_unmodified() {
         drop(meta);
         transaction.commit().unwrap();
     };
+
     set(Some(&[FORMAT + 1]));
     let newer = fs::read(&path).unwrap();
     let refused = Store::open(home.path(), home.path()).err().expect("it is refused").to_string();
@@ -213,6 +220,7 @@ fn store_from_newer_release_is_rejected_unmodified() {
                release or restore a backup";
     assert!(refused.contains(why), "{refused}");
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
+
     set(None);
     Store::open(home.path(), home.path()).expect("the first release wrote no format").store.close();
 }

@@ -9,7 +9,7 @@ use tradewind_proto::v1::{
     PutRuleRequest, PutRuleResponse, Rule, RuleWrite, ValidateRulesRequest, WatchRulesRequest,
 };
 
-use super::bed::{put, rule, rules, start};
+use super::fixtures::{put, rule, rules, start};
 
 fn write(kind: Kind) -> RuleWrite {
     RuleWrite { kind: Some(kind), ..RuleWrite::default() }
@@ -20,18 +20,23 @@ async fn put_get_and_delete_rule() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
+
     let answer = client.put_rule(put("shop", 9001)).await.unwrap().into_inner();
     let (result, position) = (answer.result.unwrap(), answer.position.unwrap());
     assert_eq!((result.version, result.outcome.as_str(), position.revision), (1, "written", 1));
+
     let named = |id: &str| GetRuleRequest { id: id.to_owned() };
     let held = client.get_rule(named("shop")).await.unwrap().into_inner().rule.unwrap();
     assert_eq!(held.rule.unwrap(), rule("shop", 9001));
+
     let unchanged = client.put_rule(put("shop", 9001)).await.unwrap().into_inner();
     assert_eq!(unchanged.result.unwrap().outcome, "unchanged");
+
     let gone = DeleteRuleRequest { id: "shop".into(), ..DeleteRuleRequest::default() };
     let gone = client.delete_rule(gone).await.unwrap().into_inner().result.unwrap();
     assert_eq!((gone.version, gone.outcome.as_str()), (2, "retired"));
     assert_eq!(client.get_rule(named("shop")).await.unwrap_err().code(), Code::NotFound);
+
     let history = GetRuleHistoryRequest { id: "shop".into(), ..Default::default() };
     let history = client.get_rule_history(history).await.unwrap().into_inner().versions;
     let kinds: Vec<&str> = history.iter().map(|one| one.kind.as_str()).collect();
@@ -53,8 +58,10 @@ async fn invalid_batch_reports_all_errors_without_writing() {
         RuleWrite { version: Some(0), ..write(Kind::Put(rule("zero", 9001))) },
         write(Kind::Put(rule("good", 9002))),
     ];
+
     let request = ApplyRulesRequest { writes, ..ApplyRulesRequest::default() };
     let refused = client.apply_rules(request).await.unwrap_err();
+
     assert_eq!(refused.code(), Code::InvalidArgument);
     let violations = refused.get_error_details().bad_request().unwrap().field_violations.clone();
     let pointers: Vec<&str> = violations.iter().map(|one| one.field.as_str()).collect();
@@ -63,8 +70,10 @@ async fn invalid_batch_reports_all_errors_without_writing() {
     for pointer in wanted.into_iter().chain(["/writes/5"]) {
         assert!(pointers.contains(&pointer), "{pointer} in {pointers:?}");
     }
+
     let list = client.list_rules(ListRulesRequest::default()).await.unwrap().into_inner();
     assert!(list.rules.is_empty() && list.position.unwrap().revision == 0);
+
     let rules = vec![rule("fine", 9001), Rule { id: "x".into(), data: None }];
     let checked = client.validate_rules(ValidateRulesRequest { rules }).await.unwrap();
     assert_eq!(checked.into_inner().problems[0].pointer, "/rules/1/data");
@@ -77,6 +86,7 @@ async fn batch_reports_all_failed_preconditions_without_writing() {
     let orchestrator = start(home.path()).await;
     let mut client = rules(&orchestrator).await;
     client.put_rule(put("a", 9001)).await.unwrap();
+
     let writes = vec![
         write(Kind::Put(rule("fine", 9001))),
         RuleWrite { expected_version: Some(7), ..write(Kind::Put(rule("a", 9002))) },
@@ -84,9 +94,11 @@ async fn batch_reports_all_failed_preconditions_without_writing() {
         RuleWrite { version: Some(5_000), ..write(Kind::Put(rule("b", 9001))) },
     ];
     let request = ApplyRulesRequest { writes, ..ApplyRulesRequest::default() };
+
     let refused = client.apply_rules(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
     assert!(refused.message().starts_with("3 problems; the first: rule a is at v1"));
+
     let details = refused.get_error_details();
     let violations = details.bad_request().unwrap().field_violations.clone();
     let listed: Vec<(&str, &str)> = violations
@@ -101,8 +113,10 @@ async fn batch_reports_all_failed_preconditions_without_writing() {
     assert_eq!(listed, wanted);
     let info = details.error_info().unwrap();
     assert_eq!((info.reason.as_str(), info.metadata["rule"].as_str()), ("VERSION_MISMATCH", "a"));
+
     let list = client.list_rules(ListRulesRequest::default()).await.unwrap().into_inner();
     assert_eq!((list.rules.len(), list.position.unwrap().revision), (1, 1));
+
     let gone = DeleteRuleRequest { id: "none".into(), ..DeleteRuleRequest::default() };
     let gone = client.delete_rule(gone).await.unwrap_err();
     let details = gone.get_error_details();
@@ -124,6 +138,17 @@ async fn batch_write_is_atomic() {
     assert_eq!(refused.code(), Code::Aborted);
     let good = client.apply_rules(both(write(Kind::Put(rule("b", 9001))))).await.unwrap();
     assert_eq!(good.into_inner().position.unwrap().revision, 1);
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test]
+async fn rule_list_is_paginated() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut client = rules(&orchestrator).await;
+    client.put_rule(put("a", 9001)).await.unwrap();
+    client.put_rule(put("b", 9001)).await.unwrap();
+
     let page = ListRulesRequest { page_size: 1, ..ListRulesRequest::default() };
     let first = client.list_rules(page.clone()).await.unwrap().into_inner();
     assert_eq!((first.rules.len(), first.next_page_token.as_str()), (1, "a"));
@@ -145,6 +170,7 @@ async fn only_one_concurrent_conditional_write_succeeds() {
         let request = PutRuleRequest { expected_version: Some(0), ..put("shop", port) };
         writers.spawn(async move { client.put_rule(request).await });
     }
+
     let answers = writers.join_all().await;
     let (won, lost): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     assert_eq!((won.len(), lost.len()), (1, 19));
@@ -183,6 +209,7 @@ async fn rejects_reused_write_id_with_different_content() {
     let mut orchestrator = start(home.path()).await;
     let named = |port| PutRuleRequest { write_id: "once".into(), ..put("shop", port) };
     let first = rules(&orchestrator).await.put_rule(named(9001)).await.unwrap().into_inner();
+
     for _ in 0..2 {
         let mut client = rules(&orchestrator).await;
         let refused = client.put_rule(named(9002)).await.unwrap_err();
@@ -195,7 +222,8 @@ async fn rejects_reused_write_id_with_different_content() {
             ..DeleteRuleRequest::default()
         };
         assert!(client.delete_rule(gone).await.is_err());
-        // Another door, the same change.
+
+        // The same change is accepted through another RPC.
         let writes = vec![write(Kind::Put(rule("shop", 9001)))];
         let same =
             ApplyRulesRequest { writes, write_id: "once".into(), ..ApplyRulesRequest::default() };
@@ -204,6 +232,7 @@ async fn rejects_reused_write_id_with_different_content() {
             (again.results, again.position),
             (first.result.clone().into_iter().collect(), first.position)
         );
+
         orchestrator.shutdown().await;
         orchestrator = start(home.path()).await;
     }
@@ -265,7 +294,7 @@ impl tonic::codec::Encoder for Raw {
 async fn rejects_unknown_protobuf_field_with_its_path() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
-    let mut grpc = tonic::client::Grpc::new(super::bed::channel(&orchestrator).await);
+    let mut grpc = tonic::client::Grpc::new(super::fixtures::channel(&orchestrator).await);
     let path = http::uri::PathAndQuery::from_static("/tradewind.v1.RuleService/PutRule");
     // Field 900 inside `data` inside `rule`, and then a whole rule without it.
     let later = [0x0a, 0x05, 0x12, 0x03, 0xa0, 0x38, 0x01];
@@ -304,14 +333,18 @@ async fn history_pagination_is_stable_across_writes() {
             (versions.collect::<Vec<u64>>(), page.next_page_token)
         })
     };
-    // As clients of the first release ask.
+
+    // Clients of the first release send no page size.
     assert_eq!(page(0, "").await.unwrap(), (vec![5, 4, 3, 2, 1], String::new()));
+
     let (first, token) = page(2, "").await.unwrap();
     assert_eq!(first, [5, 4]);
+
     rules(&orchestrator).await.put_rule(put("shop", 9006)).await.unwrap();
     let (second, token) = page(2, &token).await.unwrap();
     assert_eq!(second, [3, 2]);
     assert_eq!(page(2, &token).await.unwrap(), (vec![1], String::new()));
+
     assert_eq!(page(2, "x").await.unwrap_err().code(), Code::InvalidArgument);
     orchestrator.shutdown().await;
 }

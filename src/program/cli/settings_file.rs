@@ -261,6 +261,10 @@ mod tests {
         ] {
             assert!(said.contains(part), "{part} is not named in:\n{said}");
         }
+    }
+
+    #[test]
+    fn config_syntax_error_reports_file_and_line() {
         let broken = expanded("id = ", &[], &[]).unwrap_err();
         assert!(broken.contains("node.toml") && broken.contains("line 1"), "{broken}");
     }
@@ -273,6 +277,7 @@ mod tests {
         let roles = command.get_subcommands().filter(|role| argument(role, CONFIG_FLAG).is_some());
         let roles: Vec<&Command> = roles.collect();
         assert_eq!(roles.len(), 3, "serve, orchestrator and node");
+
         for role in roles {
             let flags = role.get_arguments().map(|flag| (flag, flag.get_long().unwrap()));
             for (flag, name) in
@@ -284,6 +289,7 @@ mod tests {
                     let matches = command.clone().try_get_matches_from(words).unwrap();
                     matches.subcommand().unwrap().1.value_source(flag.get_id().as_str())
                 };
+
                 let values = [
                     "true",
                     "7",
@@ -300,6 +306,7 @@ mod tests {
                     "'secret=a/b,group=c'",
                     "'ssh=:2222'",
                 ];
+
                 let is_set = |value: &&str| source(value) == Some(ValueSource::CommandLine);
                 assert!(values.iter().any(is_set), "{name} of {}", role.get_name());
                 if !flag.get_action().takes_values() {
@@ -308,6 +315,7 @@ mod tests {
                 assert!(flag.get_env().is_some(), "{name} has no variable");
             }
         }
+
         let wrong = expanded("http3 = 'yes'", &[], &[]).unwrap_err();
         assert!(wrong.contains("http3: true or false is expected"), "{wrong}");
     }
@@ -332,6 +340,10 @@ mod tests {
             let same = expand(words.clone(), &Arguments::command(), &|_| None);
             assert_eq!(same.ok(), Some(words));
         }
+    }
+
+    #[test]
+    fn missing_config_file_error_includes_path() {
         let named = ["tradewind", "node", "--config=/nowhere.toml"].map(OsString::from).to_vec();
         let failure = expand(named, &Arguments::command(), &|_| None).unwrap_err().to_string();
         assert!(failure.contains("/nowhere.toml"), "{failure}");

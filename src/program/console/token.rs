@@ -116,6 +116,7 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             assert_eq!(read(Some(&path)).unwrap().as_deref(), Some(token));
         }
+
         std::fs::write(&path, format!("{token}\n{token}\n")).unwrap();
         let failure = read(Some(&path)).unwrap_err().to_string();
         assert!(failure.contains("more than a token"), "{failure}");

@@ -98,6 +98,12 @@ mod tests {
         assert_eq!(distances.one_way("fra", "127.0.0.1:9002"), Duration::from_millis(44));
         assert_eq!(distances.one_way("iad", "127.0.0.1:9001"), Duration::from_millis(44));
         assert_eq!(distances.one_way("fra", "127.0.0.1:9001"), Duration::ZERO);
+    }
+
+    #[test]
+    fn rejects_malformed_distances_file() {
+        let milliseconds = |text: &str| text.parse().ok().map(Duration::from_millis);
+
         assert!(SimulatedDistances::parse("[rtt]\n\"fra\" = \"1\"", milliseconds).is_err());
         assert!(SimulatedDistances::parse("[rrt]\n", milliseconds).is_err());
     }

@@ -543,12 +543,15 @@ mod tests {
             }
             count
         };
+
         sent(10, Duration::ZERO);
         assert!((990..=1_010).contains(&sent(10, Duration::ZERO)));
-        // The machine stands still for half a minute, once.
+
+        // The machine stalls once for 30 seconds.
         assert!(sent(30, Duration::from_secs(30)) == 1);
         assert!(sent(1, Duration::ZERO) <= 101, "nothing is made up for");
-        // It answers one each 40 ms, then as many as before.
+
+        // Each request takes 40 ms for a while, then the machine recovers.
         sent(60, Duration::from_millis(40));
         assert!(sent(1, Duration::ZERO) < 60);
         sent(60, Duration::ZERO);

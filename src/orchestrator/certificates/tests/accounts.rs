@@ -35,10 +35,12 @@ async fn acme_account_survives_cluster_key_rotation() {
         let (home, authority) = with_certificate().await;
         let before = authority.state().keys.clone();
         authority.state().key_changes = key_changes;
+
         (0..rotations).for_each(|_| _ = rotate_keys(home.path()).unwrap());
         let orchestrator = start(home.path(), &authority).await;
         replaced_and_revoked(&orchestrator, &authority).await;
         orchestrator.shutdown().await;
+
         let state = authority.state();
         assert_eq!((state.accounts, state.orders.len(), state.revoked), (1, 2, 1));
         assert_ne!(state.keys, before);
@@ -50,20 +52,24 @@ async fn interrupted_account_key_rollover_completes_after_restart() {
     for rotates_again in [false, true] {
         let (home, authority) = with_certificate().await;
         authority.state().key_changes = KeyChanges::EndInAnOutage;
+
         rotate_keys(home.path()).unwrap();
         let orchestrator = start(home.path(), &authority).await;
         problem(orchestrator.shared(), "acme_account").await;
         orchestrator.shutdown().await;
         let unconfirmed = authority.state().keys.clone();
         assert!(authority.state().is_down, "the CA has changed the key");
+
         authority.state().key_changes = KeyChanges::Work;
         authority.state().is_down = false;
         if rotates_again {
             rotate_keys(home.path()).unwrap();
         }
+
         let orchestrator = start(home.path(), &authority).await;
         replaced_and_revoked(&orchestrator, &authority).await;
         orchestrator.shutdown().await;
+
         let state = authority.state();
         assert_eq!((state.accounts, state.keys != unconfirmed), (1, rotates_again));
     }
@@ -77,12 +83,15 @@ async fn keeps_old_account_key_until_rollover_succeeds() {
         let before = authority.state().keys.clone();
         authority.state().key_changes = key_changes;
         authority.state().has_one_account = key_changes == KeyChanges::AreNotOffered;
+
         rotate_keys(home.path()).unwrap();
         let orchestrator = start(home.path(), &authority).await;
         replaced_and_revoked(&orchestrator, &authority).await;
+
         let text = problem(orchestrator.shared(), "acme_account").await;
         assert!(text.contains("its key may be exposed"), "{text}");
         assert_eq!(authority.state().keys, before);
+
         authority.state().key_changes = KeyChanges::Work;
         let status = &orchestrator.shared().acme_status;
         eventually("the key change", || status.account_failure().is_none()).await;
@@ -105,6 +114,7 @@ async fn creates_new_acme_account_when_rollover_is_impossible() {
         } else {
             authority.state().key_changes = KeyChanges::AreNotOffered;
         }
+
         let orchestrator = start(home.path(), &authority).await;
         replaced_and_revoked(&orchestrator, &authority).await;
         assert_eq!(authority.state().accounts, 2);
@@ -128,9 +138,11 @@ async fn reissues_certificates_after_switching_ca() {
     production.state().is_down = true;
     let orchestrator = start(home.path(), &production).await;
     let shared = orchestrator.shared();
+
     problem(shared, "acme_account").await;
     let text = problem(shared, "certificates_of_former_ca").await;
     assert!(text.contains(NAME) && text.contains(&staging.directory()), "{text}");
+
     production.state().is_down = false;
     until(shared, NAME, "the new certificate", |state, _| {
         state.issued_by == production.directory()
@@ -148,11 +160,13 @@ async fn orchestrator_reports_ca_mismatch_instead_of_switching_back() {
     let shared = orchestrator.shared();
     add_name(shared).await;
     until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
+
     // What another orchestrator writes when it is started with another --acme.
     let mut account = shared.records.certificates().account.unwrap();
     account.value.directory = "https://127.0.0.1:1/directory".to_owned();
     let moved = put(&CertificateRecord::Account(account.value), account.version);
     assert!(write(&shared.records, vec![moved], Default::default()).await.unwrap());
+
     let text = problem(shared, "acme_differs").await;
     assert!(text.contains("https://127.0.0.1:1/directory"), "{text}");
     orchestrator.shutdown().await;

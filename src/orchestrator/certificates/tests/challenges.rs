@@ -19,10 +19,12 @@ async fn dns_challenge_without_hook_fails_before_ordering() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
+
     choose(shared, Challenge::Dns).await;
     let text = problem(shared, "certificate_missing").await;
     assert!(text.contains("--acme-dns-hook") && text.contains("--http"), "{text}");
     assert!(authority.state().orders.is_empty());
+
     choose(shared, Challenge::Http).await;
     until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
     orchestrator.shutdown().await;
@@ -41,6 +43,7 @@ async fn failed_http_order_does_not_delay_dns_challenge() {
         acme: Some(acme),
         ..OrchestratorOptions::local(home.path())
     };
+
     let orchestrator = Orchestrator::start(options).await.unwrap();
     let shared = orchestrator.shared();
     add_name(shared).await;
@@ -48,6 +51,7 @@ async fn failed_http_order_does_not_delay_dns_challenge() {
         state.order.as_ref().is_some_and(|order| !order.url.is_empty())
     })
     .await;
+
     choose(shared, Challenge::Dns).await;
     let held = until(shared, NAME, "a failure", |state, _| !state.failure.is_empty()).await;
     let failure = held.state.value.failure;

@@ -23,7 +23,7 @@ use crate::shared::OrchestratorContext;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const NAME: &str = "shop.example.com";
 
 /// Orders at this authority, faster than usual.
@@ -71,7 +71,9 @@ pub(crate) async fn until(
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"))
+    tokio::time::timeout(TEST_TIMEOUT, waiting)
+        .await
+        .unwrap_or_else(|_| panic!("not in time: {what}"))
 }
 
 async fn eventually(what: &str, claim: impl Fn() -> bool) {
@@ -80,7 +82,9 @@ async fn eventually(what: &str, claim: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    tokio::time::timeout(TEST_TIMEOUT, waiting)
+        .await
+        .unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 /// Waits until `check` reports a problem of this kind, and returns its text.
@@ -100,15 +104,17 @@ async fn add_name(shared: &OrchestratorContext) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renews_certificate_in_window_suggested_by_ca() {
     let (home, authority) = (tempfile::tempdir().unwrap(), Authority::start());
-    // In the past: at once.
+    // A window in the past triggers an immediate renewal.
     authority.state().window = Some((1_000, 2_000));
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
+
     add_name(shared).await;
     until(shared, NAME, "the second certificate", |state, certificate| {
         certificate.is_some() && state.order.is_none() && authority.state().orders.len() == 2
     })
     .await;
+
     let orders = authority.state().orders.clone();
     assert_eq!(orders[0].name, NAME);
     assert_eq!(orders[0].profile.as_deref(), Some("shortlived"));
@@ -147,17 +153,21 @@ async fn rate_limited_order_waits_for_retry_after() {
     authority.state().refusal = Some((429, refusal));
     let orchestrator = start(home.path(), &authority).await;
     let shared = orchestrator.shared();
+
     add_name(shared).await;
     let held = until(shared, NAME, "the failure", |state, _| !state.failure.is_empty()).await;
+
     let state = held.state.value;
     assert_eq!(state.failure, "the certificate authority says: too many certificates");
     let wait = state.retry.0 - shared.clock.wall().0;
     assert!((3_500_000..=3_600_000).contains(&wait), "an hour, as Retry-After says: {wait}");
     let problem = crate::problems::all_problems(shared).remove(0);
     assert_eq!(problem.kind.as_str(), "certificate_missing");
-    // Who has corrected the cause does not wait.
+
+    // A manual renewal skips the wait.
     renew(&shared.records, NAME, "").await.unwrap();
     until(shared, NAME, "the certificate", |_, certificate| certificate.is_some()).await;
+
     forget(&shared.records, NAME, "").await.unwrap();
     assert!(shared.records.certificates().names.is_empty());
     orchestrator.shutdown().await;
@@ -173,11 +183,14 @@ async fn pending_certificate_order_resumes_after_restart() {
         state.order.as_ref().is_some_and(|order| !order.url.is_empty())
     };
     until(orchestrator.shared(), NAME, "the order", has_url).await;
+
     orchestrator.shutdown().await;
     authority.state().holds = false;
+
     let orchestrator = start(home.path(), &authority).await;
     let certified = |_: &ManagedName, certificate: Option<&FleetCertificate>| certificate.is_some();
     until(orchestrator.shared(), NAME, "the certificate", certified).await;
+
     assert_eq!(authority.state().orders.len(), 1, "it is the same order");
     assert_eq!(authority.state().accounts, 1, "and the same account");
     orchestrator.shutdown().await;
@@ -192,11 +205,13 @@ async fn certificates_exposed_to_revoked_node_are_replaced() {
         replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap().replaced,
         0
     );
+
     add_name(shared).await;
     let certified = |state: &ManagedName, certificate: Option<&FleetCertificate>| {
         certificate.is_some() && state.renew > WallTime(0)
     };
     let before = until(shared, NAME, "the certificate", certified).await.certificate.unwrap();
+
     authority.state().fails_revocations = true;
     assert_eq!(
         replace_all(&shared.records, &shared.cluster, "", "a node").await.unwrap().replaced,
@@ -207,6 +222,7 @@ async fn certificates_exposed_to_revoked_node_are_replaced() {
     };
     let held = until(shared, NAME, "another certificate, sealed with another key", is_new).await;
     assert_eq!(held.state.value.to_revoke, before.value.chain[..1]);
+
     // The revocation outlasts an outage of the CA and a restart.
     orchestrator.shutdown().await;
     authority.state().fails_revocations = false;

@@ -365,6 +365,7 @@ mod tests {
         std::fs::create_dir_all(at("old/older")).unwrap();
         std::fs::write(at("old/older/a.yaml"), rule("a")).unwrap();
         std::fs::create_dir(at("images")).unwrap();
+
         assert_eq!(ids(directory.path()).unwrap(), ["b", "a", "c"]);
         symlink("..", at("old/up")).unwrap();
         assert!(has_rules(&at("old")) && !has_rules(&at("images")));

@@ -134,11 +134,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejects_malformed_or_ambiguous_port_mappings() {
+    fn parses_and_validates_listener_port_mappings() {
         assert_eq!(mapped_listener("a/b:443=default"), Ok((("a/b".to_owned(), 443), None)));
         for text in ["b:22=ssh", "a/b=ssh", "a/b:ssh=ssh", "a/b:22", "a/b:22=2222"] {
             assert!(mapped_listener(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_entry_point_mapped_to_two_ports() {
         let values = ["Lan=a", "lan=a", "lan=default"].map(|it| mapped_entry_point(it).unwrap());
         assert_eq!(unambiguous("", &values[..2]).unwrap().len(), 1);
         assert!(unambiguous("", &values).unwrap_err().summary().contains("both a and default"));

@@ -431,6 +431,7 @@ mod tests {
         let token = home.path().join("orchestrator/operator.token");
         let token = std::fs::read_to_string(token).unwrap();
         let client = OrchestratorClient::connect(&url, Some(&token)).await.unwrap();
+
         let request = TokenRequest {
             name: "follower-1".to_string(),
             role: "node".to_string(),
@@ -440,23 +441,28 @@ mod tests {
         };
         let (token, _) = client.create_token(request).await.unwrap();
         let (data, token) = (home.path().to_owned(), Some(JoinTokenSource::of(&token)));
+
         let flags = JoinFlags { data, token, ..JoinFlags::default() };
         let Ok(Some(NodeAdmission::Candidate(node))) = decide(&flags).await else {
             panic!("no candidate")
         };
         node.join_once().await.unwrap();
         let joined = node.joined;
+
         let say = async |number: usize| {
             let connector = Connector::new(None).with_tls(Some(joined.tls.clone()), false);
             let mut stream = FollowStream::open(connector, &url, hello(number)).await?;
             stream.next().await
         };
+
         assert!(matches!(say(1).await, Ok(Some(FromOrchestrator::Welcome(_)))));
         let refused = say(2).await.err().map(|error| error.to_string()).unwrap_or_default();
         assert!(refused.contains("its certificate has another name"), "{refused}");
+
         let plain = FollowStream::open(Connector::new(None), &url, hello(1)).await.err();
         let plain = plain.map(|error| error.to_string()).unwrap_or_default();
         assert!(plain.contains("this port requires"), "{plain}");
+
         orchestrator.shutdown().await;
     }
 }

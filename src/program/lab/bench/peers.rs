@@ -292,8 +292,10 @@ mod tests {
                     f = '''\n{origin_host}:{origin_port} {certificate}\n{number} {target}\n'''\n";
         let description = Description::parse(text, "here").unwrap();
         let origins = ["127.0.0.9:99".parse().unwrap(), "127.0.0.9:98".parse().unwrap()];
+
         let peer = description.start(directory.path(), &origins).unwrap();
         assert_eq!(peer.tls, None);
+
         let written = std::fs::read_to_string(directory.path().join("x/f")).unwrap();
         let lines: Vec<&str> = written.lines().collect();
         let certificate = lines[0].strip_prefix("127.0.0.9:99 ").unwrap();

@@ -185,12 +185,14 @@ mod tests {
             let text = format!("name = '{name}'\ncommand = ['from-a-file']\n");
             std::fs::write(directory.path().join(name), text).unwrap();
         }
+
         let select = |line: &str| {
             parse(&line.replace("DIR", &directory.path().display().to_string())).proxies()
         };
         let names = |line: &str| -> Vec<String> {
             select(line).unwrap().into_iter().map(|proxy| proxy.name).collect()
         };
+
         assert_eq!(names("--peer nginx --peer-file DIR/mine"), ["tradewind", "nginx", "mine"]);
         assert_eq!(names("--peer mine --peer-file DIR/mine"), ["tradewind", "mine"]);
         assert_eq!(names("--peer-file DIR/mine").len(), KNOWN.len() + 2);
@@ -199,6 +201,7 @@ mod tests {
         let replaced = select("--peer nginx --peer-file DIR/nginx").unwrap();
         assert_eq!(replaced.len(), 2);
         assert!(replaced[1].text.contains("from-a-file"));
+
         for (line, reason) in [
             ("--peer mine", "not one of nginx"),
             ("--peer-file DIR/mine --peer-file DIR/mine", "two proxies have the name mine"),

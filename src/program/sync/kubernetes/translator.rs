@@ -163,25 +163,29 @@ mod tests {
         put("Ingress", name, body)
     }
 
-    struct Bed(Cluster, Translator, Choices);
+    struct TestTranslator(Cluster, Translator, Choices);
 
-    impl Bed {
-        fn new(has_pools: bool, has_region: bool) -> Bed {
+    impl TestTranslator {
+        fn new(has_pools: bool, has_region: bool) -> TestTranslator {
             let mut choices = Choices::default();
             choices.placement.pools = has_pools.then(|| "prod/eu".to_owned());
             choices.placement.region = has_region.then(|| "fra".to_owned());
-            let mut bed = Bed(
+            let mut fixture = TestTranslator(
                 Cluster::for_controller(Some("ours".to_owned())),
                 Translator::default(),
                 choices,
             );
-            bed.change(put("IngressClass", "edge", json!({ "spec": { "controller": "ours" } })));
-            bed
+            fixture.change(put(
+                "IngressClass",
+                "edge",
+                json!({ "spec": { "controller": "ours" } }),
+            ));
+            fixture
         }
 
         /// Checks that the rules are those of a whole translation, and that each changed one is written.
         fn change(&mut self, change: ObjectChange) -> (Due, String) {
-            let Bed(cluster, translator, choices) = self;
+            let TestTranslator(cluster, translator, choices) = self;
             let before = outcome(cluster, choices, "").import.rules;
             let due = translator.note(&change, cluster);
             change.apply(cluster);
@@ -200,7 +204,7 @@ mod tests {
     #[test]
     fn retranslates_only_when_relevant_objects_change() {
         for (has_pools, of_unused) in [(false, Due::Nothing), (true, Due::Everything)] {
-            let mut bed = Bed::new(has_pools, true);
+            let mut fixture = TestTranslator::new(has_pools, true);
             let grpc = json!({ "nginx.ingress.kubernetes.io/backend-protocol": "GRPC" });
             for (change, due) in [
                 (ingress("web", "a", &json!({}), "10.0.0.1"), Due::Everything),
@@ -213,9 +217,11 @@ mod tests {
                 (ObjectChange::Listed("EndpointSlice", Vec::new()), Due::Everything),
             ] {
                 let shown = format!("{change:?}");
-                assert_eq!(bed.change(change).0, due, "{shown}");
+                assert_eq!(fixture.change(change).0, due, "{shown}");
             }
-            assert!(bed.change(slice("two", "a", "10.1.0.2")).1.contains("h2c://10.1.0.2:8080"));
+            assert!(
+                fixture.change(slice("two", "a", "10.1.0.2")).1.contains("h2c://10.1.0.2:8080")
+            );
         }
     }
 
@@ -228,15 +234,18 @@ mod tests {
             json!({ nginx("affinity"): "cookie", "tradewind.dev/regions": "own" }),
             json!({ nginx("ssl-passthrough"): "true" }),
         ];
+
         let canary = json!({ nginx("canary"): "true", nginx("canary-weight"): "10" });
         let mut rng = SmallRng::seed_from_u64(1);
+
         for annotations in &settings {
             for (has_pools, has_region) in [(false, false), (false, true), (true, true)] {
-                let mut bed = Bed::new(has_pools, has_region);
+                let mut fixture = TestTranslator::new(has_pools, has_region);
                 for (name, annotations) in [("a", annotations), ("b", &canary)] {
-                    bed.change(service(name));
-                    bed.change(ingress(name, name, annotations, ""));
+                    fixture.change(service(name));
+                    fixture.change(ingress(name, name, annotations, ""));
                 }
+
                 for _ in 0..25 {
                     let mut pick = |all: &[&'static str]| *all.choose(&mut rng).unwrap();
                     let name = pick(&["one", "two", "three"]);
@@ -249,7 +258,7 @@ mod tests {
                         )),
                         address => slice(name, pick(&["a", "a", "b", "unused"]), address),
                     };
-                    assert_eq!(bed.change(change).0, Due::Endpoints);
+                    assert_eq!(fixture.change(change).0, Due::Endpoints);
                 }
             }
         }

@@ -59,6 +59,7 @@ async fn first_kubeconfig_in_list_takes_precedence() {
     std::fs::write(path("user/config"), user).unwrap();
     std::fs::write(path("empty"), "").unwrap();
     std::fs::write(path("rest"), config(&url, &json!({ "token": "second" })).to_string()).unwrap();
+
     let list = std::env::join_paths(["missing", "empty", "user/config", "rest"].map(path)).unwrap();
     kubeconfig::api(Path::new(&list)).unwrap().get::<Value>("/").await.unwrap();
     assert_eq!(script.lock().unwrap().credentials, ["Bearer first"]);
@@ -76,11 +77,14 @@ async fn exec_plugin_token_is_cached_until_expired_or_rejected() {
         let (_, script) = serve(answers(statuses)).await;
         let url = script.lock().unwrap().url.clone();
         let folder = tempfile::tempdir().unwrap();
+
         let api = with_plugin(folder.path(), &url, &numbered_tokens(expires));
         api.get::<Value>("/").await.unwrap();
         api.get::<Value>("/").await.unwrap();
+
         let expected: Vec<String> = tokens.iter().map(|one| format!("Bearer {one}")).collect();
         assert_eq!(script.lock().unwrap().credentials, expected, "{expires}");
+
         let runs = std::fs::read_to_string(folder.path().join("runs")).unwrap();
         let request: Value = serde_json::from_str(runs.lines().next().unwrap()).unwrap();
         assert_eq!(request["spec"]["cluster"]["server"], url);
@@ -160,7 +164,9 @@ fn rejects_unsupported_kubeconfig_keys_without_leaking_values() {
     let pem = std::fs::read(repository_path("tests/data/certificates/version1.pem")).unwrap();
     let lines = pem.chunks(48).map(|part| STANDARD.encode(part) + "\n");
     let wrapped: String = lines.collect();
+
     let none = json!({});
+
     for (cluster, user, cause) in [
         (json!({ "certificate-authority-data": wrapped }), none.clone(), None),
         (json!({ "certificate-authority-data": "", "api-version": "v1" }), none.clone(), None),

@@ -162,13 +162,17 @@ fn uploaded_certificates_track_secret_lifecycle() {
     let held = &mut vec![foreign("upload"), foreign("k-2-secret/shop/tls")];
     let valid = || Secrets::from([secret("shop", &["a.example"])]);
     let first = valid();
+
     assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
     assert!(synced(&cluster, &first, held).is_empty(), "nothing has changed");
     assert_eq!(synced(&cluster, &valid(), held), ["+a.example shop"], "renewed");
+
     let broken = Secrets::from([(secret("shop", &["a.example"]).0, content(&Default::default()))]);
     assert!(synced(&cluster, &broken, held).is_empty(), "the last certificate stays");
+
     assert_eq!(synced(&cluster, &Secrets::new(), held), ["-a.example"], "deleted");
     assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
+
     let mut moved = ingress("1", &["a.example"], &[]);
     moved["spec"]["ingressClassName"] = json!("other");
     put(&mut cluster, "Ingress", "shop/web", moved);
@@ -278,12 +282,15 @@ fn broken_ingress_produces_warning_and_event() {
         let spec = json!({ "ingressClassName": "edge", "defaultBackend": backend });
         let object = json!({ "metadata": { "annotations": annotations }, "spec": spec });
         put(&mut cluster, "Ingress", "shop/web", object);
+
         let outcome = outcome(&cluster, &Choices::default(), "");
         let found = Warnings::of(&cluster, &outcome);
         assert_eq!(found.for_check().len(), warnings, "{reason:?}");
+
         let created = events(&cluster, &found, NOW);
         assert_eq!(created.values().next().and_then(|event| event["reason"].as_str()), reason);
         assert!(created.keys().eq(events(&cluster, &found, WallTime(NOW.0 + 1)).keys()));
+
         let served = ServedObjects::of(&cluster, &Choices::default());
         let ours = [PublishedAddress::parse("192.0.2.1").unwrap()];
         let patches = addresses::patches(&cluster, &served, &closed_objects(&outcome), &ours);

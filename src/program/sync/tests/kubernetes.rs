@@ -62,7 +62,7 @@ pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex
                     script.answers.pop_front()
                 };
                 async move {
-                    // Who has nothing more to say keeps the watch open.
+                    // Keep the watch open once the script is exhausted.
                     let Some((status, text)) = next else { return std::future::pending().await };
                     let mut response = Response::new(Full::new(Bytes::from(text)));
                     *response.status_mut() = status;
@@ -116,9 +116,11 @@ async fn watch_survives_bookmarks_disconnects_and_expired_versions() {
         list(&["z"], 40, ""),
     ])
     .await;
+
     let resource = *RESOURCES.iter().find(|resource| resource.kind == "Service").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
     let task = tokio::spawn(watch(api, resource, sender, SyncHealth::starting()));
+
     let mut seen = Vec::new();
     while seen.len() < 4 {
         seen.push(match changes.recv().await.unwrap() {
@@ -132,6 +134,7 @@ async fn watch_survives_bookmarks_disconnects_and_expired_versions() {
         });
     }
     task.abort();
+
     assert_eq!(seen, ["listed a b c", "put d", "removed a", "listed z"]);
     let asked = script.lock().unwrap().asked.clone();
     assert!(asked[1].contains("continue=more"), "{asked:?}");

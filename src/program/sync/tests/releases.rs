@@ -42,9 +42,11 @@ kind: Secret
 metadata: { name: ca }
 stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE-----" }
 "#;
+
     let field = |data: &Value, pointer: &str| {
         data["filters"].as_array().unwrap().iter().find_map(|it| it.pointer(pointer)).cloned()
     };
+
     let with_groups = "/oauth2/auth?allowed_groups=a";
     for (path, older_path) in [("/oauth2/auth", "/"), (with_groups, with_groups)] {
         let [current, older] =
@@ -71,6 +73,7 @@ tcp:
   routers: { db: { rule: "HostSNI(`db.example`)", tls: {}, service: db } }
   services: { db: { loadBalancer: { servers: [{ address: "db:1" }] } } }
 "#;
+
     let mapped_entry_points =
         [("lan".into(), Some("lan".into())), ("websecure".into(), None)].into();
     let mut choices = Choices { mapped_entry_points, ..Choices::default() };
@@ -78,8 +81,10 @@ tcp:
     let mut documents = Documents::new(choices);
     documents.read("traefik.yaml", text, &|_| None).unwrap();
     let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
+
     assert!(import.rules.iter().all(needs_ports));
     assert!(Releases::default().left_out(&import).is_empty());
+
     let unknown = FormatSupport { is_known: false, asked_at: Instant::now() };
     let older = Releases { answers: [(PORTS_FORMAT, unknown)].into(), ..Releases::default() };
     let left_out = older.left_out(&import);
@@ -124,6 +129,7 @@ http:
     others: { rule: "Host(`b.example`) && !ClientIP(`192.0.2.0/24`)", service: web }
     plain: { rule: "Host(`c.example`)", service: web }
 "#;
+
     let mut documents = Documents::default();
     documents.read("traefik.yaml", text, &|_| None).unwrap();
     let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
@@ -132,6 +138,7 @@ http:
         answers: [PEERS_FORMAT, CLIENT_HEADERS_FORMAT].map(unknown).into(),
         ..Releases::default()
     };
+
     assert_eq!(import.rules.len(), 3);
     for one in &import.rules {
         assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);
@@ -179,12 +186,14 @@ tcp:
   middlewares: { office: { ipAllowList: { sourceRange: [10.0.0.0/8] } } }
   services: { db: { loadBalancer: { servers: [{ address: "db:1" }] } } }
 "#;
+
     let translate = |text: &str| {
         let mapped_entry_points = [("lan".into(), Some("lan".into()))].into();
         let mut documents = Documents::new(Choices { mapped_entry_points, ..Choices::default() });
         documents.read("traefik.yaml", text, &|_| None).unwrap();
         documents.translate_on(&LocalMachine).unwrap().translation.finish("")
     };
+
     let published = translate(text).rules.remove(0).rule;
     let held = BTreeMap::from([(published.id.as_str(), &published.data)]);
     let unknown = FormatSupport { is_known: false, asked_at: Instant::now() };

@@ -109,11 +109,13 @@ fn route_is_accepted_if_any_rule_is_valid() {
         "endpoints": [{ "addresses": ["127.0.0.2"] }],
     });
     put(&mut cluster, "EndpointSlice", "web", slice);
+
     let mut web = route(&["public"]);
     let good = web["spec"]["rules"][0].clone();
     let mut bad = good.clone();
     bad["matches"] = json!([{ "path": { "value": "/slow" } }]);
     bad["timeouts"] = json!({ "request": "soon" });
+
     for (rules, accepted, is_partial) in [
         (json!([bad]), "False UnsupportedValue", false),
         (json!([good, bad]), "True Accepted", true),
@@ -135,10 +137,12 @@ fn namespace_selector_rejects_routes_until_labels_are_known() {
     let selector = json!({ "matchLabels": { "public": "yes" } });
     add_gateway(&mut cluster, "public", &json!({ "from": "Selector", "selector": selector }));
     let choices = Choices::default();
+
     let change = patch_for(&route(&["public"]), &mut cluster, &choices).unwrap();
     assert_eq!(state(&change["status"]["parents"][0], "Accepted"), "False NotAllowedByListeners");
     assert!(change.to_string().contains("list and watch namespaces"), "{change}");
     assert!(!rules(&cluster, &choices).contains("id:"));
+
     let namespace = json!({ "metadata": { "labels": { "public": "yes" } } });
     put(&mut cluster, "Namespace", "default", namespace);
     assert!(rules(&cluster, &choices).contains("id: default.web.01"));
@@ -172,6 +176,7 @@ fn published_gateway_stays_selected_unless_flags_override_it() {
         let gateways = flags.iter().map(|name| (*name).to_owned()).collect();
         Entrances::new(Choices { gateways, ..Choices::default() }).update(cluster)
     };
+
     assert!(!rules(&cluster, &chosen(&cluster, &[])).contains("id:"));
     cluster.published.rules =
         ["default.web.01", "default.both.01"].map(|id| (id.into(), vec![])).into();
@@ -181,6 +186,7 @@ fn published_gateway_stays_selected_unless_flags_override_it() {
 
     let status = gateway_status(&cluster, &chosen(&cluster, &[]), "internal");
     assert_eq!(state(&status, "Accepted"), "False NotChosen");
+
     let spec = json!({ "gatewayClassName": "edge", "listeners": [{ "name": "http", "port": 80 }] });
     cluster.replace("Gateway", Vec::new());
     put(&mut cluster, "Gateway", "internal", json!({ "spec": spec, "status": status }));
@@ -374,10 +380,12 @@ fn mapped_tcp_listener_serves_one_route_without_exposing_others() {
     for (kind, name) in [("TCPRoute", "a"), ("TCPRoute", "b"), ("HTTPRoute", "c")] {
         put(&mut cluster, kind, name, route(&["internal"]));
     }
+
     let choices = mapping("internal", 22);
     let translated = outcome(&cluster, &choices, "");
     assert_eq!(translated.import.rules.len(), 1);
     let all = patches(&cluster, &translated, true, "2026-01-01T00:00:00Z");
+
     for (path, pointer, expected) in [
         ("/internal/", "/listeners/0", "True Accepted"),
         ("/internal/", "/listeners/1", "False NotChosen"),
@@ -388,6 +396,7 @@ fn mapped_tcp_listener_serves_one_route_without_exposing_others() {
         let status = &all.iter().find(|it| it.path.contains(path)).unwrap().status;
         assert_eq!(state(status.pointer(pointer).unwrap(), "Accepted"), expected, "{status}");
     }
+
     assert!(rules(&cluster, &choices).contains("takes the whole port"));
     cluster.unreadable.insert("TCPRoute");
     assert!(rules(&cluster, &choices).contains("TCPRoute objects: the account may not list"));
@@ -398,6 +407,7 @@ fn mapped_tcp_listener_serves_one_route_without_exposing_others() {
 fn terminating_endpoints_are_used_only_when_none_are_ready() {
     let mut cluster = cluster();
     put(&mut cluster, "HTTPRoute", "web", route(&["public"]));
+
     let mut with_slice = |name: &str, address: &str, conditions: Value| {
         let slice = json!({
             "metadata": { "labels": { "kubernetes.io/service-name": "web" } },
@@ -407,6 +417,7 @@ fn terminating_endpoints_are_used_only_when_none_are_ready() {
         put(&mut cluster, "EndpointSlice", name, slice);
         rules(&cluster, &Choices::default())
     };
+
     let terminating = |serving| json!({ "ready": false, "terminating": true, "serving": serving });
     assert!(with_slice("old", "127.0.0.2", terminating(false)).contains("no-endpoints.invalid"));
     assert!(with_slice("old", "127.0.0.2", terminating(true)).contains("127.0.0.2"));

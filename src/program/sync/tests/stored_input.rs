@@ -37,7 +37,7 @@ const PATHS: [&str; 4] = ["/", "/jobs", "/payroll", "/payroll/2026"];
 const NAMES: [&str; 3] = ["hr", "shop", "wiki"];
 
 /// A cluster, a `sync` that follows it, and the rules of the fleet.
-struct Bed {
+struct SimulatedSync {
     cluster: Cluster,
     choices: Choices,
     inherited: InheritedRules,
@@ -61,9 +61,9 @@ fn config_map(name: &str, data: &Value) -> AnyObject {
     object("ConfigMap", "ingress-nginx", name, json!({ "data": data }))
 }
 
-impl Bed {
+impl SimulatedSync {
     /// The ConfigMap allows only the office.
-    fn new(is_named: bool) -> Bed {
+    fn new(is_named: bool) -> SimulatedSync {
         let name = ("ingress-nginx".to_owned(), "ingress-nginx-controller".to_owned());
         let choices = Choices { nginx_config_map: is_named.then_some(name), ..Choices::default() };
         let mut cluster = Cluster::for_controller(Some("ours".to_owned()));
@@ -83,7 +83,7 @@ impl Bed {
             "ingress-nginx-controller",
             &json!({ "whitelist-source-range": OFFICE }),
         ));
-        Bed {
+        SimulatedSync {
             cluster,
             choices,
             inherited: InheritedRules::default(),
@@ -191,42 +191,48 @@ fn random_edits_never_expose_protected_or_deleted_paths() {
     for seed in seeds(24, 400) {
         let mut rng: ChaCha8Rng = rand::SeedableRng::seed_from_u64(seed);
         let (is_named, is_upgrade) = (rng.random_bool(0.5), rng.random_bool(0.4));
-        let mut bed = Bed::new(is_named);
+
+        let mut sim = SimulatedSync::new(is_named);
         let mut paths = BTreeMap::from([("hr", vec!["/payroll"]), ("shop", vec!["/", "/jobs"])]);
-        paths.iter().for_each(|(name, paths)| bed.set_paths(name, paths));
-        bed.update();
-        let config_maps: Vec<AnyObject> = bed.cluster.of_kind("ConfigMap").cloned().collect();
+        paths.iter().for_each(|(name, paths)| sim.set_paths(name, paths));
+        sim.update();
+        let config_maps: Vec<AnyObject> = sim.cluster.of_kind("ConfigMap").cloned().collect();
+
         // Without a stored copy or a name, only a host that is still published shows the list.
         let mut covered = NAMES.to_vec();
         let mut is_exact = !is_upgrade;
         if is_upgrade {
-            bed.lose_config_map(rng.random_bool(0.5));
-            bed.upgrade();
+            sim.lose_config_map(rng.random_bool(0.5));
+            sim.upgrade();
         }
+
         for step in 0..12 {
             covered.retain(|name| {
                 is_exact || is_named || paths.get(name).is_some_and(|it| !it.is_empty())
             });
             match rng.random_range(0..8) {
-                0 | 1 => bed.lose_config_map(rng.random_bool(0.5)),
+                0 | 1 => sim.lose_config_map(rng.random_bool(0.5)),
                 2 => {
-                    ObjectChange::Listed("ConfigMap", config_maps.clone()).apply(&mut bed.cluster);
+                    ObjectChange::Listed("ConfigMap", config_maps.clone()).apply(&mut sim.cluster);
                     (is_exact, covered) = (true, NAMES.to_vec());
                 }
                 _ => {
                     let name = *NAMES.choose(&mut rng).unwrap();
                     paths.insert(name, random_paths(&mut rng));
-                    bed.set_paths(name, &paths[name]);
+                    sim.set_paths(name, &paths[name]);
                 }
             }
+
             if rng.random_bool(0.4) {
-                bed.restart();
+                sim.restart();
             }
+
             let pod = format!("10.0.0.{step}:");
-            bed.set_pod(pod.trim_end_matches(':'));
-            bed.update();
+            sim.set_pod(pod.trim_end_matches(':'));
+            sim.update();
+
             for (name, path) in NAMES.into_iter().flat_map(|name| PATHS.map(|path| (name, path))) {
-                let rule = bed.rule_for(name, path);
+                let rule = sim.rule_for(name, path);
                 let context = format!("TEST_SEED={seed}, step {step}, {name}{path}: {rule}");
                 let is_routed =
                     paths.get(name).into_iter().flatten().any(|own| path.starts_with(own));
@@ -242,28 +248,30 @@ fn random_edits_never_expose_protected_or_deleted_paths() {
 
 #[test]
 fn unread_config_map_blocks_only_new_paths() {
-    let mut bed = Bed::new(true);
-    bed.set_paths("hr", &["/payroll/"]);
-    bed.update();
-    bed.lose_config_map(false);
-    bed.upgrade();
-    bed.set_paths("hr", &["/jobs", "/payroll/"]);
+    let mut sim = SimulatedSync::new(true);
+    sim.set_paths("hr", &["/payroll/"]);
+    sim.update();
+    sim.lose_config_map(false);
+    sim.upgrade();
+    sim.set_paths("hr", &["/jobs", "/payroll/"]);
+
     for _ in 0..2 {
-        bed.update();
-        assert!(is_closed(&bed.rule_for("hr", "/jobs")));
-        let old = bed.rule_for("hr", "/payroll");
+        sim.update();
+        assert!(is_closed(&sim.rule_for("hr", "/jobs")));
+        let old = sim.rule_for("hr", "/payroll");
         assert!(old.contains(OFFICE) && !is_closed(&old), "{old}");
-        bed.restart();
+        sim.restart();
     }
-    bed.cluster.put(config_map("ingress-nginx-controller", &json!({})));
-    bed.update();
-    assert!(["/jobs", "/payroll"].iter().all(|path| !bed.rule_for("hr", path).contains("access")));
+
+    sim.cluster.put(config_map("ingress-nginx-controller", &json!({})));
+    sim.update();
+    assert!(["/jobs", "/payroll"].iter().all(|path| !sim.rule_for("hr", path).contains("access")));
 }
 
 #[test]
 fn edited_allowlist_applies_after_restart_without_config_map() {
-    let mut bed = Bed::new(false);
-    bed.lose_config_map(false);
+    let mut sim = SimulatedSync::new(false);
+    sim.lose_config_map(false);
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
     let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
     let spec = json!({ "ingressClassName": "nginx", "rules": [{ "host": "hr.test", "http": { "paths": paths } }] });
@@ -271,17 +279,17 @@ fn edited_allowlist_applies_after_restart_without_config_map() {
     for list in lists {
         let annotations = json!({ "nginx.ingress.kubernetes.io/whitelist-source-range": list });
         let body = json!({ "metadata": { "annotations": annotations }, "spec": spec });
-        bed.cluster.put(object("Ingress", "default", "hr", body));
-        bed.restart();
-        bed.update();
-        let rule = bed.rule_for("hr", "/");
+        sim.cluster.put(object("Ingress", "default", "hr", body));
+        sim.restart();
+        sim.update();
+        let rule = sim.rule_for("hr", "/");
         assert_eq!(lists.map(|it| rule.contains(it)), lists.map(|it| it == list), "{rule}");
     }
 }
 
 #[test]
 fn lost_config_map_falls_back_to_stored_copy() {
-    let mut bed = Bed::new(false);
+    let mut sim = SimulatedSync::new(false);
     let data = json!({
         "block-cidrs": OFFICE, "hsts": "false", "proxy-body-size": "9m", "worker-processes": "2",
         "global-auth-url": "http://auth.test/", "http-snippet": "set $key hunter2;",
@@ -289,14 +297,16 @@ fn lost_config_map_falls_back_to_stored_copy() {
     });
     let body =
         json!({ "metadata": { "annotations": { "tradewind.dev/filters": "[]" } }, "data": data });
-    bed.cluster.put(object("ConfigMap", "ingress-nginx", "ingress-nginx-controller", body));
-    bed.set_paths("hr", &["/"]);
-    bed.update();
-    let before = bed.rules.clone();
-    bed.cluster.replace("ConfigMap", vec![config_map("public-nginx-controller", &json!({}))]);
-    bed.restart();
-    let import = bed.update();
-    assert_eq!(bed.rules, before);
+    sim.cluster.put(object("ConfigMap", "ingress-nginx", "ingress-nginx-controller", body));
+    sim.set_paths("hr", &["/"]);
+    sim.update();
+    let before = sim.rules.clone();
+
+    sim.cluster.replace("ConfigMap", vec![config_map("public-nginx-controller", &json!({}))]);
+    sim.restart();
+    let import = sim.update();
+
+    assert_eq!(sim.rules, before);
     let (_, note) = import.all_notes().find(|(_, note)| note.is_fault).unwrap();
     assert!(
         note.what.contains("applies: block-cidrs, global-auth-snippet, global-auth-url, hsts"),
@@ -308,21 +318,21 @@ fn lost_config_map_falls_back_to_stored_copy() {
 
 #[test]
 fn stored_config_map_protects_ingress_of_new_class() {
-    let mut bed = Bed::new(false);
-    bed.set_paths("hr", &["/"]);
-    bed.update();
-    bed.lose_config_map(false);
+    let mut sim = SimulatedSync::new(false);
+    sim.set_paths("hr", &["/"]);
+    sim.update();
+    sim.lose_config_map(false);
     let class =
         object("IngressClass", "", "new-nginx", json!({ "spec": { "controller": "ours" } }));
-    bed.cluster.replace("IngressClass", vec![class]);
+    sim.cluster.replace("IngressClass", vec![class]);
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
     let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
     let rules = json!([{ "host": "wiki.test", "http": { "paths": paths } }]);
     let spec = json!({ "ingressClassName": "new-nginx", "rules": rules });
-    bed.cluster.put(object("Ingress", "default", "wiki", json!({ "spec": spec })));
-    bed.restart();
-    bed.update();
-    assert!(bed.rule_for("wiki", "/").contains(OFFICE), "{}", bed.rule_for("wiki", "/"));
+    sim.cluster.put(object("Ingress", "default", "wiki", json!({ "spec": spec })));
+    sim.restart();
+    sim.update();
+    assert!(sim.rule_for("wiki", "/").contains(OFFICE), "{}", sim.rule_for("wiki", "/"));
 }
 
 #[test]
@@ -339,7 +349,7 @@ fn large_stored_input_round_trips() {
 
 #[test]
 fn unreadable_reference_grants_allow_only_existing_backends() {
-    let mut bed = Bed::new(false);
+    let mut sim = SimulatedSync::new(false);
     let listeners = [json!({ "name": "http", "port": 80 })];
     let from =
         json!({ "group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "team" });
@@ -350,34 +360,38 @@ fn unreadable_reference_grants_allow_only_existing_backends() {
         ("ReferenceGrant", "default", grant),
         ("Service", "vault", json!({ "ports": [{ "port": 80 }] })),
     ] {
-        bed.cluster.put(object(kind, namespace, "web", json!({ "spec": spec })));
+        sim.cluster.put(object(kind, namespace, "web", json!({ "spec": spec })));
     }
-    let refused = |bed: &mut Bed, namespaces: &[&str]| {
+
+    let refused = |sim: &mut SimulatedSync, namespaces: &[&str]| {
         let backend = |it| json!({ "name": "web", "namespace": it, "port": 80 });
         let rule = json!({ "backendRefs": Vec::from_iter(namespaces.iter().map(backend)) });
         let spec = json!({ "parentRefs": [{ "name": "web" }], "rules": [rule] });
-        bed.cluster.put(object("HTTPRoute", "team", "web", json!({ "spec": spec })));
-        let import = bed.update();
+        sim.cluster.put(object("HTTPRoute", "team", "web", json!({ "spec": spec })));
+        let import = sim.update();
         let mut notes =
             import.all_notes().filter_map(|(_, note)| note.what.split_once("allows the Service "));
         notes.next().map(|(_, service)| service.to_owned())
     };
-    assert_eq!(refused(&mut bed, &["default"]), None);
-    bed.cluster.replace("ReferenceGrant", Vec::new());
-    bed.cluster.unreadable.insert("ReferenceGrant");
-    bed.upgrade();
-    assert_eq!(refused(&mut bed, &["default"]), None);
+
+    assert_eq!(refused(&mut sim, &["default"]), None);
+
+    sim.cluster.replace("ReferenceGrant", Vec::new());
+    sim.cluster.unreadable.insert("ReferenceGrant");
+    sim.upgrade();
+    assert_eq!(refused(&mut sim, &["default"]), None);
     for _ in 0..2 {
-        assert_eq!(refused(&mut bed, &["default", "vault"]).as_deref(), Some("vault/web"));
-        bed.restart();
+        assert_eq!(refused(&mut sim, &["default", "vault"]).as_deref(), Some("vault/web"));
+        sim.restart();
     }
-    bed.cluster.unreadable.clear();
-    assert_eq!(refused(&mut bed, &["default"]).as_deref(), Some("default/web"));
+
+    sim.cluster.unreadable.clear();
+    assert_eq!(refused(&mut sim, &["default"]).as_deref(), Some("default/web"));
 }
 
 #[test]
 fn unrelated_config_maps_and_secrets_do_not_trigger_translation() {
-    let mut objects = Objects::new(Bed::new(false).cluster, &[]);
+    let mut objects = Objects::new(SimulatedSync::new(false).cluster, &[]);
     let of_team = |kind| object(kind, "team", "settings", json!({}));
     assert_eq!(objects.apply(ObjectChange::Put(of_team("Secret"))), Due::Nothing);
     assert_eq!(objects.apply(ObjectChange::Put(of_team("ConfigMap"))), Due::Nothing);

@@ -99,9 +99,10 @@ mod tests {
             assert!(head(image, &parts).unwrap_err().to_string().contains(name.as_str()));
             parts.headers.insert(name, "x".parse().unwrap());
         }
-        for (coding, is_good) in [("identity", [false, true]), ("gzip", [true, false])] {
+        for (coding, is_compressed) in [("identity", false), ("gzip", true)] {
             parts.headers.insert(CONTENT_ENCODING, coding.parse().unwrap());
-            assert_eq!([text, image].map(|it| head(it, &parts).is_ok()), is_good, "{coding}");
+            assert_eq!(head(text, &parts).is_ok(), is_compressed, "{coding}");
+            assert_eq!(head(image, &parts).is_ok(), !is_compressed, "{coding}");
         }
         parts.status = StatusCode::TOO_MANY_REQUESTS;
         assert!(head(text, &parts).is_err());

@@ -119,11 +119,13 @@ mod tests {
                 Ok(()) => String::new(),
                 Err(failure) => failure.to_string(),
             };
+
         assert_eq!(judged(&samples(0.0, 0.0), 0, 0), "");
         assert!(judged(&samples(20.0, 0.0), 0, 0).contains("memory in MiB GREW"));
         assert!(judged(&samples(0.0, 200.0), 0, 0).contains("descriptors GREW"));
         assert!(judged(&samples(0.0, 0.0), 2, 1).contains("2 failed, 1 panics"));
         assert!(judged(&samples(0.0, 0.0)[..3], 0, 0).contains("too few"));
+
         let mut warming = samples(0.0, 0.0);
         for (n, sample) in warming.iter_mut().enumerate().take(80) {
             sample.resident_mib -= 40.0 - n as f64 / 2.0;

@@ -6,4 +6,4 @@ mod listeners;
 mod privacy;
 mod routes;
 mod services;
-mod world;
+mod simulation;

@@ -2,17 +2,17 @@
 
 use serde_json::{Value, json};
 
-use super::world::{SHARED, World, listener};
+use super::simulation::{SHARED, SimulatedCluster, listener};
 
 /// Adds the route `app` with these fields in its rule, and returns its filters.
-fn filters(world: &mut World, key: &str, value: Value) -> Value {
-    world.flags.gateways = vec!["web".to_owned()];
-    world.gateway("web", &[listener("http", 80, "")]);
-    world.route("app", json!({ "name": "web" }), &[]);
-    world.put("Service", "next", json!({ "ports": [{ "port": 80 }] }));
-    world.edit("HTTPRoute", "app", |it| it["spec"]["rules"][0][key] = value);
-    world.sync();
-    world.rule(SHARED, "http://a.example/app").unwrap()["filters"].clone()
+fn filters(sim: &mut SimulatedCluster, key: &str, value: Value) -> Value {
+    sim.flags.gateways = vec!["web".to_owned()];
+    sim.gateway("web", &[listener("http", 80, "")]);
+    sim.route("app", json!({ "name": "web" }), &[]);
+    sim.put("Service", "next", json!({ "ports": [{ "port": 80 }] }));
+    sim.edit("HTTPRoute", "app", |it| it["spec"]["rules"][0][key] = value);
+    sim.sync();
+    sim.rule(SHARED, "http://a.example/app").unwrap()["filters"].clone()
 }
 
 #[test]
@@ -22,14 +22,14 @@ fn ignored_or_broken_mirror_does_not_disable_route() {
         ("next", true, Value::Null, "True ResolvedRefs"),
         ("missing", false, Value::Null, "False BackendNotFound"),
     ] {
-        let mut world = World::new();
-        world.flags.ignores_mirrors = is_ignored;
+        let mut sim = SimulatedCluster::new();
+        sim.flags.ignores_mirrors = is_ignored;
         let fraction = json!({ "numerator": 1, "denominator": 3 });
         let mirror = json!({ "backendRef": { "name": name, "port": 80 }, "fraction": fraction });
         let written = json!([{ "type": "RequestMirror", "requestMirror": mirror }]);
-        assert_eq!(filters(&mut world, "filters", written)[0]["mirror"]["percent"], percent);
-        assert!(world.serves(SHARED, "http://a.example/app"));
-        assert_eq!(world.condition("HTTPRoute", "app", "/parents/0/ResolvedRefs"), resolved);
+        assert_eq!(filters(&mut sim, "filters", written)[0]["mirror"]["percent"], percent);
+        assert!(sim.serves(SHARED, "http://a.example/app"));
+        assert_eq!(sim.condition("HTTPRoute", "app", "/parents/0/ResolvedRefs"), resolved);
     }
 }
 
@@ -37,8 +37,8 @@ fn ignored_or_broken_mirror_does_not_disable_route() {
 fn invalid_backend_fails_its_share_only_with_gateway_services() {
     let backends =
         json!([{ "name": "app", "port": 80, "weight": 3 }, { "name": "missing", "port": 80 }]);
-    assert_eq!(filters(&mut World::new(), "backendRefs", backends.clone()), Value::Null);
-    let strict = filters(&mut World::new().with_ports(1), "backendRefs", backends);
+    assert_eq!(filters(&mut SimulatedCluster::new(), "backendRefs", backends.clone()), Value::Null);
+    let strict = filters(&mut SimulatedCluster::new().with_ports(1), "backendRefs", backends);
     assert_eq!(strict, json!([{ "abort": { "percent": "25%" } }]));
 }
 
@@ -50,11 +50,10 @@ fn backend_filters_support_only_request_headers() {
     for (name, filter, is_served) in
         [("next", &own, true), ("next", &other, false), ("app", &own, false)]
     {
-        let mut world = World::new();
+        let mut sim = SimulatedCluster::new();
         let second = json!({ "name": name, "port": 80, "filters": [filter] });
-        let made =
-            filters(&mut world, "backendRefs", json!([{ "name": "app", "port": 80 }, second]));
-        assert_eq!(world.serves(SHARED, "http://a.example/app"), is_served);
+        let made = filters(&mut sim, "backendRefs", json!([{ "name": "app", "port": 80 }, second]));
+        assert_eq!(sim.serves(SHARED, "http://a.example/app"), is_served);
         let expected =
             json!([{ "groupHeaders": { "pool": "k/default/next/80", "remove": ["x-a"] } }]);
         assert_eq!(made == expected, is_served, "{made}");
@@ -63,53 +62,57 @@ fn backend_filters_support_only_request_headers() {
 
 #[test]
 fn tls_route_with_missing_service_remains_passthrough() {
-    let mut world = World::new();
+    let mut sim = SimulatedCluster::new();
     let tls =
         json!({ "name": "tls", "port": 443, "protocol": "TLS", "tls": { "mode": "Passthrough" } });
-    world.gateway("web", &[tls]);
+    sim.gateway("web", &[tls]);
     let rules = json!([{ "backendRefs": [{ "name": "missing", "port": 443 }] }]);
     let spec =
         json!({ "parentRefs": [{ "name": "web" }], "hostnames": ["db.example"], "rules": rules });
-    world.put("TLSRoute", "db", spec);
-    world.route("app", json!({ "name": "web" }), &[]);
-    world.sync();
+    sim.put("TLSRoute", "db", spec);
+    sim.route("app", json!({ "name": "web" }), &[]);
+    sim.sync();
     assert_eq!(
-        world.rule(SHARED, "https://db.example/").unwrap()["filters"],
+        sim.rule(SHARED, "https://db.example/").unwrap()["filters"],
         json!([{ "passthrough": {} }])
     );
     assert_eq!(
-        world.condition("HTTPRoute", "app", "/parents/0/Accepted"),
+        sim.condition("HTTPRoute", "app", "/parents/0/Accepted"),
         "False NotAllowedByListeners"
     );
 }
 
 #[test]
 fn backend_tls_policy_reports_status_per_gateway() {
-    let mut world = World::new();
+    let mut sim = SimulatedCluster::new();
     let missing = json!([{ "kind": "ConfigMap", "name": "missing" }]);
     let policies = [
         ("older", "app", json!([]), "True Accepted"),
         ("newer", "app", json!([]), "False Conflicted"),
         ("wrong", "next", missing, "False NoValidCACertificate"),
     ];
+
     for (name, service, authorities, _) in &policies {
         let validation = json!({ "hostname": "a.internal", "caCertificateRefs": authorities });
         let targets = json!([{ "kind": "Service", "name": service }]);
-        world.put(
+        sim.put(
             "BackendTLSPolicy",
             name,
             json!({ "targetRefs": targets, "validation": validation }),
         );
     }
+
     filters(
-        &mut world,
+        &mut sim,
         "backendRefs",
         json!([{ "name": "app", "port": 80 }, { "name": "next", "port": 80 }]),
     );
+
     for (name, .., expected) in policies {
-        assert_eq!(world.condition("BackendTLSPolicy", name, "/ancestors/0/Accepted"), expected);
+        assert_eq!(sim.condition("BackendTLSPolicy", name, "/ancestors/0/Accepted"), expected);
     }
-    world.delete("HTTPRoute", "app");
-    world.sync();
-    assert_eq!(world.status("BackendTLSPolicy", "older")["ancestors"], json!([]));
+
+    sim.delete("HTTPRoute", "app");
+    sim.sync();
+    assert_eq!(sim.status("BackendTLSPolicy", "older")["ancestors"], json!([]));
 }

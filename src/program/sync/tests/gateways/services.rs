@@ -2,52 +2,52 @@
 
 use serde_json::{Value, json};
 
-use super::world::World;
+use super::simulation::SimulatedCluster;
 
 const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
-fn annotate(world: &mut World, gateway: &str, annotations: Value) {
-    world.change_gateway(gateway, json!({ "infrastructure": { "annotations": annotations } }));
+fn annotate(sim: &mut SimulatedCluster, gateway: &str, annotations: Value) {
+    sim.change_gateway(gateway, json!({ "infrastructure": { "annotations": annotations } }));
 }
 
 #[test]
 fn gateway_services_survive_until_release_is_uninstalled() {
-    let mut world = World::new().with_ports(2);
-    world.put("Service", "peers", json!({ "clusterIP": "None", "selector": { "app": "nodes" } }));
-    world.add("web");
-    world.add("former");
-    world.sync();
-    world.delete("Gateway", "former");
-    world.sync();
-    let uid = world.service("web").unwrap()["metadata"]["uid"].clone();
+    let mut sim = SimulatedCluster::new().with_ports(2);
+    sim.put("Service", "peers", json!({ "clusterIP": "None", "selector": { "app": "nodes" } }));
+    sim.add("web");
+    sim.add("former");
+    sim.sync();
+    sim.delete("Gateway", "former");
+    sim.sync();
+    let uid = sim.service("web").unwrap()["metadata"]["uid"].clone();
 
-    world.delete("Service", "nodes");
-    world.sync();
-    assert!(world.waiting.is_empty() && world.has_route("web", "web"));
-    world.put("Service", "nodes", json!({}));
-    world.add("private");
-    world.sync();
-    assert_eq!(world.service("web").unwrap()["metadata"]["uid"], uid);
-    assert_eq!(world.waiting, ["default/private"], "the freed port still rests");
+    sim.delete("Service", "nodes");
+    sim.sync();
+    assert!(sim.waiting.is_empty() && sim.has_route("web", "web"));
+    sim.put("Service", "nodes", json!({}));
+    sim.add("private");
+    sim.sync();
+    assert_eq!(sim.service("web").unwrap()["metadata"]["uid"], uid);
+    assert_eq!(sim.waiting, ["default/private"], "the freed port still rests");
 
     for name in ["peers", "nodes"] {
-        world.delete("Service", name);
-        world.sync();
+        sim.delete("Service", name);
+        sim.sync();
     }
-    assert_eq!(world.service("web"), None);
-    assert!(world.documents.keys().all(|(_, _, name)| !name.contains("anchor")));
+    assert_eq!(sim.service("web"), None);
+    assert!(sim.documents.keys().all(|(_, _, name)| !name.contains("anchor")));
 }
 
 #[test]
 fn reverts_edits_to_managed_service_fields_only() {
-    let mut world =
-        World::new().with_template(2, json!({ "loadBalancerSourceRanges": ["10.0.0.0/8"] }));
-    world.add("web");
-    annotate(&mut world, "web", json!({ "lan": "yes" }));
-    world.sync();
+    let mut sim = SimulatedCluster::new()
+        .with_template(2, json!({ "loadBalancerSourceRanges": ["10.0.0.0/8"] }));
+    sim.add("web");
+    annotate(&mut sim, "web", json!({ "lan": "yes" }));
+    sim.sync();
     let of_others = json!({ "metadata": { "annotations": { "cloud/id": "7" } }, "spec": { "healthCheckNodePort": 30000 } });
-    world.change_service("web", of_others);
-    let right = world.service("web").cloned();
+    sim.change_service("web", of_others);
+    let right = sim.service("web").cloned();
 
     for edit in [
         json!({ "metadata": { "annotations": { "lan": null } } }),
@@ -58,32 +58,32 @@ fn reverts_edits_to_managed_service_fields_only() {
         json!({ "spec": { "ports": [{ "name": "port-80", "port": 81, "targetPort": 8080 }] } }),
         json!({ "spec": { "ports": [{ "name": "port-80", "port": 80, "targetPort": "gateway-1" }] } }),
     ] {
-        world.change_service("web", edit.clone());
-        world.sync();
-        assert_eq!(world.service("web"), right.as_ref(), "{edit}");
+        sim.change_service("web", edit.clone());
+        sim.sync();
+        assert_eq!(sim.service("web"), right.as_ref(), "{edit}");
     }
 }
 
 #[test]
 fn new_route_waits_for_service_annotations() {
-    let mut world = World::new().with_ports(1);
-    world.add("web");
-    world.sync();
-    annotate(&mut world, "web", json!({ "lan": "yes" }));
-    world.attach("payroll", "web");
-    world.writes_left = 0;
-    world.sync();
-    assert!(world.has_route("web", "web") && !world.has_route("web", "payroll"));
-    world.writes_left = usize::MAX;
-    world.sync();
-    assert!(world.has_route("web", "payroll"));
+    let mut sim = SimulatedCluster::new().with_ports(1);
+    sim.add("web");
+    sim.sync();
+    annotate(&mut sim, "web", json!({ "lan": "yes" }));
+    sim.attach("payroll", "web");
+    sim.writes_left = 0;
+    sim.sync();
+    assert!(sim.has_route("web", "web") && !sim.has_route("web", "payroll"));
+    sim.writes_left = usize::MAX;
+    sim.sync();
+    assert!(sim.has_route("web", "payroll"));
 
     // An admission webhook that insists on another value holds nothing back.
-    world.change_service("web", json!({ "metadata": { "annotations": { "lan": "always" } } }));
-    world.attach("wiki", "web");
-    world.writes_left = 0;
-    world.sync();
-    assert!(world.has_route("web", "wiki"));
+    sim.change_service("web", json!({ "metadata": { "annotations": { "lan": "always" } } }));
+    sim.attach("wiki", "web");
+    sim.writes_left = 0;
+    sim.sync();
+    assert!(sim.has_route("web", "wiki"));
 }
 
 #[test]
@@ -97,15 +97,15 @@ fn load_balancer_source_ranges_intersect_chart_and_gateway() {
         ("172.16.0.0/12", None),
         ("10.1.0.0/16,office", None),
     ] {
-        let mut world =
-            World::new().with_template(1, json!({ "loadBalancerSourceRanges": of_chart }));
-        world.add("web");
-        annotate(&mut world, "web", json!({ RANGES: annotation }));
-        world.sync();
-        let ranges = world.service("web").map(|it| it["spec"]["loadBalancerSourceRanges"].clone());
+        let mut sim = SimulatedCluster::new()
+            .with_template(1, json!({ "loadBalancerSourceRanges": of_chart }));
+        sim.add("web");
+        annotate(&mut sim, "web", json!({ RANGES: annotation }));
+        sim.sync();
+        let ranges = sim.service("web").map(|it| it["spec"]["loadBalancerSourceRanges"].clone());
         assert_eq!(ranges, expected, "{annotation}");
         assert_eq!(
-            world.condition("Gateway", "web", "/Accepted") == "True Accepted",
+            sim.condition("Gateway", "web", "/Accepted") == "True Accepted",
             expected.is_some()
         );
     }
@@ -113,46 +113,46 @@ fn load_balancer_source_ranges_intersect_chart_and_gateway() {
 
 #[test]
 fn service_of_rejected_gateway_can_only_become_more_restrictive() {
-    let limited = |world: World, ranges: &[&str]| {
-        world.with_template(1, json!({ "loadBalancerSourceRanges": ranges }))
+    let limited = |sim: SimulatedCluster, ranges: &[&str]| {
+        sim.with_template(1, json!({ "loadBalancerSourceRanges": ranges }))
     };
-    let settled = |world: &mut World| {
-        world.sync();
-        let service = world.service("web").unwrap();
+    let settled = |sim: &mut SimulatedCluster| {
+        sim.sync();
+        let service = sim.service("web").unwrap();
         let annotations = &service["metadata"]["annotations"];
         json!([service["spec"]["loadBalancerSourceRanges"], annotations["lan"], annotations["vpn"]])
     };
-    let mut world = limited(World::new(), &["10.0.0.0/8", "192.168.0.0/16"]);
-    world.add("web");
-    annotate(&mut world, "web", json!({ "lan": "yes", RANGES: "192.168.0.0/16" }));
-    world.sync();
+    let mut sim = limited(SimulatedCluster::new(), &["10.0.0.0/8", "192.168.0.0/16"]);
+    sim.add("web");
+    annotate(&mut sim, "web", json!({ "lan": "yes", RANGES: "192.168.0.0/16" }));
+    sim.sync();
 
-    world.edit("Gateway", "web", |it| {
+    sim.edit("Gateway", "web", |it| {
         it["spec"]["infrastructure"]["annotations"] = json!({ "vpn": "yes", RANGES: "office" });
     });
-    assert_eq!(settled(&mut world), json!([["192.168.0.0/16"], "yes", "yes"]));
-    world.change_service("web", json!({ "metadata": { "annotations": { "vpn": null } } }));
-    world = limited(world, &["10.0.0.0/8", "192.168.1.0/24"]);
-    assert_eq!(settled(&mut world), json!([["192.168.1.0/24"], "yes", "yes"]));
-    world = limited(world, &["10.0.0.0/8"]);
-    assert_eq!(settled(&mut world), json!([["192.0.2.0/32"], "yes", "yes"]));
+    assert_eq!(settled(&mut sim), json!([["192.168.0.0/16"], "yes", "yes"]));
+    sim.change_service("web", json!({ "metadata": { "annotations": { "vpn": null } } }));
+    sim = limited(sim, &["10.0.0.0/8", "192.168.1.0/24"]);
+    assert_eq!(settled(&mut sim), json!([["192.168.1.0/24"], "yes", "yes"]));
+    sim = limited(sim, &["10.0.0.0/8"]);
+    assert_eq!(settled(&mut sim), json!([["192.0.2.0/32"], "yes", "yes"]));
 
-    annotate(&mut world, "web", json!({ RANGES: "10.1.0.0/16" }));
-    assert_eq!(settled(&mut world)[0], json!(["10.1.0.0/16"]));
+    annotate(&mut sim, "web", json!({ RANGES: "10.1.0.0/16" }));
+    assert_eq!(settled(&mut sim)[0], json!(["10.1.0.0/16"]));
 }
 
 #[test]
 fn service_avoids_conflicting_or_immutable_field_changes() {
-    let mut world = World::new().with_template(2, json!({ "loadBalancerClass": "old" }));
-    world.add("web");
-    world.add("fixed");
-    world.change_gateway("fixed", json!({ "addresses": [{ "value": "10.0.0.5" }] }));
-    annotate(&mut world, "fixed", json!({ "metallb.io/loadBalancerIPs": "10.0.0.5" }));
-    world.sync();
-    assert_eq!(world.service("fixed").unwrap()["spec"]["loadBalancerIP"], Value::Null);
+    let mut sim = SimulatedCluster::new().with_template(2, json!({ "loadBalancerClass": "old" }));
+    sim.add("web");
+    sim.add("fixed");
+    sim.change_gateway("fixed", json!({ "addresses": [{ "value": "10.0.0.5" }] }));
+    annotate(&mut sim, "fixed", json!({ "metallb.io/loadBalancerIPs": "10.0.0.5" }));
+    sim.sync();
+    assert_eq!(sim.service("fixed").unwrap()["spec"]["loadBalancerIP"], Value::Null);
 
-    world = world.with_template(2, json!({ "loadBalancerClass": "new" }));
-    world.sync();
-    assert_eq!(world.service("web").unwrap()["spec"]["loadBalancerClass"], "old");
-    assert!(world.warnings.contains("loadBalancerClass"), "{}", world.warnings);
+    sim = sim.with_template(2, json!({ "loadBalancerClass": "new" }));
+    sim.sync();
+    assert_eq!(sim.service("web").unwrap()["spec"]["loadBalancerClass"], "old");
+    assert!(sim.warnings.contains("loadBalancerClass"), "{}", sim.warnings);
 }

@@ -24,7 +24,7 @@ use crate::sync::kubernetes::{PublishedAddress, gateway_verdicts, status, transl
 
 pub(super) const SHARED: &str = "203.0.113.7";
 
-pub(super) struct World {
+pub(super) struct SimulatedCluster {
     pub(super) cluster: Cluster,
     pub(super) flags: Choices,
     pub(super) secrets: Option<CheckedSecrets>,
@@ -46,9 +46,9 @@ pub(super) fn listener(name: &str, port: u16, host: &str) -> Value {
     json!({ "name": name, "port": port, "protocol": protocol, "hostname": host })
 }
 
-impl World {
-    pub(super) fn new() -> World {
-        let mut world = World {
+impl SimulatedCluster {
+    pub(super) fn new() -> SimulatedCluster {
+        let mut sim = SimulatedCluster {
             cluster: Cluster::for_controller(Some("ours".to_owned())),
             flags: Choices::default(),
             secrets: None,
@@ -61,18 +61,18 @@ impl World {
             created: 0,
             table: Table::new(7),
         };
-        world.flags.placement.pools = Some("k".to_owned());
-        world.put("GatewayClass", "edge", json!({ "controllerName": "ours" }));
-        world.put("Service", "nodes", json!({}));
-        world
+        sim.flags.placement.pools = Some("k".to_owned());
+        sim.put("GatewayClass", "edge", json!({ "controllerName": "ours" }));
+        sim.put("Service", "nodes", json!({}));
+        sim
     }
 
-    pub(super) fn with_ports(self, count: usize) -> World {
+    pub(super) fn with_ports(self, count: usize) -> SimulatedCluster {
         self.with_template(count, json!({}))
     }
 
     /// Gives Gateways Services with these further fields in their `spec`.
-    pub(super) fn with_template(mut self, count: usize, mut spec: Value) -> World {
+    pub(super) fn with_template(mut self, count: usize, mut spec: Value) -> SimulatedCluster {
         merge(&mut spec, &json!({ "type": "LoadBalancer", "selector": { "app": "nodes" } }));
         let template = json!({ "namespace": "default", "owner": "nodes", "spec": spec });
         let (template, ports) = (template.to_string().parse(), format!("spare:{count}").parse());
@@ -82,8 +82,8 @@ impl World {
         self
     }
 
-    pub(super) fn without_services(self) -> World {
-        World {
+    pub(super) fn without_services(self) -> SimulatedCluster {
+        SimulatedCluster {
             services: None,
             flags: Choices { has_gateway_services: false, ..self.flags },
             ..self

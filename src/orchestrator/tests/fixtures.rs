@@ -29,7 +29,7 @@ use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine; nothing waits for it when all is well.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start(home: &Path) -> Orchestrator {
     let beacon_interval = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub(super) fn put(id: &str, port: u16) -> proto::PutRuleRequest {
 }
 
 pub(super) async fn eventually<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("it took too long")
+    timeout(TEST_TIMEOUT, what).await.expect("it took too long")
 }
 
 pub(super) fn node_key(seed: u8) -> PrivateKey {
