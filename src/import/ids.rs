@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_stable_valid_and_different() {
+    fn generated_rule_ids_are_valid_unique_and_stable() {
         let mut taken = BTreeSet::new();
         let long = "x".repeat(300);
         let names =

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn no_note_says_that_rules_lack_a_setting_which_they_have() {
+    fn settings_reported_as_unsupported_have_no_matching_rule_field() {
         assert_eq!(similar_field("health.active", "port"), Some("port"));
         assert_eq!(similar_field("health.active", "status"), Some("statuses"));
         assert_eq!(similar_field("filters.forwardAuth", "authSigninURL"), Some("signInUrl"));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_that_notes_recommend_exist() {
+    fn fields_suggested_in_warnings_exist_in_schema() {
         for (path, _) in BY_HAND {
             let (place, field) = path.rsplit_once('.').unwrap_or(("", path));
             assert!(message(place).field(field).is_some(), "{path}");

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn common_templates_are_rendered_and_others_are_errors() {
+    fn renders_supported_go_templates_and_rejects_others() {
         let data = json!({ "Name": "wiki_home", "Labels": { "a.b": "docs" } });
         let render = |text| render(text, &data, &|name| (name == "D").then(|| "x".to_owned()));
         for (text, expected) in [

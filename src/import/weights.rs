@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn each_set_gets_its_share_whatever_its_size() {
+    fn service_traffic_share_is_independent_of_target_count() {
         let shares = |sets: Vec<TargetSet>| -> Vec<(String, u64)> {
             let targets = targets(&sets, false);
             let one = |target: &Value| {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_weights_of_targets_divide_the_share_of_their_set() {
+    fn target_weights_split_traffic_share_of_their_service() {
         let mut uneven = set("a", 1, 3);
         uneven.targets[0]["weight"] = json!(3);
         uneven.targets[1]["weight"] = json!(0);

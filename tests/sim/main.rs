@@ -1,4 +1,4 @@
-//! Simulations: the real decisions in worlds made of seeds and virtual time.
+//! Seeded simulations that run the real decision logic in virtual time.
 
 #![allow(unreachable_pub, reason = "modules of one test binary share freely")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]

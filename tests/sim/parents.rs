@@ -96,7 +96,7 @@ struct Counts {
     parent_stale: u64,
 }
 
-struct World<'c> {
+struct CacheSimulation<'c> {
     without: Option<Safeguard>,
     rng: ChaCha8Rng,
     step: u64,
@@ -110,11 +110,11 @@ struct World<'c> {
     counts: &'c mut Counts,
 }
 
-impl World<'_> {
+impl CacheSimulation<'_> {
     fn run(seed: u64, without: Option<Safeguard>, counts: &mut Counts) {
         // Every second fleet has more logs than the header lists.
         let logs = if seed.is_multiple_of(2) { 2 } else { MAX_LISTED_LOGS + 4 };
-        let mut world = World {
+        let mut sim = CacheSimulation {
             without,
             rng: ChaCha8Rng::seed_from_u64(seed),
             step: 0,
@@ -127,8 +127,8 @@ impl World<'_> {
             counts,
         };
         for step in 1..=STEPS {
-            world.step = step;
-            world.act();
+            sim.step = step;
+            sim.act();
         }
     }
 
@@ -319,10 +319,10 @@ impl World<'_> {
     }
 }
 
-fn the_promise_holds(seeds: std::ops::Range<u64>) {
+fn assert_no_purged_response_is_served(seeds: std::ops::Range<u64>) {
     let mut counts = Counts::default();
     for seed in seeds {
-        World::run(seed, None, &mut counts);
+        CacheSimulation::run(seed, None, &mut counts);
         assert_eq!(counts.broken, 0, "seed {seed}");
     }
     println!("{counts:?}");
@@ -331,23 +331,23 @@ fn the_promise_holds(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn no_parent_refills_a_purged_cache() {
-    the_promise_holds(0..100);
+fn parent_cache_never_restores_purged_response() {
+    assert_no_purged_response_is_served(0..100);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_no_parent_refills_a_purged_cache_in_many_schedules() {
-    the_promise_holds(100..20_100);
+fn nightly_parent_cache_never_restores_purged_response_across_many_seeds() {
+    assert_no_purged_response_is_served(100..20_100);
 }
 
 #[test]
-fn the_promise_breaks_without_any_one_safeguard() {
+fn disabling_any_parent_cache_safeguard_serves_purged_responses() {
     use Safeguard::{HashOfOtherLogs, ListedPositions, StaleMark, WaitersCheckAtParent};
     for without in [ListedPositions, HashOfOtherLogs, StaleMark, WaitersCheckAtParent] {
         let mut counts = Counts::default();
         let breaking = (0..2_000).find(|seed| {
-            World::run(*seed, Some(without), &mut counts);
+            CacheSimulation::run(*seed, Some(without), &mut counts);
             counts.broken > 0
         });
         println!("without {without:?}: broken at seed {breaking:?}");

@@ -19,7 +19,7 @@ use tradewind_test_support::seeded;
 const COLLECTING: Duration = Duration::from_millis(100);
 
 /// One client that spreads its requests over a fleet.
-struct World {
+struct Scenario {
     limit: RateLimit,
     nodes: usize,
     /// The longest time that a message takes between a node and the orchestrator, in milliseconds.
@@ -41,9 +41,9 @@ enum Event {
     Learned { node: usize, passed: u32, tried: u32 },
 }
 
-impl World {
-    fn new(limit: RateLimit, nodes: usize) -> World {
-        World {
+impl Scenario {
+    fn new(limit: RateLimit, nodes: usize) -> Scenario {
+        Scenario {
             limit,
             nodes,
             hop_ms_max: 150,
@@ -125,23 +125,26 @@ fn rate(limit: &RateLimit) -> f64 {
 
 /// Rates from 10/s to 100/h, bursts from 1 to the default, 1 to 50 nodes, and reports that take up to the
 /// longest delay for which the guarantee holds.
-fn worlds(rng: &mut ChaCha8Rng) -> Vec<World> {
-    let mut worlds = Vec::new();
+fn scenarios(rng: &mut ChaCha8Rng) -> Vec<Scenario> {
+    let mut scenarios = Vec::new();
     for (count, window) in [(10, 1), (1, 1), (600, 60), (20, 60), (1_000, 3_600), (100, 3_600)] {
         for burst in [1, rng.random_range(1..=count), count] {
             for nodes in [1, rng.random_range(2..10), 50] {
                 let hop_ms_max = [5, 150, 400][rng.random_range(0..3)];
-                worlds.push(World { hop_ms_max, ..World::new(limit(count, window, burst), nodes) });
+                scenarios.push(Scenario {
+                    hop_ms_max,
+                    ..Scenario::new(limit(count, window, burst), nodes)
+                });
             }
         }
     }
 
     // Only a fast limit leaves room for deferred usage, which takes a quarter of the allowed delay.
     for (burst, nodes) in [(30, 3), (600, 2), (600, 10)] {
-        let world = World::new(limit(100, 1, burst), nodes);
-        worlds.push(World { hop_ms_max: 275, defers: true, ..world });
+        let scenario = Scenario::new(limit(100, 1, burst), nodes);
+        scenarios.push(Scenario { hop_ms_max: 275, defers: true, ..scenario });
     }
-    worlds
+    scenarios
 }
 
 /// Requests that one exact bucket would admit: whole bursts, exactly the rate, and pauses.
@@ -168,9 +171,9 @@ fn flood(limit: &RateLimit, load: f64, length: Duration, rng: &mut ChaCha8Rng) -
 }
 
 /// The worst case: all nodes get more than the burst at the same moment, again and again.
-fn volleys(world: &World) -> Vec<Duration> {
-    let size = (world.nodes * (world.limit.burst as usize + 2) * 2).min(20_000);
-    let pause = world.limit.filling() * 3 + REPORT_DELAY_MAX;
+fn volleys(scenario: &Scenario) -> Vec<Duration> {
+    let size = (scenario.nodes * (scenario.limit.burst as usize + 2) * 2).min(20_000);
+    let pause = scenario.limit.filling() * 3 + REPORT_DELAY_MAX;
     (0..5).flat_map(|volley| std::iter::repeat_n(pause * volley, size)).collect()
 }
 
@@ -192,25 +195,31 @@ fn share(admitted: &[Duration], limit: &RateLimit, seconds: std::ops::Range<u64>
 }
 
 #[test]
-fn a_client_that_keeps_to_the_limit_is_never_refused() {
+fn client_within_shared_rate_limit_is_never_refused() {
     let rng = &mut seeded();
-    for world in worlds(rng) {
-        let requests = within_the_limit(&world.limit, rng);
-        let admitted = world.run(&requests, rng);
-        assert_eq!(admitted.len(), requests.len(), "{:?} at {} nodes", world.limit, world.nodes);
+    for scenario in scenarios(rng) {
+        let requests = within_the_limit(&scenario.limit, rng);
+        let admitted = scenario.run(&requests, rng);
+        assert_eq!(
+            admitted.len(),
+            requests.len(),
+            "{:?} at {} nodes",
+            scenario.limit,
+            scenario.nodes
+        );
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn no_client_gets_more_than_the_formula() {
+fn rate_limit_overshoot_stays_within_documented_bound() {
     let rng = &mut seeded();
-    for world in worlds(rng) {
-        let World { limit, nodes, .. } = world;
+    for scenario in scenarios(rng) {
+        let Scenario { limit, nodes, .. } = scenario;
         let for_each_node = f64::from(limit.burst) + rate(&limit) * REPORT_DELAY_MAX.as_secs_f64();
         let length = limit.filling() + limit.interval() * 50;
-        for requests in [flood(&limit, 5.0, length, rng), volleys(&world)] {
-            let admitted = world.run(&requests, rng);
+        for requests in [flood(&limit, 5.0, length, rng), volleys(&scenario)] {
+            let admitted = scenario.run(&requests, rng);
             assert!(admitted.len() < requests.len(), "the client exceeds {limit:?}");
             let excess = largest_excess(&admitted, &limit);
             let bound = nodes as f64 * for_each_node;
@@ -220,12 +229,12 @@ fn no_client_gets_more_than_the_formula() {
 }
 
 #[test]
-fn a_client_above_the_limit_gets_the_rate_in_a_fleet_of_any_size() {
+fn shared_rate_limit_holds_for_any_fleet_size() {
     let rng = &mut seeded();
     let limit = limit(100, 1, 50);
     for (nodes, load) in [(5, 3.0), (9, 3.0), (50, 3.0), (500, 3.0), (50, 20.0)] {
         let requests = flood(&limit, load, Duration::from_secs(40), rng);
-        let admitted = World::new(limit, nodes).run(&requests, rng);
+        let admitted = Scenario::new(limit, nodes).run(&requests, rng);
         let whole = share(&admitted, &limit, 20..40);
         assert!((0.95..=1.05).contains(&whole), "{nodes} nodes, load {load}: {whole}");
         for second in 20..40 {
@@ -236,45 +245,45 @@ fn a_client_above_the_limit_gets_the_rate_in_a_fleet_of_any_size() {
 }
 
 #[test]
-fn deferred_usage_counts_when_each_node_sees_little() {
+fn rate_limit_holds_when_usage_reports_are_deferred() {
     let rng = &mut seeded();
     let limit = limit(1_000, 1, 2_000);
     let requests = flood(&limit, 1.5, Duration::from_secs(30), rng);
 
-    let admitted = World { defers: true, ..World::new(limit, 40) }.run(&requests, rng);
+    let admitted = Scenario { defers: true, ..Scenario::new(limit, 40) }.run(&requests, rng);
 
     let share = share(&admitted, &limit, 15..30);
     assert!((0.95..=1.05).contains(&share), "{share}");
 }
 
 #[test]
-fn a_slow_limit_holds_over_minutes() {
+fn low_rate_limit_holds_over_long_periods() {
     let rng = &mut seeded();
     for (limit, load) in [(limit(5, 60, 5), 5.0), (limit(1_000, 3_600, 10), 50.0)] {
         let requests = flood(&limit, load, limit.interval() * 300, rng);
-        let admitted = World::new(limit, 9).run(&requests, rng);
+        let admitted = Scenario::new(limit, 9).run(&requests, rng);
         let allowed = 300 + limit.burst as usize;
         assert!(admitted.len().abs_diff(allowed) <= 10, "{limit:?}: {}", admitted.len());
     }
 }
 
 #[test]
-fn the_limit_holds_when_the_client_goes_to_other_nodes() {
+fn rate_limit_holds_when_client_switches_nodes() {
     let rng = &mut seeded();
     let limit = limit(100, 1, 50);
     let spread = |second, nodes| if second < 10 { nodes } else { 1 };
     let requests = flood(&limit, 3.0, Duration::from_secs(30), rng);
-    let admitted = World { spread, ..World::new(limit, 9) }.run(&requests, rng);
+    let admitted = Scenario { spread, ..Scenario::new(limit, 9) }.run(&requests, rng);
     let share = share(&admitted, &limit, 12..30);
     assert!((0.9..=1.1).contains(&share), "{share}");
 }
 
 #[test]
-fn nodes_that_hear_nothing_enforce_the_whole_limit_each() {
+fn disconnected_nodes_enforce_rate_limit_independently() {
     let rng = &mut seeded();
     let limit = limit(100, 1, 50);
-    let world = World { connected: |second| second < 10, ..World::new(limit, 3) };
-    let admitted = world.run(&flood(&limit, 9.0, Duration::from_secs(40), rng), rng);
+    let scenario = Scenario { connected: |second| second < 10, ..Scenario::new(limit, 3) };
+    let admitted = scenario.run(&flood(&limit, 9.0, Duration::from_secs(40), rng), rng);
     let share = share(&admitted, &limit, 25..40);
     assert!((2.8..=3.1).contains(&share), "{share}");
 }

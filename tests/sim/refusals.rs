@@ -108,7 +108,7 @@ struct Lockout {
     percent: u32,
 }
 
-struct World {
+struct TrafficSimulation {
     rng: ChaCha8Rng,
     second: u64,
     traffic: FleetTraffic,
@@ -140,9 +140,9 @@ fn outline(rule: &str, settings: u64) -> Option<Outline> {
     Some(Outline { is_site: rule == SITE, protections, ..Outline::default() })
 }
 
-impl World {
-    fn new(rng: ChaCha8Rng) -> World {
-        let mut world = World {
+impl TrafficSimulation {
+    fn new(rng: ChaCha8Rng) -> TrafficSimulation {
+        let mut sim = TrafficSimulation {
             rng,
             second: 0,
             traffic: FleetTraffic::default(),
@@ -155,10 +155,10 @@ impl World {
             refused: 0,
         };
         for rule in SERVICES.iter().map(|service| service.rule).chain([SITE]) {
-            world.commit(rule, outline(rule, 0));
+            sim.commit(rule, outline(rule, 0));
         }
-        world.second = START;
-        world
+        sim.second = START;
+        sim
     }
 
     fn now(&self) -> Moment {
@@ -312,20 +312,20 @@ fn seeded(seed: u64) -> ChaCha8Rng {
 }
 
 #[test]
-fn an_hour_with_five_percent_refusals_raises_no_problem() {
+fn normal_refusal_rate_raises_no_alert() {
     for seed in SEEDS.into_iter().take(sized(1, 2)) {
-        let mut world = World::new(seeded(seed));
-        world.run_without_problems(3_600);
-        let share = world.refused as f64 / world.requests as f64;
-        println!("{} requests, {:.1} % refused", world.requests, share * 100.0);
+        let mut sim = TrafficSimulation::new(seeded(seed));
+        sim.run_without_problems(3_600);
+        let share = sim.refused as f64 / sim.requests as f64;
+        println!("{} requests, {:.1} % refused", sim.requests, share * 100.0);
         assert!((0.03..0.1).contains(&share), "{share}");
-        assert!(world.revision > 15, "there were commits");
+        assert!(sim.revision > 15, "there were commits");
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_commit_that_locks_clients_out_is_named_until_it_is_undone() {
+fn commit_that_locks_out_clients_is_reported_until_reverted() {
     let mut rng = seeded(1);
     for (rule, cause, percent, seconds_max) in [
         ("shop", Access, 100, 10),
@@ -336,31 +336,31 @@ fn a_commit_that_locks_clients_out_is_named_until_it_is_undone() {
         ("wiki", NoCredentials, 100, 240),
         ("blog", NoRule, 100, 900),
     ] {
-        let mut world = World::new(rng);
+        let mut sim = TrafficSimulation::new(rng);
         // The lockout begins when the traffic is at its average.
-        world.run_without_problems(800);
-        world.scanners.clear();
-        (0..600).for_each(|_| assert_eq!(world.step(), []));
+        sim.run_without_problems(800);
+        sim.scanners.clear();
+        (0..600).for_each(|_| assert_eq!(sim.step(), []));
         let subject = decider(rule, cause);
-        let (_, good) = world.versions[&id(subject)][0].clone();
-        world.commit(subject, outline(subject, u64::MAX).filter(|_| cause != NoRule));
-        let revision = Some(Revision(world.revision));
-        world.lockout = Some(Lockout { rule, cause, percent });
-        world.commit("hook", outline("hook", 1));
+        let (_, good) = sim.versions[&id(subject)][0].clone();
+        sim.commit(subject, outline(subject, u64::MAX).filter(|_| cause != NoRule));
+        let revision = Some(Revision(sim.revision));
+        sim.lockout = Some(Lockout { rule, cause, percent });
+        sim.commit("hook", outline("hook", 1));
 
-        let found = (1..=seconds_max).find_map(|seconds| Some((seconds, world.step().pop()?)));
+        let found = (1..=seconds_max).find_map(|seconds| Some((seconds, sim.step().pop()?)));
         let (seconds, problem) = found.unwrap_or_else(|| panic!("{rule} {cause:?} is not found"));
         println!("after {seconds} s: {}", problem.line());
         assert_eq!((problem.severity, problem.revision), (Severity::Error, revision));
         let undo = format!("tradewind rule rollback {subject} --to {}", good.version.get());
         assert_eq!(problem.command, Some(undo));
-        let named = (0..300).filter(|_| world.step().iter().any(|it| it.revision == revision));
+        let named = (0..300).filter(|_| sim.step().iter().any(|it| it.revision == revision));
         let named = named.count();
         assert!(named >= 150, "{rule} {cause:?} is named for {named} s of 300");
 
-        world.commit(subject, good.outline);
-        world.lockout = None;
-        (0..60).for_each(|_| assert_eq!(world.step(), [], "after the undo"));
-        rng = world.rng;
+        sim.commit(subject, good.outline);
+        sim.lockout = None;
+        (0..60).for_each(|_| assert_eq!(sim.step(), [], "after the undo"));
+        rng = sim.rng;
     }
 }

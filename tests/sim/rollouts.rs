@@ -194,7 +194,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
 
 #[test]
 #[ignore = "slow"]
-fn at_most_one_of_many_good_versions_is_reverted() {
+fn healthy_rollouts_are_rarely_reverted() {
     let reverted: Vec<_> = (0..sized(40, 200))
         .filter_map(|seed| Some((seed, roll_out(seed, Fault::None).err()?)))
         .collect();
@@ -203,7 +203,7 @@ fn at_most_one_of_many_good_versions_is_reverted() {
 }
 
 #[test]
-fn no_version_completes_of_which_a_tenth_fails_or_is_abandoned() {
+fn rollout_is_reverted_when_ten_percent_of_requests_fail() {
     let faults =
         [Fault::Fails, Fault::Hangs(3), Fault::Fails, Fault::Hangs(30)].into_iter().cycle();
     let completed: Vec<_> = (200..sized(240, 400))

@@ -125,7 +125,7 @@ struct Scanner {
     until: u64,
 }
 
-struct World {
+struct FaultSimulation {
     rng: ChaCha8Rng,
     second: u64,
     /// Visits a second of each rule.
@@ -185,8 +185,8 @@ impl Node {
     }
 }
 
-impl World {
-    fn new(seed: u64) -> World {
+impl FaultSimulation {
+    fn new(seed: u64) -> FaultSimulation {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let noise = [
             (Symptom::Failed, 0.003),
@@ -195,7 +195,7 @@ impl World {
             (Symptom::Cancelled, 0.05),
             (Symptom::Abandoned, 0.005),
         ];
-        let mut world = World {
+        let mut sim = FaultSimulation {
             second: 0,
             rates: [
                 [5.0, 5.0, 10.0, 40.0][rng.random_range(0..4)],
@@ -221,8 +221,8 @@ impl World {
             maintenance: BTreeSet::new(),
             rng,
         };
-        RULES.into_iter().for_each(|name| world.add_rule(name, forwarding(&[1; PODS])));
-        world
+        RULES.into_iter().for_each(|name| sim.add_rule(name, forwarding(&[1; PODS])));
+        sim
     }
 
     /// Adds healthy rules. Each hundredth shares its targets with the first.

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_port_of_a_container_is_read_in_every_form() {
+    fn parses_container_port_in_short_and_long_syntax() {
         for text in ["80", "8080:80", "127.0.0.1:8080:80", "8080:80/tcp", "[::1]:8080:80"] {
             assert_eq!(container_port(&json!(text)), Some(80), "{text}");
         }

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_interpolated_as_compose_does() {
+    fn interpolates_variables_like_docker_compose() {
         for (text, expected) in [
             ("Host(`$DOMAIN`)", "Host(`shop.example`)"),
             ("${EMPTY:-a}${EMPTY-b}${NONE-c}", "ac"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_env_file_is_read_as_compose_does() {
+    fn parses_env_file_like_docker_compose() {
         let text = "# a=b\nA=app.${DOMAIN}\r\nexport B = \"\\$A \\\"$A\\\"\" # c\nC='$A $$'\n\
                     D=a#b #c\n\nE=\nF: a:$$1$$x\nG=\"one\ntwo\"\n";
         let mut entries = BTreeMap::new();

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_of_route_and_listener_are_intersected() {
+    fn intersects_route_and_listener_hostnames() {
         for (one, other, common) in [
             ("a.example", "a.example", Some("a.example")),
             ("a.example", "*.example", Some("a.example")),

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_for_a_part_becomes_one_for_all() {
+    fn converts_partial_match_regex_to_full_match() {
         for (part, all) in [
             ("^/api/v[0-9]+$", "/api/v[0-9]+"),
             ("^/api", "/api.*"),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_get_names_and_places() {
+    fn converts_numbered_capture_groups_to_named_groups() {
         assert_eq!(
             with_named_groups(r"/(a|b)/(?:c)\(/[(]/(.*)"),
             r"/(?<part1>a|b)/(?:c)\(/[(]/(?<part2>.*)"

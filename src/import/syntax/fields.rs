@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_the_same_in_files_and_labels() {
+    fn settings_parse_identically_from_files_and_labels() {
         let forms = [
             json!({ "priority": 7, "tls": {}, "off": false }),
             json!({ "PRIORITY": "7", "tls": "true", "off": "false" }),

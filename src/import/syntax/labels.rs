@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_a_mapping_whatever_their_order() {
+    fn dotted_labels_parse_into_same_tree_in_any_order() {
         let mut labels = vec![
             ("http.routers.a.tls", "true"),
             ("http.routers.a.tls.certResolver", "le"),

@@ -51,7 +51,7 @@ fn secret(data: Value) -> Value {
 }
 
 #[test]
-fn the_annotations_of_one_ingress_protect_or_close_its_whole_host() {
+fn ingress_mtls_annotations_apply_to_whole_host() {
     let (mode, pattern) = ("auth-tls-verify-client", "auth-tls-match-cn");
     let usable = json!({ "ca.crt": CA });
     for (data, annotations, expected) in [
@@ -76,7 +76,7 @@ fn the_annotations_of_one_ingress_protect_or_close_its_whole_host() {
 }
 
 #[test]
-fn no_ingress_lets_a_client_forge_the_headers_about_its_certificate() {
+fn imported_ingresses_strip_forged_client_certificate_headers() {
     let mut other = ingress("web", "/", &[]);
     other["spec"]["rules"][0]["host"] = json!("open.example");
     let removed = |data: &Value| filter(data, "requestHeaders")["remove"].clone();
@@ -88,7 +88,7 @@ fn no_ingress_lets_a_client_forge_the_headers_about_its_certificate() {
 }
 
 #[test]
-fn a_gateway_validates_the_clients_of_its_https_listeners() {
+fn gateway_validates_client_certificates_on_https_listeners() {
     let version = "gateway.networking.k8s.io/v1";
     let import = |validation: Value, protocols: &[&str]| {
         let listener =
@@ -129,7 +129,7 @@ fn traefik(client_auth: &Value, routers: &Value) -> Value {
 }
 
 #[test]
-fn traefik_has_its_cas_in_files_in_its_options_or_in_secrets() {
+fn traefik_client_ca_loads_from_file_inline_pem_or_secret() {
     let router =
         json!({ "rule": "Host(`a.example`)", "service": "web", "tls": { "options": "mutual" } });
     for (file, kind, expected) in [
@@ -151,7 +151,7 @@ fn traefik_has_its_cas_in_files_in_its_options_or_in_secrets() {
 }
 
 #[test]
-fn a_router_for_all_hosts_serves_a_host_of_traefik_only_with_its_certificates() {
+fn catch_all_router_inherits_mtls_requirement_of_host() {
     let rule = "Host(`a.example`) && Path(`/api`)";
     let routers = json!({
         "api": { "rule": rule, "service": "web", "tls": { "options": "mutual" } },
@@ -163,7 +163,7 @@ fn a_router_for_all_hosts_serves_a_host_of_traefik_only_with_its_certificates() 
 }
 
 #[test]
-fn options_that_traefik_ignores_still_protect_and_get_a_note() {
+fn conflicting_tls_options_keep_mtls_with_warning() {
     for (other, has_note) in [("Host(`b.example`)", false), ("Host(`a.example`)", true)] {
         let rule = "Host(`a.example`) && Path(`/api`)";
         let routers = json!({
@@ -183,7 +183,7 @@ fn options_that_traefik_ignores_still_protect_and_get_a_note() {
 }
 
 #[test]
-fn traefik_means_the_connection_also_where_it_trusts_a_proxy() {
+fn traefik_ip_rules_use_peer_address_behind_trusted_proxy() {
     let rule = "ClientIP(`192.0.2.0/24`) && !ClientIP(`192.0.2.1`)";
     let mut file = traefik(
         &json!({}),
@@ -202,7 +202,7 @@ fn traefik_means_the_connection_also_where_it_trusts_a_proxy() {
 }
 
 #[test]
-fn the_depth_of_a_chain_and_the_error_page_get_a_note_and_close_nothing() {
+fn mtls_verify_depth_and_error_page_only_cause_warnings() {
     for (name, value) in [("auth-tls-verify-depth", "1"), ("auth-tls-error-page", "http://a/")] {
         let documents =
             [ingress("api", "/", &[SECRET, (name, value)]), secret(json!({ "ca.crt": CA }))];

@@ -74,7 +74,7 @@ fn assert_mentions(import: &Import, text: &str) {
 }
 
 #[test]
-fn an_override_file_is_merged_whether_it_is_named_or_not() {
+fn compose_override_files_are_merged() {
     let base = compose(&json!({ "app": app(&[APP, PORT]) }));
     let over = compose(&json!({ "app": { "labels": [USE_OFFICE, OFFICE] } }));
     for (named, files) in [
@@ -92,7 +92,7 @@ fn an_override_file_is_merged_whether_it_is_named_or_not() {
 }
 
 #[test]
-fn tags_in_an_override_file_replace_and_remove_labels() {
+fn compose_override_tags_replace_or_reset_labels() {
     let base = compose(&json!({ "app": app(&[APP, PORT]) }));
     let with = |labels: &str| {
         let over = format!("services:\n  app:\n    labels: {labels}\n");
@@ -104,7 +104,7 @@ fn tags_in_an_override_file_replace_and_remove_labels() {
 }
 
 #[test]
-fn include_extends_and_label_files_are_followed() {
+fn compose_loader_follows_include_extends_and_label_file() {
     let service = "services: { app: { extends: { file: base/web.yaml, service: web }, \
                    labels: ['traefik.http.routers.app.rule=Host(`${NAME}.${DOMAIN}`)'] } }";
     let labels = format!("{PORT}\n{USE_OFFICE}\n{OFFICE}\n");
@@ -124,7 +124,7 @@ fn include_extends_and_label_files_are_followed() {
 }
 
 #[test]
-fn cycles_of_files_and_services_are_errors() {
+fn compose_loader_rejects_include_and_extends_cycles() {
     for text in ["include: [compose.yaml]", "services: { a: { extends: b }, b: { extends: a } }"] {
         let error = try_import(1, &[("compose.yaml", text)]).unwrap_err().to_string();
         assert!(error.contains("each other"), "{error}");
@@ -132,7 +132,7 @@ fn cycles_of_files_and_services_are_errors() {
 }
 
 #[test]
-fn a_variable_without_a_value_closes_only_the_routes_that_use_it() {
+fn unset_variable_blocks_only_routes_that_use_it() {
     let other = "traefik.http.routers.other.rule=Host(`other.example`)";
     let open = ("other.example", "http://app:80");
     let chosen = "traefik.http.routers.app.middlewares=${CHAIN}";
@@ -150,7 +150,7 @@ fn a_variable_without_a_value_closes_only_the_routes_that_use_it() {
 }
 
 #[test]
-fn a_variable_without_a_value_in_a_flag_closes_routes_if_the_flag_can_protect() {
+fn unset_variable_in_security_flag_blocks_routes() {
     for (flag, expected) in [
         ("--certificatesresolvers.le.acme.email=$EMAIL", "http://app:80"),
         ("--entrypoints.web.http.middlewares=$CHAIN", "closed"),
@@ -162,7 +162,7 @@ fn a_variable_without_a_value_in_a_flag_closes_routes_if_the_flag_can_protect() 
 }
 
 #[test]
-fn the_provider_settings_decide_which_containers_are_served() {
+fn docker_provider_settings_control_which_containers_are_exposed() {
     let open = [("app.example", "http://app:80")];
     let closed = [("app.example", "closed")];
     let zone = "--providers.docker.constraints=Label(`traefik.zone`,`a`) && !LabelRegex(`x`,`^y`)";
@@ -187,14 +187,14 @@ fn the_provider_settings_decide_which_containers_are_served() {
 }
 
 #[test]
-fn a_container_of_only_one_of_two_traefiks_is_closed() {
+fn container_is_blocked_when_two_traefik_instances_disagree() {
     let zone = |name| traefik(&[&format!("--providers.docker.constraints=Label(`zone`,`{name}`)")]);
     let services = json!({ "a": zone("public"), "b": zone("lan"), "app": app(&[APP, "zone=lan"]) });
     assert_routes(&import_services(&services), &[("app.example", "closed")]);
 }
 
 #[test]
-fn the_default_rule_gives_hosts_to_routers_without_a_rule() {
+fn docker_default_rule_template_generates_hostname() {
     for (template, host, target) in [
         ("{{ normalize .Name }}", "app-shop.example", "http://app:80"),
         ("{{ .ContainerName }}", "shop-app-1.example", "http://app:80"),
@@ -208,7 +208,7 @@ fn the_default_rule_gives_hosts_to_routers_without_a_rule() {
 }
 
 #[test]
-fn a_static_file_takes_precedence_over_flags_and_flags_over_variables() {
+fn traefik_config_precedence_is_file_then_flags_then_environment() {
     let open = [("app.example", "http://app:80")];
     let mut services = json!({ "proxy": traefik(&[]), "app": app(&[APP]) });
     services["proxy"]["environment"] = json!(["TRAEFIK_PROVIDERS_DOCKER_EXPOSEDBYDEFAULT=false"]);
@@ -221,7 +221,7 @@ fn a_static_file_takes_precedence_over_flags_and_flags_over_variables() {
 }
 
 #[test]
-fn files_of_traefik_that_were_not_imported_close_every_route() {
+fn unimported_traefik_config_file_blocks_all_routes() {
     let flags = ["--providers.docker", "--providers.file.directory=/etc/traefik/dynamic"];
     let mut services = json!({ "proxy": traefik(&flags), "app": app(&[APP]) });
     services["proxy"]["volumes"] = json!(["./conf:/etc/traefik"]);
@@ -243,7 +243,7 @@ fn files_of_traefik_that_were_not_imported_close_every_route() {
 }
 
 #[test]
-fn a_service_in_another_network_is_reached_there() {
+fn compose_network_mode_determines_target_address() {
     for (mode, target) in [
         ("service:vpn", "http://vpn:8000"),
         ("container:tunnel", "http://tunnel:8000"),
@@ -256,7 +256,7 @@ fn a_service_in_another_network_is_reached_there() {
 }
 
 #[test]
-fn services_of_the_same_name_in_two_projects_have_different_targets() {
+fn same_service_name_in_two_projects_gets_distinct_targets() {
     let shop = compose(&json!({ "app": app(&[APP]) }));
     let wiki = compose(&json!({ "app": app(&["traefik.http.routers.b.rule=Host(`b.example`)"]) }));
     let import = import(2, &[("shop/compose.yaml", &shop), ("wiki/compose.yaml", &wiki)]);
@@ -265,7 +265,7 @@ fn services_of_the_same_name_in_two_projects_have_different_targets() {
 }
 
 #[test]
-fn a_template_in_a_dynamic_file_is_rendered_or_named_as_the_cause() {
+fn traefik_file_template_is_rendered_or_reports_missing_variable() {
     let text = "http:\n  routers:\n    a:\n      rule: \"Host(`{{ env \"DOMAIN\" }}`)\"\n      \
                 service: a\n  services: { a: { loadBalancer: { servers: [{ url: 'http://a:80' }] } } }";
     let files = [("dynamic.yaml", text), ("$DOMAIN", "a.example")];

@@ -121,7 +121,7 @@ fn rule(line: &str) -> Value {
 }
 
 #[test]
-fn the_tables_of_the_gateway_api_pass_through_import() {
+fn imported_routes_pass_gateway_api_conformance_cases() {
     let (mut asked, mut wrong) = (0, Vec::new());
     let text = include_str!("../../../tests/data/import/gateway-api.txt");
     for section in text.split("\n[").skip(1) {

@@ -24,7 +24,7 @@ const FILES: [&str; 5] =
     ["traefik.yaml", "traefik.toml", "compose.yaml", "gateway.yaml", "ingress.yaml"];
 
 #[test]
-fn files_of_other_proxies_become_the_expected_rules() {
+fn imported_example_configs_match_golden_files() {
     for name in FILES {
         let text = import(name, std::fs::read(folder().join(name)).unwrap()).to_yaml().unwrap();
         let rules = rules_from_yaml_or_json(&text).unwrap_or_else(|problems| panic!("{problems}"));
@@ -39,7 +39,7 @@ fn files_of_other_proxies_become_the_expected_rules() {
 }
 
 #[test]
-fn a_file_says_the_same_however_it_is_saved() {
+fn import_is_independent_of_encoding_and_line_endings() {
     for name in FILES {
         let text = std::fs::read_to_string(folder().join(name)).unwrap();
         let expected = import(name, text.clone().into_bytes()).to_yaml().unwrap();
@@ -58,7 +58,7 @@ fn a_file_says_the_same_however_it_is_saved() {
 }
 
 #[test]
-fn the_same_files_give_the_same_ids_in_any_order() {
+fn rule_ids_do_not_depend_on_file_order() {
     let ids = |names: &[&str]| {
         let mut documents = Documents::default();
         for name in names {
@@ -78,7 +78,7 @@ fn the_same_files_give_the_same_ids_in_any_order() {
 }
 
 #[test]
-fn what_is_neither_is_refused() {
+fn import_rejects_unrecognised_file_format() {
     for text in ["a: 1\n", "just text", "[1, 2]", "server { listen 80; }"] {
         let read = Documents::default().read("a.yaml", text, &|_| None);
         assert!(read.is_err(), "{text}");
@@ -86,7 +86,7 @@ fn what_is_neither_is_refused() {
 }
 
 #[test]
-fn a_rule_whose_protection_is_missing_refuses_everybody() {
+fn unsupported_security_middleware_fails_closed() {
     let kinds = [
         ("basicAuth: { users: ['a:{SHA}abc'] }", true),
         ("basicAuth: { usersFile: /users }", true),
@@ -115,7 +115,7 @@ fn a_rule_whose_protection_is_missing_refuses_everybody() {
 }
 
 #[test]
-fn the_settings_of_forward_auth_are_carried_over_or_listed() {
+fn forward_auth_settings_are_imported_or_reported() {
     for (settings, cookies, note) in [
         ("addAuthCookiesToResponse: [Session, b]", Some("- Session\n      - b"), None),
         ("preserveLocationHeader: true, preserveRequestMethod: false", None, None),

@@ -59,7 +59,7 @@ fn states(all: &Translation) -> Vec<String> {
 }
 
 #[test]
-fn an_unknown_field_or_value_closes_the_route_which_keeps_its_host() {
+fn gateway_route_with_unknown_field_fails_closed() {
     for (pointer, key, value) in [
         ("/spec", "authentication", json!({})),
         ("/spec", "hostnames", json!("a.example")),
@@ -86,7 +86,7 @@ fn an_unknown_field_or_value_closes_the_route_which_keeps_its_host() {
 }
 
 #[test]
-fn an_unsupported_expression_closes_the_paths_that_begin_like_it() {
+fn unsupported_path_regex_blocks_its_literal_prefix() {
     let mut route = route("a", at("https"));
     let path = json!({ "type": "RegularExpression", "value": "/api/(?!internal).*" });
     route["spec"]["rules"][0]["matches"] = json!([{ "path": path }]);
@@ -96,7 +96,7 @@ fn an_unsupported_expression_closes_the_paths_that_begin_like_it() {
 }
 
 #[test]
-fn a_setting_of_a_listener_closes_only_the_routes_of_that_listener() {
+fn unsupported_listener_setting_blocks_only_attached_routes() {
     let validation = json!({ "validation": { "caCertificateRefs": [{ "name": "ca" }] } });
     let exempt = json!({ "default": validation, "perPort": [{ "port": 443, "tls": {} }] });
     let mutual = json!({ "gateway.istio.io/tls-terminate-mode": "MUTUAL" });
@@ -117,7 +117,7 @@ fn a_setting_of_a_listener_closes_only_the_routes_of_that_listener() {
 }
 
 #[test]
-fn of_several_gateways_only_the_named_ones_are_served() {
+fn only_routes_of_selected_gateway_are_imported() {
     let routes = [route("a", json!({ "name": "edge" })), route("b", json!({ "name": "internal" }))];
     let with_gateways = [&routes[..], &[gateway("edge"), gateway("internal")]].concat();
     for objects in [&routes[..], &with_gateways] {
@@ -136,14 +136,14 @@ fn of_several_gateways_only_the_named_ones_are_served() {
 }
 
 #[test]
-fn a_route_of_a_mesh_or_of_an_unknown_parent_is_not_published() {
+fn route_with_mesh_or_unknown_parent_is_not_exposed() {
     let mesh = route("a", json!({ "group": "", "kind": "Service", "name": "a" }));
     let unknown = route("b", json!({ "kind": "ListenerSet", "name": "b" }));
     assert_eq!(states(&translate(&[mesh, unknown], &[])), ["b: closed"]);
 }
 
 #[test]
-fn a_policy_affects_the_routes_that_it_is_attached_to() {
+fn gateway_policy_affects_only_routes_it_targets() {
     let named = |kind: &str, name: &str| json!({ "kind": kind, "name": name });
     let listener = json!({ "kind": "Gateway", "name": "edge", "sectionName": "https" });
     let elsewhere = json!({ "kind": "HTTPRoute", "name": "b", "namespace": "other" });
@@ -183,7 +183,7 @@ fn a_policy_affects_the_routes_that_it_is_attached_to() {
 }
 
 #[test]
-fn a_namespace_selector_is_compared_with_the_labels_of_the_namespace() {
+fn allowed_routes_selector_matches_namespace_labels() {
     let expression = |key: &str, operator: &str, value: &str| {
         let one = json!({ "key": key, "operator": operator, "values": [value] });
         json!({ "matchExpressions": [one] })
@@ -212,7 +212,7 @@ fn a_namespace_selector_is_compared_with_the_labels_of_the_namespace() {
 }
 
 #[test]
-fn a_cors_filter_allows_only_what_it_lists() {
+fn gateway_cors_filter_allows_only_listed_origins_and_methods() {
     let filters = |cors: Value| {
         let mut route = route("a", at("https"));
         route["spec"]["rules"][0]["filters"] = json!([{ "type": "CORS", "cors": cors }]);
@@ -230,7 +230,7 @@ fn a_cors_filter_allows_only_what_it_lists() {
 }
 
 #[test]
-fn a_route_of_an_http_listener_does_not_take_the_requests_of_an_https_listener() {
+fn http_listener_route_does_not_capture_https_requests() {
     let scheme = |edge: Value| {
         let all = translate(&[edge, route("a", at("http"))], &[]);
         all.drafts[0].alternatives[0].get("scheme").cloned()
@@ -242,7 +242,7 @@ fn a_route_of_an_http_listener_does_not_take_the_requests_of_an_https_listener()
 }
 
 #[test]
-fn ties_go_to_the_oldest_route_and_its_first_rule() {
+fn oldest_gateway_route_wins_precedence_tie() {
     let dated = |name: &str, year: u32, matches: &[Value]| {
         let mut route = route(name, at("https"));
         route["metadata"]["creationTimestamp"] = json!(format!("{year}-01-01T00:00:00Z"));

@@ -93,7 +93,7 @@ fn priority(drafts: &[Draft], name: &str) -> Vec<i64> {
 }
 
 #[test]
-fn an_annotation_closes_its_route_only_if_it_may_protect_it() {
+fn unsupported_annotation_blocks_route_only_if_security_relevant() {
     for (key, value, closes, notes) in [
         ("something-new", "false", false, 1),
         ("tradewind.dev/filter", "[]", true, 1),
@@ -133,7 +133,7 @@ fn an_annotation_closes_its_route_only_if_it_may_protect_it() {
 }
 
 #[test]
-fn several_classes_need_a_choice() {
+fn multiple_ingress_classes_require_explicit_selection() {
     let objects = [of_class("shop", "outer"), of_class("logs", "inner"), ingress("old", "/", &[])];
     let both = cluster(None, &objects);
     let open = choose(&both, &[]);
@@ -151,7 +151,7 @@ fn several_classes_need_a_choice() {
 }
 
 #[test]
-fn a_sync_chooses_only_among_the_classes_of_its_controller() {
+fn sync_ignores_ingress_classes_of_other_controllers() {
     let mut objects = vec![class("outer", "us"), class("theirs", "them")];
     objects.extend([of_class("shop", "outer"), of_class("other", "theirs")]);
     let sole = cluster(Some("us"), &objects);
@@ -165,7 +165,7 @@ fn a_sync_chooses_only_among_the_classes_of_its_controller() {
 }
 
 #[test]
-fn a_canary_inherits_the_protection_of_its_main_ingress() {
+fn canary_inherits_allow_list_from_main_ingress() {
     let annotations = [("canary", "true"), ("canary-by-header", "x-next"), ("canary-weight", "10")];
     let canary = ingress("next", "/", &annotations);
     let all = drafts(&[ingress("web", "/", &[OFFICE]), canary.clone()]);
@@ -178,7 +178,7 @@ fn a_canary_inherits_the_protection_of_its_main_ingress() {
 }
 
 #[test]
-fn the_config_map_applies_unless_an_annotation_overrides_it() {
+fn nginx_config_map_applies_unless_annotation_overrides_it() {
     let data = json!({
         "whitelist-source-range": "10.0.0.0/8", "global-auth-url": "http://auth.example/check",
         "force-ssl-redirect": "true", "worker-processes": "4",
@@ -200,7 +200,7 @@ fn the_config_map_applies_unless_an_annotation_overrides_it() {
 }
 
 #[test]
-fn settings_of_a_host_apply_to_the_paths_of_all_its_ingresses() {
+fn host_level_annotations_apply_to_all_ingresses_of_host() {
     let mutual = ingress("api", "/api", &[("auth-tls-secret", "default/ca")]);
     assert!(is_closed(named(&drafts(&[mutual, ingress("web", "/", &[])]), "web")));
     let aliased = ingress("web", "/", &[("server-alias", "store.example")]);
@@ -209,7 +209,7 @@ fn settings_of_a_host_apply_to_the_paths_of_all_its_ingresses() {
 }
 
 #[test]
-fn a_host_redirects_to_https_if_a_certificate_covers_it() {
+fn ingress_redirects_to_https_when_certificate_covers_host() {
     let secured =
         |name: &str| with(ingress("web", "/", &[]), "spec", "tls", json!([{ "hosts": [name] }]));
     for (name, rules) in [("*.example", 2), ("Shop.example", 2), ("*.shop.example", 1)] {
@@ -223,7 +223,7 @@ fn a_host_redirects_to_https_if_a_certificate_covers_it() {
 }
 
 #[test]
-fn a_rewrite_target_replaces_the_path_unless_it_equals_it() {
+fn rewrite_target_annotation_becomes_path_rewrite() {
     for (path, target, rewrite) in [
         ("/", "/", Value::Null),
         ("/app", "/app", Value::Null),
@@ -237,7 +237,7 @@ fn a_rewrite_target_replaces_the_path_unless_it_equals_it() {
 }
 
 #[test]
-fn the_longest_path_comes_first_and_then_the_oldest_ingress() {
+fn ingresses_are_ordered_by_path_length_then_age() {
     let created = |name, year: u32| {
         let time = json!(format!("{year}-01-01T00:00:00Z"));
         with(ingress(name, "/(.*)", &[REGEX]), "metadata", "creationTimestamp", time)
@@ -255,7 +255,7 @@ fn the_longest_path_comes_first_and_then_the_oldest_ingress() {
 }
 
 #[test]
-fn an_auth_url_becomes_forward_authentication() {
+fn auth_url_annotation_becomes_forward_auth_filter() {
     let service = "http://oauth.default.svc.cluster.local:80";
     for (url, rule, path) in [
         ("https://$host/oauth2/auth", service, "/oauth2/auth"),
@@ -282,7 +282,7 @@ fn an_auth_url_becomes_forward_authentication() {
 }
 
 #[test]
-fn auth_signin_gets_the_url_to_return_to_and_never_closes_a_route() {
+fn auth_signin_annotation_includes_return_url() {
     for (url, parameter, expected) in [
         ("https://id/start", "", Some("https://id/start?rd={url}")),
         ("https://id/?word=a", "", Some("https://id/?word=a&rd={url}")),
@@ -309,7 +309,7 @@ fn auth_signin_gets_the_url_to_return_to_and_never_closes_a_route() {
 }
 
 #[test]
-fn an_annotation_or_the_config_map_turns_the_access_log_off() {
+fn annotation_or_config_map_disables_access_log() {
     for (disabled, enabled, is_off) in [
         ("false", "", false),
         ("false", "false", true),
@@ -324,7 +324,7 @@ fn an_annotation_or_the_config_map_turns_the_access_log_off() {
 }
 
 #[test]
-fn ssl_passthrough_can_be_ignored_and_is_a_fault_for_pods_without_tls() {
+fn ssl_passthrough_to_plaintext_backend_is_reported_unless_ignored() {
     for (ignores_ssl_passthrough, protocol, is_fault) in
         [(true, "HTTP", false), (false, "HTTP", true), (false, "HTTPS", false), (false, "", false)]
     {
@@ -341,7 +341,7 @@ fn ssl_passthrough_can_be_ignored_and_is_a_fault_for_pods_without_tls() {
 }
 
 #[test]
-fn passwords_come_from_a_secret_of_the_input() {
+fn basic_auth_users_are_loaded_from_secret() {
     let data = json!({ "auth": USER });
     let secret = json!({ "kind": "Secret", "metadata": { "name": "staff" }, "stringData": data });
     let web = ingress("web", "/", &[("auth-type", "basic"), ("auth-secret", "staff")]);
@@ -351,7 +351,7 @@ fn passwords_come_from_a_secret_of_the_input() {
 }
 
 #[test]
-fn variables_in_a_redirect_never_become_literal_text() {
+fn nginx_variables_in_redirect_url_are_translated() {
     for (url, key, value) in [
         ("https://new.example$request_uri", "host", "new.example"),
         ("https://www.$host$request_uri", "hostTemplate", "www.{host}"),
@@ -365,7 +365,7 @@ fn variables_in_a_redirect_never_become_literal_text() {
 }
 
 #[test]
-fn a_plugin_on_the_service_closes_only_ingresses_of_other_controllers() {
+fn kong_plugin_on_service_does_not_block_nginx_ingress() {
     let metadata = json!({ "name": "web", "annotations": { "konghq.com/plugins": "key" } });
     let service = json!({ "kind": "Service", "metadata": metadata });
     for (class, closes) in [("kong", true), ("nginx", false)] {
@@ -375,7 +375,7 @@ fn a_plugin_on_the_service_closes_only_ingresses_of_other_controllers() {
 }
 
 #[test]
-fn the_default_class_applies_to_an_ingress_without_a_class() {
+fn ingress_without_class_uses_default_class() {
     let flag = json!({ "ingressclass.kubernetes.io/is-default-class": "true" });
     let inner = with(class("inner", "nginx"), "metadata", "annotations", flag);
     let annotated = ingress("shop", "/shop", &[("kubernetes.io/ingress.class", "outer")]);

@@ -38,7 +38,7 @@ fn import(objects: &[Value]) -> (String, bool) {
 }
 
 #[test]
-fn an_ingress_route_keeps_its_middlewares_or_is_closed() {
+fn ingress_route_keeps_middlewares_or_fails_closed() {
     let chain = json!({ "chain": { "middlewares": [{ "name": "office" }, { "name": "staff" }] } });
     let mut objects = vec![
         route(&web(), &json!([{ "name": "both" }])),
@@ -62,7 +62,7 @@ fn an_ingress_route_keeps_its_middlewares_or_is_closed() {
 }
 
 #[test]
-fn client_certificates_and_unknown_fields_close_an_ingress_route() {
+fn ingress_route_with_missing_ca_or_unknown_field_fails_closed() {
     let required = json!({ "secretNames": ["ca"], "clientAuthType": "RequireAndVerifyClientCert" });
     let option = object("TLSOption", "mutual", &json!({ "clientAuth": required }));
     for (key, value) in
@@ -75,7 +75,7 @@ fn client_certificates_and_unknown_fields_close_an_ingress_route() {
 }
 
 #[test]
-fn a_traefik_service_shares_requests_by_weight() {
+fn weighted_traefik_service_keeps_its_weights() {
     let services = json!([{ "name": "a", "port": 80, "weight": 3 }, { "name": "b", "port": 443 }]);
     let split = object("TraefikService", "split", &json!({ "weighted": { "services": services } }));
     let shop = route(&json!({ "name": "split", "kind": "TraefikService" }), &Value::Null);
@@ -87,7 +87,7 @@ fn a_traefik_service_shares_requests_by_weight() {
 }
 
 #[test]
-fn the_annotations_of_traefik_are_translated_or_close_the_ingress() {
+fn traefik_ingress_annotations_are_translated_or_fail_closed() {
     let annotated = |name: &str, value| {
         ingress("web", "/", &[(&format!("traefik.ingress.kubernetes.io/{name}"), value)])
     };

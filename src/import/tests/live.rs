@@ -74,7 +74,7 @@ fn parsed(text: &str) -> Vec<Value> {
 }
 
 #[test]
-fn the_example_files_give_the_same_routes() {
+fn live_sync_and_file_import_produce_same_routes() {
     for file in ["import/ingress.yaml", "import/gateway.yaml", "sites/ingress.yaml"] {
         let path = repository_path("tests/data").join(file);
         assert_alike(&parsed(&std::fs::read_to_string(path).unwrap()));
@@ -84,7 +84,7 @@ fn the_example_files_give_the_same_routes() {
 }
 
 #[test]
-fn a_config_map_of_a_team_does_not_apply_to_the_ingresses_of_others() {
+fn nginx_config_map_in_other_namespace_is_ignored() {
     for (namespace, applies) in [("ingress-nginx", true), ("team", false)] {
         let mut objects = installed(&[ingress("web", "/", &[])]);
         let map = config_map(&json!({ "global-auth-url": "http://auth.example/" }));
@@ -96,7 +96,7 @@ fn a_config_map_of_a_team_does_not_apply_to_the_ingresses_of_others() {
 }
 
 #[test]
-fn an_external_name_is_served_only_on_request() {
+fn external_name_service_requires_opt_in() {
     let mut live = cluster(Some("us"), &installed(&[ingress("web", "/", &[])]));
     let spec = json!({ "type": "ExternalName", "externalName": "cdn.example" });
     live.put(
@@ -109,7 +109,7 @@ fn an_external_name_is_served_only_on_request() {
 }
 
 #[test]
-fn a_service_with_a_backend_tls_policy_never_gets_clear_text() {
+fn backend_tls_policy_never_falls_back_to_plaintext() {
     let mut objects = parsed(
         "kind: HTTPRoute\nmetadata: { name: web }\n\
          spec: { rules: [{ backendRefs: [{ name: web, port: 443 }] }] }\n---\n\

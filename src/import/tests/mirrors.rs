@@ -31,7 +31,7 @@ fn mirrors(document: &Value) -> Vec<Value> {
 }
 
 #[test]
-fn the_mirror_target_of_an_ingress_gives_the_host_and_the_path() {
+fn mirror_target_annotation_sets_host_and_path() {
     for (target, rewrite) in [
         ("https://b.test$request_uri", Some(json!({ "host": "b.test" }))),
         ("http://b.test:81/$request_uri", Some(json!({ "host": "b.test" }))),
@@ -63,7 +63,7 @@ fn the_mirror_target_of_an_ingress_gives_the_host_and_the_path() {
 }
 
 #[test]
-fn traefik_mirrors_only_to_services_that_exist_and_have_a_percentage() {
+fn traefik_mirror_without_service_or_percentage_is_skipped() {
     let service = |url| json!({ "loadBalancer": { "servers": [{ "url": url }] } });
     let all =
         json!([{ "name": "b", "percent": 10 }, { "name": "a" }, { "name": "c", "percent": 5 }]);

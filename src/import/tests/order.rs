@@ -88,7 +88,7 @@ fn random_draft(priority: i64, rng: &mut ChaCha8Rng) -> Draft {
 
 #[test]
 #[ignore = "slow"]
-fn every_request_goes_to_the_first_route_that_matches_it() {
+fn imported_rules_preserve_first_match_order() {
     let seed = tradewind_test_support::seed_or(1);
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
     let mut requests = Vec::new();
@@ -115,7 +115,7 @@ fn every_request_goes_to_the_first_route_that_matches_it() {
 }
 
 #[test]
-fn rules_that_are_in_order_already_get_no_exclusions() {
+fn correctly_ordered_routes_need_no_exclusions() {
     let drafts = [
         draft("api", 3, &["a.test"], &[json!({ "path": { "prefix": "/api" } })]),
         draft("rest", 2, &["a.test"], &[json!({ "not": [{ "path": { "prefix": "/old" } }] })]),
@@ -128,7 +128,7 @@ fn rules_that_are_in_order_already_get_no_exclusions() {
 }
 
 #[test]
-fn an_order_that_needs_a_nested_negation_has_a_note() {
+fn import_warns_when_route_order_needs_nested_negation() {
     let drafts = [
         draft("first", 1, &[], &[json!({ "not": [{ "path": { "prefix": "/public" } }] })]),
         draft("second", 0, &["a.test"], &[]),
@@ -159,7 +159,7 @@ fn behind_a_negation(count: usize, is_protected: bool, hosts: &[&str]) -> Table<
 }
 
 #[test]
-fn no_later_rule_serves_the_requests_that_a_protected_route_has_lost() {
+fn requests_for_protected_route_never_fall_through() {
     for (count, hosts) in [(1, &[][..]), (1, &["*.test"]), (1, &["h0.test"]), (300, &[])] {
         let table = behind_a_negation(count, true, hosts);
         assert_eq!(taken_by(&table, "GET http://h0.test/old/admin"), None, "{hosts:?}");
@@ -170,7 +170,7 @@ fn no_later_rule_serves_the_requests_that_a_protected_route_has_lost() {
 }
 
 #[test]
-fn a_later_rule_keeps_the_requests_that_no_protected_route_has_lost() {
+fn unprotected_requests_fall_through_to_later_route() {
     let open = behind_a_negation(1, false, &[]);
     assert_eq!(taken_by(&open, "GET http://h0.test/old/admin").as_deref(), Some("rest"));
 
@@ -182,7 +182,7 @@ fn a_later_rule_keeps_the_requests_that_no_protected_route_has_lost() {
 
 #[test]
 #[ignore = "slow"]
-fn a_catch_all_expression_gives_way_to_hundreds_of_longer_ones() {
+fn catch_all_regex_yields_to_hundreds_of_specific_routes() {
     let regex = |text: String| [json!({ "path": { "regex": text } })];
     let mut drafts: Vec<Draft> = (1..=300)
         .map(|n| draft(&format!("r{n}"), n, &["a.test"], &regex(format!("(?i)/s{n}/(?<part1>.*)"))))
@@ -196,7 +196,7 @@ fn a_catch_all_expression_gives_way_to_hundreds_of_longer_ones() {
 }
 
 #[test]
-fn a_route_without_a_valid_rule_refuses_its_own_requests_and_no_others() {
+fn invalid_route_denies_only_its_own_requests() {
     let admin =
         |path: Value| draft("admin", 1, &["a.test", "not a host"], &[json!({ "path": path })]);
     let mut bad_target =
@@ -218,7 +218,7 @@ fn a_route_without_a_valid_rule_refuses_its_own_requests_and_no_others() {
 }
 
 #[test]
-fn advice_leaves_a_route_whole_and_other_notes_do_not() {
+fn import_summary_counts_routes_by_warning_severity() {
     let with = |name: &str, note: Note| {
         let mut draft = draft(name, 0, &[&format!("{name}.test")], &[]);
         draft.note(note);
@@ -231,7 +231,7 @@ fn advice_leaves_a_route_whole_and_other_notes_do_not() {
 }
 
 #[test]
-fn an_invalid_route_takes_nothing_from_routes_with_other_hosts_or_paths() {
+fn invalid_route_does_not_shadow_unrelated_routes() {
     let look_ahead = json!({ "path": { "regex": "/admin/(?!public).*" } });
     for invalid in [draft("bad", 1, &[""], &[]), draft("bad", 1, &[], &[look_ahead])] {
         let import = finish(&[invalid, draft("site", 0, &["a.test"], &[])]);

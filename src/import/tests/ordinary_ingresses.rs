@@ -17,7 +17,7 @@ fn secret(data: &Value) -> Value {
 }
 
 #[test]
-fn only_nginx_classes_get_its_defaults() {
+fn nginx_defaults_apply_only_to_nginx_ingress_class() {
     let web = of_type(ingress("web", "/sitemap", &[]), "ImplementationSpecific");
     let of_class = |class: &str| with(web.clone(), "spec", "ingressClassName", json!(class));
     for (data, hsts) in [
@@ -35,7 +35,7 @@ fn only_nginx_classes_get_its_defaults() {
 }
 
 #[test]
-fn certificates_of_pods_are_verified_unless_an_annotation_says_otherwise() {
+fn backend_certificates_are_verified_unless_annotation_disables_it() {
     let https = ("backend-protocol", "HTTPS");
     assert!(filter(&one("/", &[https]), "targetTls").is_null());
     let unverified = one("/", &[https, ("proxy-ssl-verify", "off")]);
@@ -54,7 +54,7 @@ fn certificates_of_pods_are_verified_unless_an_annotation_says_otherwise() {
 }
 
 #[test]
-fn only_the_exact_path_of_a_solver_is_exempt() {
+fn only_exact_acme_challenge_path_bypasses_auth() {
     let token = "/.well-known/acme-challenge/aB-9";
     let annotations =
         [("server-snippet", "deny all;"), ("permanent-redirect", "https://a.example")];
@@ -85,7 +85,7 @@ fn only_the_exact_path_of_a_solver_is_exempt() {
 }
 
 #[test]
-fn filters_replace_the_snippets_only_for_their_own_ingress() {
+fn filters_annotation_replaces_snippets_only_on_same_ingress() {
     let filters = (FILTERS, "- access: { deny: [{ path: { prefix: /data } }] }");
     let web =
         ingress("web", "/", &[("server-snippet", "a;"), ("configuration-snippet", "b;"), filters]);
@@ -100,7 +100,7 @@ fn filters_replace_the_snippets_only_for_their_own_ingress() {
 }
 
 #[test]
-fn filters_that_are_invalid_or_reach_beyond_their_route_close_it() {
+fn invalid_or_forbidden_filters_annotation_blocks_route() {
     for text in [
         "",
         "[",
@@ -116,7 +116,7 @@ fn filters_that_are_invalid_or_reach_beyond_their_route_close_it() {
 }
 
 #[test]
-fn filters_can_pass_on_the_user_and_parts_of_the_path() {
+fn filters_annotation_supports_user_header_and_path_captures() {
     let text = "- basicAuth: { userHeader: x-tenant }\n\
                 - { rewrite: { pathTemplate: '/api/{rest}' }, when: [{ path: { regex: '/v2/(?<rest>.*)' } }] }";
     let annotations = [("auth-type", "basic"), ("auth-secret", "own"), (FILTERS, text)];
@@ -130,7 +130,7 @@ fn filters_can_pass_on_the_user_and_parts_of_the_path() {
 }
 
 #[test]
-fn a_rewrite_of_some_paths_combines_with_those_of_other_annotations() {
+fn conditional_rewrite_combines_with_nginx_rewrite_annotations() {
     let filters = (FILTERS, "- { rewrite: { path: /new }, when: [{ path: { exact: /old } }] }");
     let draft = one("/", &[("upstream-vhost", "in.example"), ("rewrite-target", "/all"), filters]);
     let rewrites = Vec::from_iter(draft.filters.0.iter().map(|one| one["rewrite"].clone()));
@@ -141,7 +141,7 @@ fn a_rewrite_of_some_paths_combines_with_those_of_other_annotations() {
 }
 
 #[test]
-fn an_ingress_without_hosts_gets_no_request_for_the_hosts_of_an_nginx_class() {
+fn hostless_nginx_ingress_does_not_serve_named_hosts() {
     let mut any = ingress("any", "/", &[]);
     any["spec"]["rules"][0]["host"] = Value::Null;
     for (class, path, expected) in [("nginx", "/api", 1), ("nginx", "/", 0), ("edge", "/api", 0)] {
@@ -154,7 +154,7 @@ fn an_ingress_without_hosts_gets_no_request_for_the_hosts_of_an_nginx_class() {
 }
 
 #[test]
-fn a_rewrite_does_not_lead_around_the_protection_of_another_ingress() {
+fn rewrite_cannot_bypass_allow_list_of_another_ingress() {
     let web = ingress("web", "/", &[(FILTERS, "- rewrite: { pathTemplate: '/api/v1{path}' }")]);
     for (path, closes) in [("/api/v1/private", true), ("/api", true), ("/admin", false)] {
         let private = ingress("web", path, &[("whitelist-source-range", "192.0.2.0/24")]);
@@ -164,7 +164,7 @@ fn a_rewrite_does_not_lead_around_the_protection_of_another_ingress() {
 }
 
 #[test]
-fn a_filter_with_a_named_group_is_kept_beside_another_one() {
+fn filters_with_same_capture_group_name_are_both_kept() {
     let text = "- { rewrite: { pathTemplate: '/{repo}' }, when: [{ path: { regex: '/v2/(?<repo>.*)' } }] }\n\
                 - { access: { allow: [{ clientAddress: [10.0.0.0/8] }] }, when: [{ path: { regex: '/v2/(?<repo>own)' } }] }";
     let draft = one("/", &[(FILTERS, text)]);
@@ -172,7 +172,7 @@ fn a_filter_with_a_named_group_is_kept_beside_another_one() {
 }
 
 #[test]
-fn only_an_address_list_relies_on_the_way_in_which_nginx_found_the_client() {
+fn nginx_real_ip_settings_matter_only_with_ip_lists() {
     let office = [("whitelist-source-range", "10.0.0.0/8")];
     let both = json!({ "use-forwarded-headers": "true", "use-proxy-protocol": "true" });
     for (data, annotations, expected) in [

@@ -56,7 +56,7 @@ fn passed(rules: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn an_ingress_passes_its_host_through_and_keeps_its_allow_list() {
+fn ssl_passthrough_ingress_keeps_its_allow_list() {
     let annotations = [
         PASS,
         ("backend-protocol", "HTTPS"),
@@ -77,7 +77,7 @@ fn an_ingress_passes_its_host_through_and_keeps_its_allow_list() {
 }
 
 #[test]
-fn an_ingress_is_closed_if_connections_would_bypass_protection_or_have_no_service() {
+fn unsafe_or_incomplete_ssl_passthrough_fails_closed() {
     let office = ("whitelist-source-range", "10.0.0.0/8");
     for documents in [
         vec![ingress("a", "/", &[PASS, ("auth-url", "http://auth.example/check")])],
@@ -97,7 +97,7 @@ fn an_ingress_is_closed_if_connections_would_bypass_protection_or_have_no_servic
 }
 
 #[test]
-fn the_oldest_tls_route_at_a_listener_for_passthrough_gets_a_host() {
+fn oldest_tls_route_wins_hostname_conflict() {
     let route = |name: &str, year, hosts: &[&str]| {
         let rules = json!([{ "backendRefs": [{ "name": name, "port": 9093 }] }]);
         object(
@@ -129,7 +129,7 @@ fn the_oldest_tls_route_at_a_listener_for_passthrough_gets_a_host() {
 }
 
 #[test]
-fn a_tcp_router_of_traefik_needs_certain_names_and_passthrough() {
+fn traefik_tcp_router_requires_explicit_sni_and_passthrough() {
     let file = |rule: &str, tls: Value, middleware: Value| {
         let router = json!({ "rule": rule, "tls": tls, "service": "db", "middlewares": ["db"] });
         let balancer = json!({ "servers": [{ "address": "10.0.0.1:5432" }], "proxyProtocol": { "version": 2 } });
@@ -172,7 +172,7 @@ fn a_tcp_router_of_traefik_needs_certain_names_and_passthrough() {
 }
 
 #[test]
-fn the_transport_of_a_tcp_service_can_ask_for_the_proxy_header() {
+fn traefik_tcp_transport_enables_proxy_protocol() {
     let balancer = json!({ "servers": [{ "address": "10.0.0.1:5432" }], "serversTransport": "db" });
     let (rules, notes) = import(&[json!({ "tcp": {
         "routers": { "db": { "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "db" } },
@@ -185,7 +185,7 @@ fn the_transport_of_a_tcp_service_can_ask_for_the_proxy_header() {
 }
 
 #[test]
-fn traefik_also_has_tcp_routers_in_labels_and_in_objects() {
+fn imports_tcp_routers_from_docker_labels_and_crds() {
     let labels = json!({
         "traefik.http.routers.db.rule": "Host(`admin.example`)",
         "traefik.http.services.db.loadbalancer.server.port": "8080",
@@ -210,7 +210,7 @@ fn traefik_also_has_tcp_routers_in_labels_and_in_objects() {
 }
 
 #[test]
-fn a_tcp_router_leaves_its_host_to_a_router_for_https_but_not_to_one_for_plain_http() {
+fn https_router_takes_precedence_over_tcp_passthrough() {
     for (site, expected) in [
         (json!({ "rule": "Host(`shop.example`)", "service": "web", "tls": {} }), false),
         (json!({ "rule": "Host(`shop.example`)", "service": "web" }), true),
@@ -229,7 +229,7 @@ fn a_tcp_router_leaves_its_host_to_a_router_for_https_but_not_to_one_for_plain_h
 }
 
 #[test]
-fn in_kubernetes_a_host_stays_with_an_older_route_for_https() {
+fn older_https_route_takes_precedence_over_passthrough() {
     let listeners = json!([
         { "name": "http", "protocol": "HTTP", "port": 80 },
         { "name": "https", "protocol": "HTTPS", "port": 443 },

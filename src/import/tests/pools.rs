@@ -80,7 +80,7 @@ fn shop(choices: Choices, annotations: &[(&str, &str)], ready: &[u8]) -> Import 
 }
 
 #[test]
-fn a_route_stays_the_same_while_its_pods_change() {
+fn route_using_pool_is_unchanged_when_pods_change() {
     let before = rules(&shop(pooled(), &[], &[1]));
     assert_eq!(before[ROUTE]["targets"], json!([{ "pool": "prod/default/shop/80" }]));
     assert_eq!(before[ROUTE]["home"], "fra");
@@ -94,7 +94,7 @@ fn a_route_stays_the_same_while_its_pods_change() {
 }
 
 #[test]
-fn the_route_of_an_acme_solver_is_for_all_regions() {
+fn acme_solver_route_applies_to_all_regions() {
     let home = |path: &str, annotations: &[(&str, &str)]| {
         let ingresses = [ingress("shop", path, annotations)];
         rules(&synced(pooled(), &ingresses, &[service("shop", &[1], &[])]))[ROUTE]["home"].clone()
@@ -106,7 +106,7 @@ fn the_route_of_an_acme_solver_is_for_all_regions() {
 }
 
 #[test]
-fn each_service_has_a_pool_and_another_scheme_has_its_own() {
+fn sync_creates_one_pool_per_service_and_scheme() {
     let ingresses = [ingress("shop", "/", &[("backend-protocol", "GRPC")])];
     let services = [service("shop", &[1], &[]), service("next", &[2], &[3])];
     let rules = rules(&synced(pooled(), &ingresses, &services));
@@ -119,7 +119,7 @@ fn each_service_has_a_pool_and_another_scheme_has_its_own() {
 }
 
 #[test]
-fn without_pools_targets_get_their_region_and_no_endpoint_is_a_failure() {
+fn sync_without_pools_puts_targets_directly_in_route() {
     let located = rules(&shop(placed(None, Some("fra")), &[], &[1]));
     assert_eq!(located.len(), 1);
     assert_eq!(located[ROUTE]["targets"][0]["via"], "region");
@@ -135,7 +135,7 @@ fn without_pools_targets_get_their_region_and_no_endpoint_is_a_failure() {
 }
 
 #[test]
-fn a_canary_is_a_second_pool_with_the_protection_of_its_main_ingress() {
+fn canary_ingress_becomes_second_weighted_pool() {
     let main = ingress("shop", "/", &[("whitelist-source-range", "192.0.2.0/24")]);
     let settings = [("canary", "true"), ("canary-weight", "5"), ("canary-by-header", "x-next")];
     let ingresses = [main, ingress("next", "/", &settings)];
@@ -156,7 +156,7 @@ fn a_canary_is_a_second_pool_with_the_protection_of_its_main_ingress() {
 }
 
 #[test]
-fn filters_stay_in_their_routes_because_a_site_would_apply_to_other_clusters() {
+fn filters_stay_per_route_when_pools_are_enabled() {
     let cors = [("enable-cors", "true")];
     let ingresses = [ingress("shop", "/", &cors), ingress("api", "/api", &cors)];
     let services = [service("shop", &[1], &[]), service("api", &[2], &[])];
@@ -170,7 +170,7 @@ fn filters_stay_in_their_routes_because_a_site_would_apply_to_other_clusters() {
 }
 
 #[test]
-fn an_auth_service_is_a_pool_of_all_clusters_and_keeps_to_the_regions_of_its_route() {
+fn auth_service_pool_follows_region_policy_of_route() {
     let annotations = [("auth-url", "http://auth.default.svc:4180/check"), (REGIONS, "own")];
     let of = |region| {
         let rules = rules(&shop(placed(Some("prod"), Some(region)), &annotations, &[1]));
@@ -188,7 +188,7 @@ fn an_auth_service_is_a_pool_of_all_clusters_and_keeps_to_the_regions_of_its_rou
 }
 
 #[test]
-fn regions_are_written_or_else_close_a_route_that_must_stay_in_its_region() {
+fn regions_annotation_is_applied_or_fails_closed() {
     let cases = [
         (REGIONS, "own-first", Some("fra"), json!([["own"], ["any"]]), false),
         (REGIONS, "own", Some("fra"), json!([["own"]]), false),
@@ -212,7 +212,7 @@ fn regions_are_written_or_else_close_a_route_that_must_stay_in_its_region() {
 }
 
 #[test]
-fn an_endpoint_that_no_rule_can_have_is_left_out_of_its_pool() {
+fn invalid_endpoint_address_is_omitted_from_pool() {
     let mut shop = service("shop", &[1, 2], &[]);
     shop[1]["endpoints"][0]["addresses"] = json!(["not an address"]);
     let import = synced(pooled(), &[], &[shop]);
@@ -222,7 +222,7 @@ fn an_endpoint_that_no_rule_can_have_is_left_out_of_its_pool() {
 }
 
 #[test]
-fn containers_join_by_the_name_of_their_service() {
+fn containers_of_same_service_share_one_pool() {
     let labels = [
         ("traefik.http.routers.web.rule", "Host(`shop.example`)"),
         ("traefik.http.services.shop.loadbalancer.server.port", "8080"),
@@ -250,7 +250,7 @@ fn containers_join_by_the_name_of_their_service() {
 }
 
 #[test]
-fn different_names_of_services_give_different_valid_pools() {
+fn distinct_service_names_map_to_distinct_valid_pool_names() {
     let long = "x".repeat(300);
     let names = ["web", "Web", "web_", "a/b", "a-b", "", "--", "\u{e4}", &long, &long[1..]];
     let segments: std::collections::BTreeSet<String> = names.into_iter().map(segment).collect();

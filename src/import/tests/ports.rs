@@ -69,7 +69,7 @@ fn listeners(mapped: &[(u16, &str)]) -> Choices {
 }
 
 #[test]
-fn everything_of_a_mapped_entry_point_stays_at_its_port() {
+fn routers_of_mapped_entry_point_bind_to_its_port() {
     let (rules, file) =
         import(TRAEFIK, entry_points(&[("lan", "in"), ("lans", "in"), ("ssh", "ssh")]));
     let expected = "admin.at-in all all.at-in broken.at-in entry-point-lan.at-in entry-point-web \
@@ -93,7 +93,7 @@ fn everything_of_a_mapped_entry_point_stays_at_its_port() {
 }
 
 #[test]
-fn without_a_valid_mapping_no_tcp_router_is_published() {
+fn tcp_routers_are_not_exposed_without_port_mapping() {
     for mapped in [&[][..], &[("shh", "ssh")]] {
         let (rules, file) = import(TRAEFIK, entry_points(mapped));
         assert!(!rules.values().any(|it| has(it, "tcp")), "{file}");
@@ -104,7 +104,7 @@ fn without_a_valid_mapping_no_tcp_router_is_published() {
 }
 
 #[test]
-fn labels_and_objects_have_tcp_routers_too() {
+fn tcp_routers_from_labels_and_crds_use_port_mapping() {
     let compose = r#"
 services:
   git:
@@ -152,7 +152,7 @@ fn manifests() -> Vec<Value> {
 }
 
 #[test]
-fn mapped_listeners_get_their_routes_and_change_no_other_rule() {
+fn mapping_gateway_listener_leaves_other_rules_unchanged() {
     let text = json!(manifests()).to_string();
     let (public, file) = import(&text, Choices::default());
     assert!(file.contains("only if --map-listener"), "{file}");
@@ -173,7 +173,7 @@ fn mapped_listeners_get_their_routes_and_change_no_other_rule() {
 }
 
 #[test]
-fn a_private_or_missing_gateway_publishes_nothing_at_the_ordinary_ports() {
+fn private_or_missing_gateway_exposes_nothing_on_default_ports() {
     let mut objects = manifests();
     let (rules, _) = import(&json!(objects).to_string(), listeners(&[(443, "in")]));
     assert_eq!(ids(&rules), "default.shop.01.at-in");
@@ -183,7 +183,7 @@ fn a_private_or_missing_gateway_publishes_nothing_at_the_ordinary_ports() {
 }
 
 #[test]
-fn a_missing_choice_of_gateways_closes_only_the_ordinary_ports() {
+fn ambiguous_gateway_selection_blocks_only_default_ports() {
     let mut objects = manifests();
     let mut second = objects.last().unwrap().clone();
     second["metadata"]["name"] = json!("office");
@@ -194,7 +194,7 @@ fn a_missing_choice_of_gateways_closes_only_the_ordinary_ports() {
 }
 
 #[test]
-fn a_router_without_entry_points_is_at_mapped_ones_without_a_static_configuration() {
+fn router_without_entry_points_also_serves_mapped_http_ports() {
     let text = &TRAEFIK[TRAEFIK.find("tls: { options").unwrap()..];
     let (rules, file) = import(text, entry_points(&[("lans", "in"), ("ssh", "ssh")]));
     let found = ["all", "all.at-in", "all.at-ssh", "shop.at-in"].map(|id| rules.contains_key(id));
@@ -203,7 +203,7 @@ fn a_router_without_entry_points_is_at_mapped_ones_without_a_static_configuratio
 }
 
 #[test]
-fn the_tcp_services_of_ingress_nginx_are_rules_where_they_are_mapped_and_notes_otherwise() {
+fn nginx_tcp_services_are_imported_only_when_mapped() {
     let text = r#"
 apiVersion: v1
 kind: ConfigMap

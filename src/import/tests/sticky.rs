@@ -44,7 +44,7 @@ fn url(host: &str) -> String {
 }
 
 #[test]
-fn the_cookie_of_traefik_keeps_its_settings_or_has_a_note() {
+fn traefik_sticky_cookie_settings_are_imported_or_reported() {
     let cases = [
         (json!({ "name": "at", "secure": true, "httpOnly": true }), json!({}), 0),
         (
@@ -68,7 +68,7 @@ fn the_cookie_of_traefik_keeps_its_settings_or_has_a_note() {
 }
 
 #[test]
-fn a_fallback_comes_after_all_levels_of_its_main_service() {
+fn nested_failover_services_become_priority_levels() {
     let priorities = |service: &str, fallback: &str| {
         let failover = json!({ "failover": { "service": service, "fallback": fallback } });
         let (rule, notes) = only(&traefik(&failover));
@@ -93,7 +93,7 @@ fn a_fallback_comes_after_all_levels_of_its_main_service() {
 }
 
 #[test]
-fn the_services_of_one_host_do_not_overwrite_each_others_cookie() {
+fn services_on_same_host_get_separate_affinity_cookies() {
     let sticky = |name: &str, annotations: &[(&str, &str)]| {
         let (rule, notes) = only(&import(&ingress(name, &format!("/{name}/"), annotations)));
         assert_eq!(notes, 0);
@@ -117,7 +117,7 @@ fn the_services_of_one_host_do_not_overwrite_each_others_cookie() {
 }
 
 #[test]
-fn session_persistence_becomes_a_cookie_unless_it_names_a_header() {
+fn session_persistence_becomes_sticky_cookie_or_header_hash() {
     let balance = |session: Value| {
         let rule =
             json!({ "backendRefs": [{ "name": "a", "port": 80 }], "sessionPersistence": session });
@@ -138,7 +138,7 @@ fn session_persistence_becomes_a_cookie_unless_it_names_a_header() {
 }
 
 #[test]
-fn a_terminating_endpoint_stays_only_for_the_visitors_of_a_sticky_rule() {
+fn terminating_endpoint_is_kept_for_sticky_sessions() {
     let shop = |annotations: &[(&str, &str)], ready: &[u8]| {
         let ingresses = [ingress("shop", "/", annotations)];
         synced(Choices::default(), &ingresses, &[service("shop", ready, &[2])])
@@ -158,7 +158,7 @@ fn a_terminating_endpoint_stays_only_for_the_visitors_of_a_sticky_rule() {
 }
 
 #[test]
-fn a_cookie_has_the_same_name_in_every_cluster() {
+fn sticky_cookie_name_is_identical_across_clusters() {
     let name = |region, ready: &[u8]| {
         let choices = placed(Some("prod"), Some(region));
         let ingresses = [ingress("shop", "/", &[AFFINITY])];
@@ -169,7 +169,7 @@ fn a_cookie_has_the_same_name_in_every_cluster() {
 }
 
 #[test]
-fn a_fallback_that_inherits_a_health_check_is_named() {
+fn import_warns_when_fallback_inherits_health_check() {
     for (is_checked, expected) in [(true, 1), (false, 0)] {
         let server = |name: &str| json!({ "loadBalancer": { "servers": [{ "url": url(name) }] } });
         let failover = json!({ "failover": { "service": "a", "fallback": "b" } });

@@ -135,7 +135,7 @@ fn usual() -> Traefik {
 }
 
 #[test]
-fn a_router_gets_only_the_scheme_of_its_entry_points() {
+fn router_serves_only_schemes_of_its_entry_points() {
     for (router, expected) in [
         (json!({}), ["one", "one"]),
         (json!({ "tls": {} }), ["404", "one"]),
@@ -152,7 +152,7 @@ fn a_router_gets_only_the_scheme_of_its_entry_points() {
 }
 
 #[test]
-fn without_static_settings_a_plain_router_gets_https_unless_its_host_has_a_router_for_it() {
+fn router_without_static_config_serves_https_unless_tls_router_exists() {
     let plain = || Traefik::new(json!({})).router("a", json!({ "middlewares": ["up"] }));
     assert_eq!(plain().import().get("https://a.example/"), "one");
     let hooks = json!({ "rule": format!("{HOST} && PathPrefix(`/hooks`)"), "tls": {} });
@@ -162,7 +162,7 @@ fn without_static_settings_a_plain_router_gets_https_unless_its_host_has_a_route
 }
 
 #[test]
-fn a_further_entry_point_is_private_until_it_is_chosen() {
+fn extra_entry_point_stays_private_until_selected() {
     let import = |chosen: &[&str], internal: Value, router: Value| {
         Traefik::serving(chosen, ports(json!({ "web-internal": internal })))
             .router("a", router)
@@ -185,7 +185,7 @@ fn a_further_entry_point_is_private_until_it_is_chosen() {
 }
 
 #[test]
-fn http_and_https_need_no_choice_unless_there_are_others() {
+fn entry_points_named_http_and_https_are_public_by_default() {
     let pair = json!({ "http": { "address": ":80" }, "https": { "address": ":443" } });
     let get = |entry_points: Value| {
         let traefik = Traefik::new(json!({ "entryPoints": entry_points }));
@@ -196,7 +196,7 @@ fn http_and_https_need_no_choice_unless_there_are_others() {
 }
 
 #[test]
-fn a_private_router_takes_no_request_of_a_public_one() {
+fn private_router_does_not_shadow_public_router() {
     let queue = json!({ "entryPoints": ["queue"], "service": "two", "priority": 900, "tls": {} });
     let traefik = Traefik::new(ports(json!({ "queue": { "address": ":5555" } })));
     let imported = traefik.router("queue", queue).router("site", json!({})).import();
@@ -204,7 +204,7 @@ fn a_private_router_takes_no_request_of_a_public_one() {
 }
 
 #[test]
-fn middlewares_of_an_entry_point_apply_only_to_its_routers() {
+fn entry_point_middlewares_apply_only_to_its_routers() {
     let guarded = json!({ "address": ":80", "http": { "middlewares": ["password@file"] } });
     let both = |further: Value| Traefik::new(ports(further)).router("a", json!({})).import().both();
     assert_eq!(both(json!({ "web": guarded })), ["one+password", "one"]);
@@ -212,7 +212,7 @@ fn middlewares_of_an_entry_point_apply_only_to_its_routers() {
 }
 
 #[test]
-fn the_redirection_of_an_entry_point_comes_first_unless_it_has_a_priority() {
+fn entry_point_redirect_wins_unless_priority_is_set() {
     let import = |settings: Value| {
         let web =
             json!({ "address": ":80", "http": { "redirections": { "entryPoint": settings } } });
@@ -228,7 +228,7 @@ fn the_redirection_of_an_entry_point_comes_first_unless_it_has_a_priority() {
 }
 
 #[test]
-fn client_certificates_close_https_and_other_tls_options_close_nothing() {
+fn unsupported_tls_options_block_only_https() {
     let required = json!({ "clientAuth": { "caFiles": ["/ca.pem"] } });
     let harmless = json!({ "minVersion": "VersionTLS12", "sniStrict": true });
     for (options, named, expected) in [
@@ -250,7 +250,7 @@ fn client_certificates_close_https_and_other_tls_options_close_nothing() {
 }
 
 #[test]
-fn a_router_for_all_hosts_does_not_serve_a_host_that_requires_client_certificates() {
+fn catch_all_router_does_not_bypass_client_certificate_check() {
     let options = json!({ "devices": { "clientAuth": { "caFiles": ["/ca.pem"] } } });
     let api = json!({ "rule": format!("{HOST} && Path(`/api`)"), "tls": { "options": "devices" } });
     let traefik = usual().add("file", json!({ "tls": { "options": options } })).router("api", api);
@@ -260,7 +260,7 @@ fn a_router_for_all_hosts_does_not_serve_a_host_that_requires_client_certificate
 }
 
 #[test]
-fn a_router_that_cannot_be_translated_refuses_its_own_requests_and_no_others() {
+fn untranslatable_router_denies_only_its_own_requests() {
     let admin = format!("{HOST} && PathPrefix(`/admin`)");
     let middleware = |settings: Value| json!({ "middlewares": { "m": settings } });
     let uses = || json!({ "middlewares": ["m"] });
@@ -306,7 +306,7 @@ fn a_router_that_cannot_be_translated_refuses_its_own_requests_and_no_others() {
 }
 
 #[test]
-fn unknown_static_settings_close_the_routers_that_they_affect() {
+fn unknown_static_setting_blocks_affected_routers() {
     let both = |settings: Value| Traefik::new(settings).router("a", json!({})).import().both();
     let with = |further: Value| merged(ports(json!({})), further);
     assert_eq!(both(with(json!({ "somethingNew": {} }))), ["closed", "closed"]);
@@ -317,7 +317,7 @@ fn unknown_static_settings_close_the_routers_that_they_affect() {
 }
 
 #[test]
-fn each_provider_has_names_of_its_own() {
+fn middleware_names_are_scoped_by_provider() {
     let get = |middleware: &str| {
         let labels = json!({ "http": {
             "routers": { "a": { "rule": HOST, "service": "one@file", "middlewares": middleware } },
@@ -332,7 +332,7 @@ fn each_provider_has_names_of_its_own() {
 }
 
 #[test]
-fn replicas_form_one_service_and_different_routers_of_one_name_are_closed() {
+fn replicas_merge_but_conflicting_routers_are_blocked() {
     let labels = |rule: &str, url: &str| {
         let routers = json!({ "a": { "rule": rule, "service": "a" } });
         json!({ "http": { "routers": routers, "services": { "a": service(url) } } })
@@ -347,7 +347,7 @@ fn replicas_form_one_service_and_different_routers_of_one_name_are_closed() {
 }
 
 #[test]
-fn a_protected_router_keeps_the_requests_that_traefik_gives_it() {
+fn authenticated_router_keeps_its_traefik_precedence() {
     for (public, guarded, priority, path, expected) in [
         ("PathPrefix(`/`)", "PathPrefix(`/wp-login`)", 0, "/wp-login.php", "two+password"),
         ("PathPrefix(`/`)", "PathPrefix(`/admin/`)", 0, "/admin", "one"),
@@ -371,7 +371,7 @@ fn a_protected_router_keeps_the_requests_that_traefik_gives_it() {
 }
 
 #[test]
-fn a_redirect_to_the_requested_url_leaves_the_request_with_its_router() {
+fn redirect_to_same_url_falls_through_to_router() {
     for replacement in ["https://a.example/${2}", "https://${1}/${2}"] {
         let regex = r"^https?://(?:www\.)?([^/]+)/(.*)";
         let www = json!({ "redirectRegex": { "regex": regex, "replacement": replacement } });
@@ -383,7 +383,7 @@ fn a_redirect_to_the_requested_url_leaves_the_request_with_its_router() {
 }
 
 #[test]
-fn a_target_whose_certificate_was_not_verified_gets_a_note() {
+fn import_warns_about_global_insecure_skip_verify() {
     for (url, has_note) in [("https://three", true), ("http://three", false)] {
         let traefik = Traefik::new(json!({ "serverstransport": { "insecureskipverify": "true" } }));
         let traefik = traefik.add("file", json!({ "http": { "services": { "s": service(url) } } }));
@@ -394,7 +394,7 @@ fn a_target_whose_certificate_was_not_verified_gets_a_note() {
 }
 
 #[test]
-fn a_sole_entry_point_for_http_may_be_behind_a_balancer_that_ends_tls() {
+fn lone_http_entry_point_also_serves_https() {
     let sole = json!({ "entryPoints": { "web": { "address": ":80" } } });
     for (settings, over_https) in [(sole, "one"), (ports(json!({})), "404")] {
         let imported =

@@ -24,7 +24,7 @@ fn check_of(file: Value) -> Value {
 }
 
 #[test]
-fn a_check_keeps_its_port_scheme_and_status_or_is_left_out() {
+fn traefik_health_check_options_are_imported_or_reported() {
     for (check, expected) in [
         (
             json!({ "port": "81", "scheme": "https" }),
@@ -55,7 +55,7 @@ fn a_check_keeps_its_port_scheme_and_status_or_is_left_out() {
 }
 
 #[test]
-fn the_port_or_path_of_one_service_is_not_checked_at_another() {
+fn conflicting_health_checks_of_weighted_services_are_dropped() {
     let own = json!({ "port": 81 });
     for other in
         [own.clone(), json!({ "port": 82 }), json!({ "port": 81, "path": "/b" }), Value::Null]
@@ -71,7 +71,7 @@ fn the_port_or_path_of_one_service_is_not_checked_at_another() {
 }
 
 #[test]
-fn a_check_over_tls_uses_the_transport_of_plain_servers() {
+fn https_health_check_uses_transport_tls_settings() {
     for scheme in ["https", "http"] {
         let mut file = file(&service(&json!({ "scheme": scheme })));
         file["http"]["services"]["web"]["loadBalancer"]["serversTransport"] = json!("any");
@@ -81,7 +81,7 @@ fn a_check_over_tls_uses_the_transport_of_plain_servers() {
 }
 
 #[test]
-fn a_tcp_service_is_checked_by_connecting() {
+fn traefik_tcp_service_gets_tcp_health_check() {
     for (check, expected) in [
         (json!({ "port": 81 }), json!({ "tcp": true, "port": 81 })),
         (
@@ -96,7 +96,7 @@ fn a_tcp_service_is_checked_by_connecting() {
 }
 
 #[test]
-fn a_router_or_else_its_entry_point_turns_the_access_log_off() {
+fn router_access_log_setting_overrides_entry_point() {
     for (of_entry_point, of_router, is_off) in [
         (true, None, false),
         (true, Some(false), true),
@@ -112,7 +112,7 @@ fn a_router_or_else_its_entry_point_turns_the_access_log_off() {
 }
 
 #[test]
-fn forward_authentication_keeps_its_sign_in_page() {
+fn traefik_forward_auth_keeps_sign_in_url() {
     let mut file = file(&service(&Value::Null));
     file["http"]["routers"]["web"]["middlewares"] = json!(["sso"]);
     file["http"]["middlewares"]["sso"]["forwardAuth"] =
@@ -132,7 +132,7 @@ fn failover(a: Value, b: Value) -> Value {
 }
 
 #[test]
-fn a_fallback_keeps_its_own_check_and_gets_no_header_of_the_main_service() {
+fn fallback_service_does_not_inherit_health_check_headers() {
     let main = json!({ "path": "/a", "headers": { "x-key": "a" } });
     for (own, expected) in
         [(json!({ "path": "/b" }), json!({ "path": "/b" })), (Value::Null, json!({ "tcp": true }))]
@@ -144,7 +144,7 @@ fn a_fallback_keeps_its_own_check_and_gets_no_header_of_the_main_service() {
 }
 
 #[test]
-fn targets_get_their_own_names_if_no_service_passes_the_host() {
+fn host_header_is_rewritten_only_if_all_services_agree() {
     for other_passes in [false, true] {
         let file =
             failover(json!({ "passHostHeader": false }), json!({ "passHostHeader": other_passes }));
@@ -155,7 +155,7 @@ fn targets_get_their_own_names_if_no_service_passes_the_host() {
 }
 
 #[test]
-fn a_router_to_a_database_answers_postgres_clients() {
+fn tcp_router_to_postgres_port_enables_starttls() {
     for (address, is_postgres) in [("box:15432", true), ("box:443", false)] {
         let router = json!({ "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "box" });
         let service = json!({ "loadBalancer": { "servers": [{ "address": address }] } });
@@ -167,7 +167,7 @@ fn a_router_to_a_database_answers_postgres_clients() {
 }
 
 #[test]
-fn a_nested_weighted_service_divides_only_its_own_share() {
+fn nested_weighted_service_splits_its_parent_weight() {
     let outer = json!([{ "name": "inner" }, { "name": "c" }]);
     let inner = json!([{ "name": "a", "weight": 90 }, { "name": "b", "weight": 10 }]);
     let mut file = file(&json!({ "weighted": { "services": outer } }));

@@ -31,7 +31,7 @@ fn dynamic(router: Value, middleware: Value) -> Value {
 }
 
 #[test]
-fn an_ingress_without_a_class_gets_the_middlewares_of_traefiks_entry_point() {
+fn ingress_without_class_inherits_entry_point_middlewares() {
     let allowed = json!({ "ipAllowList": { "sourceRange": ["10.0.0.0/8"] } });
     let middleware = object("traefik.io/v1alpha1", "Middleware", "lan", allowed);
     let http = json!({ "tls": {}, "middlewares": ["default-lan@kubernetescrd"] });
@@ -42,7 +42,7 @@ fn an_ingress_without_a_class_gets_the_middlewares_of_traefiks_entry_point() {
 }
 
 #[test]
-fn helm_values_of_traefik_close_its_routes_until_a_static_file_is_given() {
+fn traefik_helm_values_block_routes_without_static_config() {
     let values = object("helm.cattle.io/v1", "HelmChartConfig", "traefik", json!({}));
     assert_eq!(import(&[values.clone(), ingress()]).summary.closed, 1);
     let settings = json!({ "entryPoints": { "web": { "address": ":80" } } });
@@ -50,7 +50,7 @@ fn helm_values_of_traefik_close_its_routes_until_a_static_file_is_given() {
 }
 
 #[test]
-fn only_a_dynamic_file_that_cannot_be_read_is_never_skipped() {
+fn unparsable_traefik_dynamic_file_is_never_skipped() {
     let mut documents = Documents::default();
     assert!(!documents.skip("private/a.yaml", "http:\n  routers: {{ range . }}\n"));
     assert!(documents.skip("other/package.json", "{}"));
@@ -58,7 +58,7 @@ fn only_a_dynamic_file_that_cannot_be_read_is_never_skipped() {
 }
 
 #[test]
-fn placeholders_of_traefik_2_have_a_note_unless_the_router_asks_for_that_syntax() {
+fn import_warns_about_undeclared_traefik_v2_syntax() {
     let mut router = json!({ "rule": "HostRegexp(`{sub:[a-z]+}.a.test`)", "service": "app" });
     let compress = json!({ "compress": {} });
     assert_eq!(import(&[dynamic(router.clone(), compress.clone())]).summary.changed, 1);
@@ -67,7 +67,7 @@ fn placeholders_of_traefik_2_have_a_note_unless_the_router_asks_for_that_syntax(
 }
 
 #[test]
-fn a_header_that_is_set_twice_closes_nothing() {
+fn duplicate_response_header_imports_without_warning() {
     let router = json!({ "rule": "Host(`a.test`)", "service": "app", "middlewares": ["m"] });
     let headers =
         json!({ "frameDeny": true, "customResponseHeaders": { "X-Frame-Options": "DENY" } });
@@ -75,7 +75,7 @@ fn a_header_that_is_set_twice_closes_nothing() {
 }
 
 #[test]
-fn only_a_headless_service_is_reached_at_its_target_port() {
+fn only_headless_service_uses_target_port() {
     for (address, port) in [("None", ":8080"), ("10.0.0.1", ":80")] {
         let spec = json!({ "clusterIP": address, "ports": [{ "port": 80, "targetPort": 8080 }] });
         let rules = import(&[object("v1", "Service", "app", spec), ingress()]).to_yaml().unwrap();
@@ -85,7 +85,7 @@ fn only_a_headless_service_is_reached_at_its_target_port() {
 }
 
 #[test]
-fn a_dynamic_file_whose_outline_hides_a_router_is_refused() {
+fn traefik_file_with_misplaced_routers_is_rejected() {
     let router = json!({ "a": { "rule": "Host(`a.test`)", "service": "app" } });
     for (document, is_read) in [
         (json!({ "http": { "routers": router }, "anchors": { "a": 1 } }), true),
@@ -99,7 +99,7 @@ fn a_dynamic_file_whose_outline_hides_a_router_is_refused() {
 }
 
 #[test]
-fn a_misspelt_provider_setting_closes_routes_even_if_it_is_switched_off() {
+fn misspelt_provider_setting_blocks_routes_even_when_false() {
     let file =
         dynamic(json!({ "rule": "Host(`a.test`)", "service": "app" }), json!({ "compress": {} }));
     for (key, closed) in [("watch", 0), ("exposedByDefualt", 1)] {
@@ -109,7 +109,7 @@ fn a_misspelt_provider_setting_closes_routes_even_if_it_is_switched_off() {
 }
 
 #[test]
-fn a_header_condition_that_cannot_be_translated_takes_only_requests_with_that_header() {
+fn unsupported_header_regex_blocks_only_requests_with_that_header() {
     let header = json!({ "type": "RegularExpression", "name": "x-beta", "value": "(?!no).*" });
     let rule = json!({ "matches": [{ "headers": [header] }], "backendRefs": [{ "name": "app", "port": 80 }] });
     let spec = json!({ "parentRefs": [{ "name": "edge" }], "rules": [rule] });

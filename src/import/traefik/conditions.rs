@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn matchers_become_hosts_and_alternatives() {
+    fn converts_traefik_matchers_to_match_conditions() {
         let any = json!([{}]);
         for (rule, expected) in [
             ("Host(`A.example`) || Host(`b.example`)", json!([[["a.example", "b.example"], any]])),

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_of_the_path_become_one_rewrite() {
+    fn path_middlewares_combine_into_single_rewrite() {
         let strip =
             |prefix: &str| PathEdit::Move { prefixes: vec![prefix.to_owned()], to: String::new() };
         let api = || starts_with("/api");

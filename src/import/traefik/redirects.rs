@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_for_urls_becomes_conditions_and_a_redirect() {
+    fn converts_redirect_regex_to_match_and_redirect() {
         for (regex, replacement, expected) in [
             (
                 r"^https?://www\.(.+)",

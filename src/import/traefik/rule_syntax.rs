@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_is_a_list_of_conjunctions() {
+    fn parses_traefik_rule_into_disjunctive_normal_form() {
         for (text, expected) in [
             ("Host(`a`)", "Host(a)"),
             (" Host( `a` , \"b\" )\n&& Path('/x')", "Host(a,b) & Path(/x)"),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused_with_the_reason() {
+    fn rejects_malformed_traefik_rule_with_reason() {
         let deep = "(".repeat(100_000);
         let wide = vec!["(Path(`/a`)||Path(`/b`))"; 40].join("&&");
         for (text, why) in [

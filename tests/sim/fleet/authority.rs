@@ -105,7 +105,7 @@ impl Authority {
                 .followers
                 .keys()
                 .take(16)
-                .map(|index| super::world::address(*index))
+                .map(|index| super::simulation::address(*index))
                 .collect(),
             takes_goodbye: true,
             // It counts the node that it answers, as the orchestrator does.

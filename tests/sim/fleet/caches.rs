@@ -15,7 +15,7 @@ use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 use tradewind_routing::cache::tags::Tags;
 
-use super::world::{MS, World};
+use super::simulation::{MS, SimulatedFleet};
 
 pub const PAGES: usize = 6;
 const HOST: &str = "shop.example";
@@ -105,7 +105,7 @@ impl Cache {
     }
 }
 
-impl World {
+impl SimulatedFleet {
     /// A client requests a page at a node.
     pub fn request(&mut self, index: usize, page: usize) {
         if self.nodes[index].engine.is_none() {

@@ -1,6 +1,6 @@
 //! Carries out what the simulated engines ask for.
 //!
-//! The other half of `world`: effects become happenings, with distance, loss and cuts.
+//! The other half of `simulation`: effects become events, with distance, loss and cuts.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::digest::DigestDetails;
 
-use super::world::{Happening, MS, World, index_of};
+use super::simulation::{MS, SimEvent, SimulatedFleet, index_of};
 
-impl World {
+impl SimulatedFleet {
     pub(super) fn drain(&mut self, index: usize) {
         loop {
             let Some(engine) = &mut self.nodes[index].engine else { return };
@@ -28,7 +28,7 @@ impl World {
             && node.tick_at.is_none_or(|held| held > at)
         {
             node.tick_at = Some(at);
-            self.at(at.since(now), Happening::Tick { node: index });
+            self.at(at.since(now), SimEvent::Tick { node: index });
         }
     }
 
@@ -37,7 +37,7 @@ impl World {
             Effect::OpenStream { ticket, hello, .. } => {
                 let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 let hello = Box::new(hello);
-                self.at(delay, Happening::Hello { node: index, life, ticket, hello });
+                self.at(delay, SimEvent::Hello { node: index, life, ticket, hello });
             }
             Effect::CloseStream { ticket } => {
                 let follower = self.authority.followers.get(&index);
@@ -51,11 +51,11 @@ impl World {
             Effect::SendLedger(ledger) => {
                 let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 let ledger = Box::new(ledger);
-                self.at(delay, Happening::Offered { node: index, life, ledger });
+                self.at(delay, SimEvent::Offered { node: index, life, ledger });
             }
             Effect::HandIn(overrides) => {
                 let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
-                self.at(delay, Happening::HandIn { node: index, life, overrides });
+                self.at(delay, SimEvent::HandIn { node: index, life, overrides });
             }
             Effect::SendDigest { to, digest } => {
                 self.counts.digests += 1;
@@ -63,14 +63,14 @@ impl World {
                 let question = self.ask(index, Input::DigestFailed { to });
                 let (to, digest) = (index_of(to), Box::new(digest));
                 let details = self.details(index, to);
-                self.send(index, to, Happening::Ask { to, question, digest, details });
+                self.send(index, to, SimEvent::Ask { to, question, digest, details });
             }
             Effect::ReplyDigest { ticket, reply } => {
                 self.counts.marks += reply.marks.len();
                 let Some((asker, asked, _)) = self.questions.get(&ticket).copied() else { return };
                 let (rtt, reply) = (self.now.since(asked) * 2, Box::new(reply));
                 let details = self.details(index, asker);
-                self.answer_with(ticket, index, |node, life| Happening::Reply {
+                self.answer_with(ticket, index, |node, life| SimEvent::Reply {
                     node,
                     life,
                     from: index,
@@ -83,12 +83,12 @@ impl World {
                 self.counts.pulls += 1;
                 let question = self.ask(index, Input::PullFailed { ticket });
                 let to = index_of(from);
-                self.send(index, to, Happening::Pulled { to, question, ticket, what });
+                self.send(index, to, SimEvent::Pulled { to, question, ticket, what });
             }
             Effect::FetchNeighbours { from } => {
                 let question = self.ask(index, Input::NeighboursFailed { from });
                 let to = index_of(from);
-                self.send(index, to, Happening::Neighbours { to, question });
+                self.send(index, to, SimEvent::Neighbours { to, question });
             }
             Effect::Activate { changed } => self.activate(index, &changed),
             Effect::Store { ticket, extra } => self.store(index, ticket, extra),
@@ -152,7 +152,7 @@ impl World {
                 }
                 let life = self.nodes[index].life;
                 let keep = Box::new(keep);
-                self.at(MS * 2, Happening::Stored { node: index, life, ticket, keep });
+                self.at(MS * 2, SimEvent::Stored { node: index, life, ticket, keep });
             }
         }
     }
@@ -166,12 +166,12 @@ impl World {
         ticket
     }
 
-    fn send(&mut self, from: usize, to: usize, happening: Happening) {
+    fn send(&mut self, from: usize, to: usize, event: SimEvent) {
         if !self.reaches(from, to) {
             return;
         }
         let delay = self.distance(from, to);
-        self.at(delay, happening);
+        self.at(delay, event);
     }
 
     pub(super) fn reaches(&mut self, from: usize, to: usize) -> bool {

@@ -7,92 +7,92 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_test_support::sized;
 
 use super::seed;
-use super::world::{MS, Options, SECOND, World, override_write};
+use super::simulation::{MS, Options, SECOND, SimulatedFleet, override_write};
 
-fn trouble(world: &mut World, rng: &mut ChaCha8Rng, step: u32) {
-    let nodes = world.nodes.len();
+fn inject_fault(sim: &mut SimulatedFleet, rng: &mut ChaCha8Rng, step: u32) {
+    let nodes = sim.nodes.len();
     let one = rng.random_range(0..nodes);
     let other = rng.random_range(0..nodes);
     match rng.random_range(0..12u32) {
-        0 | 1 if world.authority.up => {
-            world.put(&format!("r{}", rng.random_range(0..20u32)), &format!("p{step}"));
+        0 | 1 if sim.authority.up => {
+            sim.put(&format!("r{}", rng.random_range(0..20u32)), &format!("p{step}"));
         }
-        2 if world.authority.up => {
-            world.put("retired", "x");
-            world.retire("retired");
+        2 if sim.authority.up => {
+            sim.put("retired", "x");
+            sim.retire("retired");
         }
         3 => {
             let id = format!("h{}", rng.random_range(0..6u32));
-            world.write_at(one, vec![override_write(&id, &format!("hand {step}"))]);
+            sim.write_at(one, vec![override_write(&id, &format!("hand {step}"))]);
         }
-        4 if world.nodes[one].engine.is_some() => world.crash(one),
-        5 | 6 if world.nodes[one].engine.is_none() => world.start(one),
+        4 if sim.nodes[one].engine.is_some() => sim.crash(one),
+        5 | 6 if sim.nodes[one].engine.is_none() => sim.start(one),
         7 => {
-            world.faults.cuts.insert((one, other));
+            sim.faults.cuts.insert((one, other));
         }
         8 => {
-            let first = world.faults.cuts.iter().next().copied();
-            first.map(|cut| world.faults.cuts.remove(&cut));
+            let first = sim.faults.cuts.iter().next().copied();
+            first.map(|cut| sim.faults.cuts.remove(&cut));
         }
         9 => {
-            world.faults.black_holes.insert(one);
+            sim.faults.black_holes.insert(one);
         }
         10 => {
-            world.faults.black_holes.clear();
+            sim.faults.black_holes.clear();
         }
-        11 if step.is_multiple_of(7) => world.set_authority(!world.authority.up),
+        11 if step.is_multiple_of(7) => sim.set_authority(!sim.authority.up),
         _ => {}
     }
 }
 
-fn survives(nodes: usize, steps: u32, usual: u64) {
+fn assert_converges_after_faults(nodes: usize, steps: u32, usual: u64) {
     let seed = seed(usual);
-    let mut world = World::new(Options { nodes, ..Options::default() }, seed);
+    let mut sim = SimulatedFleet::new(Options { nodes, ..Options::default() }, seed);
     let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x5eed);
-    world.put("first", "1");
-    world.start_all();
-    world.run(SECOND * 4);
-    world.faults.loss = 0.2;
-    world.faults.flips = 0.05;
+    sim.put("first", "1");
+    sim.start_all();
+    sim.run(SECOND * 4);
+    sim.faults.loss = 0.2;
+    sim.faults.flips = 0.05;
     for step in 0..steps {
-        trouble(&mut world, &mut rng, step);
-        world.run(MS * rng.random_range(20..800u64) as u32);
+        inject_fault(&mut sim, &mut rng, step);
+        sim.run(MS * rng.random_range(20..800u64) as u32);
     }
-    assert!(world.counts.lost > 0, "messages were lost");
-    assert!(world.counts.crashes > 0, "nodes crashed");
+    assert!(sim.counts.lost > 0, "messages were lost");
+    assert!(sim.counts.crashes > 0, "nodes crashed");
 
-    world.faults = super::world::Faults::default();
-    world.set_authority(true);
+    sim.faults = super::simulation::Faults::default();
+    sim.set_authority(true);
     for index in 0..nodes {
-        if world.nodes[index].engine.is_none() {
-            world.start(index);
+        if sim.nodes[index].engine.is_none() {
+            sim.start(index);
         }
     }
-    let healed = world.run_until(SECOND * 120, |world| {
-        world.all_equal() && world.all_at(world.authority.ledger().position())
+    let healed = sim.run_until(SECOND * 120, |sim| {
+        sim.all_equal() && sim.all_at(sim.authority.ledger().position())
     });
     assert!(healed.is_some(), "seed {seed}: not equal after two minutes of peace");
-    let left = world.alive().filter(|(_, e)| !e.rule_set().overrides.is_empty()).count();
+    let left = sim.alive().filter(|(_, e)| !e.rule_set().overrides.is_empty()).count();
     assert_eq!(left, 0, "every override was adopted, or was void");
 }
 
 #[test]
-fn forty_nodes_survive_everything_at_once() {
+fn forty_nodes_converge_after_random_faults() {
     for usual in 31..sized(32, 35) {
-        survives(40, 120, usual);
+        assert_converges_after_faults(40, 120, usual);
     }
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_a_thousand_nodes_survive_everything_at_once() {
-    survives(1_000, 200, 41);
+fn nightly_thousand_nodes_converge_after_random_faults() {
+    assert_converges_after_faults(1_000, 200, 41);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_many_seeds_survive_everything_at_once() {
+fn nightly_fleet_converges_after_random_faults_across_many_seeds() {
     for usual in 100..160 {
-        survives(30, 150, usual);
+        assert_converges_after_faults(30, 150, usual);
     }
 }

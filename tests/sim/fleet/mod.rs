@@ -1,6 +1,6 @@
 //! A fleet of real engines of nodes under one virtual clock.
 //!
-//! `world` moves messages, `authority` plays the orchestrator, `checks` watches every step, the
+//! `simulation` moves messages, `authority` plays the orchestrator, `checks` watches every step, the
 //! rest are scenarios. A failing run prints its seed; `TEST_SEED=n cargo test --test sim
 //! NAME` replays it.
 
@@ -9,7 +9,7 @@ mod caches;
 mod carrier;
 mod checks;
 mod purging;
-mod world;
+mod simulation;
 
 mod chaos;
 mod convergence;

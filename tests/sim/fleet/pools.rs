@@ -13,7 +13,7 @@ use tradewind_model::rule::{Scheme, Target, TargetAddress};
 use tradewind_routing::pools::Pools;
 use tradewind_test_support::seeds;
 
-use super::world::{MS, Options, SECOND, World, override_write};
+use super::simulation::{MS, Options, SECOND, SimulatedFleet, override_write};
 
 const NODES: usize = 6;
 const POOL_RULES: [&str; 2] = ["fra-pool", "iad-pool"];
@@ -36,50 +36,50 @@ fn hosts(set: &RuleSet) -> Vec<String> {
 }
 
 /// Whether the nodes of each region have these hosts. Even nodes are in the first region.
-fn regions_have(world: &World, expected: [[&str; 2]; 2]) -> bool {
-    world.alive().all(|(index, node)| hosts(node.rule_set()) == expected[index % 2])
+fn regions_have(sim: &SimulatedFleet, expected: [[&str; 2]; 2]) -> bool {
+    sim.alive().all(|(index, node)| hosts(node.rule_set()) == expected[index % 2])
 }
 
 fn run(seed: u64) {
     let options = Options { nodes: NODES, cities: 2, ..Options::default() };
-    let mut world = World::new(options, seed);
+    let mut sim = SimulatedFleet::new(options, seed);
     let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x9001);
-    world.put("shop", "the route");
-    world.put(POOL_RULES[0], "fra-0");
-    world.put(POOL_RULES[1], "iad-0");
-    world.start_all();
-    world.run(SECOND * 10);
-    assert!(regions_have(&world, [["fra-0", "iad-0"]; 2]));
+    sim.put("shop", "the route");
+    sim.put(POOL_RULES[0], "fra-0");
+    sim.put(POOL_RULES[1], "iad-0");
+    sim.start_all();
+    sim.run(SECOND * 10);
+    assert!(regions_have(&sim, [["fra-0", "iad-0"]; 2]));
 
-    world.set_authority(false);
+    sim.set_authority(false);
     let pairs = (0..NODES).flat_map(|one| (0..NODES).map(move |other| (one, other)));
-    world.faults.cuts = pairs.filter(|(one, other)| one % 2 != other % 2).collect();
+    sim.faults.cuts = pairs.filter(|(one, other)| one % 2 != other % 2).collect();
     for step in 1..=9 {
         for (region, name) in ["fra", "iad"].into_iter().enumerate() {
             let write = override_write(POOL_RULES[region], &format!("{name}-{step}"));
-            world.write_at(region, vec![write]);
+            sim.write_at(region, vec![write]);
         }
-        world.run(MS * rng.random_range(20..800));
+        sim.run(MS * rng.random_range(20..800));
         let other = rng.random_range(2..NODES);
-        world.crash(other);
-        world.start(other);
+        sim.crash(other);
+        sim.start(other);
     }
     let apart = [["fra-9", "iad-0"], ["fra-0", "iad-9"]];
-    assert!(world.run_until(SECOND * 60, |world| regions_have(world, apart)).is_some());
+    assert!(sim.run_until(SECOND * 60, |sim| regions_have(sim, apart)).is_some());
 
-    world.faults.cuts = BTreeSet::new();
+    sim.faults.cuts = BTreeSet::new();
     let joined = [["fra-9", "iad-9"]; 2];
-    assert!(world.run_until(SECOND * 120, |world| regions_have(world, joined)).is_some());
+    assert!(sim.run_until(SECOND * 120, |sim| regions_have(sim, joined)).is_some());
 
-    world.set_authority(true);
-    let adopted = world.run_until(SECOND * 120, |world| {
-        assert!(regions_have(world, joined), "no earlier target comes back");
-        world.all_equal() && world.alive().all(|(_, node)| node.rule_set().overrides.is_empty())
+    sim.set_authority(true);
+    let adopted = sim.run_until(SECOND * 120, |sim| {
+        assert!(regions_have(sim, joined), "no earlier target comes back");
+        sim.all_equal() && sim.alive().all(|(_, node)| node.rule_set().overrides.is_empty())
     });
-    assert!(adopted.is_some() && world.all_have("shop", 1), "the route has no new version");
+    assert!(adopted.is_some() && sim.all_have("shop", 1), "the route has no new version");
 }
 
 #[test]
-fn each_region_keeps_its_part_of_a_pool_current_during_a_partition() {
+fn regions_update_shared_pool_independently_during_partition() {
     seeds(1, 4).for_each(run);
 }

@@ -17,12 +17,12 @@ use tradewind_model::rule::outline::{Outline, OutlineReader, Protection, Protect
 use tradewind_test_support::seeds;
 
 use super::seed;
-use super::world::{MS, Options, SECOND, World, override_write};
+use super::simulation::{MS, Options, SECOND, SimulatedFleet, override_write};
 
 /// Reads rules such as `site h1 7`: what it is, its host, and a number that makes it new.
-struct Words;
+struct PlainTextReader;
 
-impl OutlineReader for Words {
+impl OutlineReader for PlainTextReader {
     fn protects(&self, data: &[u8]) -> bool {
         data.starts_with(b"site")
     }
@@ -98,51 +98,51 @@ fn open_hosts(set: &RuleSet) -> Vec<String> {
 /// Runs two outages, so that the second one changes rules of the ledger. Returns the hosts that were
 /// open at some node at some moment.
 fn run(seed: u64, is_ordered: bool) -> Vec<String> {
-    let mut world = World::new(Options { nodes: NODES, ..Options::default() }, seed);
+    let mut sim = SimulatedFleet::new(Options { nodes: NODES, ..Options::default() }, seed);
     let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x5eed);
-    world.checks.observer = Some(open_hosts);
-    world.put("first", "1");
-    world.start_all();
-    world.run(SECOND * 4);
+    sim.checks.observer = Some(open_hosts);
+    sim.put("first", "1");
+    sim.start_all();
+    sim.run(SECOND * 4);
     let mut hosts: [Host; 4] = Default::default();
     for outage in 0..2 {
-        world.set_authority(false);
-        (world.faults.loss, world.faults.parts) = (0.2, 0.5);
+        sim.set_authority(false);
+        (sim.faults.loss, sim.faults.parts) = (0.2, 0.5);
         for step in outage * STEPS..(outage + 1) * STEPS {
             let number = rng.random_range(0..hosts.len());
             let mut writes = hosts[number].change(&format!("h{number}"), step, &mut rng);
             let author = number % 2;
             if is_ordered {
-                let set = world.nodes[author].engine.as_ref().unwrap().rule_set();
-                order_overrides(&mut writes, set, &Words).unwrap();
+                let set = sim.nodes[author].engine.as_ref().unwrap().rule_set();
+                order_overrides(&mut writes, set, &PlainTextReader).unwrap();
             }
-            let ticket = world.write_at(author, writes);
-            world.run(MS * rng.random_range(5..200));
-            assert!(world.answers[&ticket].is_ok(), "{:?}", world.answers[&ticket]);
+            let ticket = sim.write_at(author, writes);
+            sim.run(MS * rng.random_range(5..200));
+            assert!(sim.answers[&ticket].is_ok(), "{:?}", sim.answers[&ticket]);
             let other = rng.random_range(2..NODES);
             if rng.random_bool(0.1) {
-                world.crash(other);
-                world.start(other);
+                sim.crash(other);
+                sim.start(other);
             }
         }
         // Some nodes hand in what they have so far, and the others follow the ledger through peers.
-        world.faults.no_stream = (0..NODES).filter(|_| rng.random_bool(0.6)).collect();
-        world.set_authority(true);
-        world.run(SECOND * 6);
-        world.faults = Default::default();
-        let settled = world.run_until(SECOND * 120, |world| {
-            world.all_equal() && world.alive().all(|(_, node)| node.rule_set().overrides.is_empty())
+        sim.faults.no_stream = (0..NODES).filter(|_| rng.random_bool(0.6)).collect();
+        sim.set_authority(true);
+        sim.run(SECOND * 6);
+        sim.faults = Default::default();
+        let settled = sim.run_until(SECOND * 120, |sim| {
+            sim.all_equal() && sim.alive().all(|(_, node)| node.rule_set().overrides.is_empty())
         });
         assert!(settled.is_some(), "all overrides are adopted");
         let live = hosts.iter().map(|host| host.rules.len() + host.site.iter().len());
-        assert_eq!(world.authority.ledger().live_count(), 1 + live.sum::<usize>(), "none is lost");
+        assert_eq!(sim.authority.ledger().live_count(), 1 + live.sum::<usize>(), "none is lost");
     }
-    assert!(world.counts.parted > 0, "pulls brought parts of writes");
-    world.checks.observed
+    assert!(sim.counts.parted > 0, "pulls brought parts of writes");
+    sim.checks.observed
 }
 
 #[test]
-fn no_node_ever_has_a_rule_without_the_site_that_it_was_written_with() {
+fn private_rule_never_activates_before_its_authentication() {
     for seed in seeds(3, 12) {
         println!("seed {seed}");
         assert_eq!(run(seed, true), [""; 0]);
@@ -150,32 +150,33 @@ fn no_node_ever_has_a_rule_without_the_site_that_it_was_written_with() {
 }
 
 #[test]
-fn a_node_with_an_old_ledger_gets_its_sites_before_later_overrides() {
-    let mut world = World::new(Options { nodes: 2, cities: 2, ..Options::default() }, seed(1));
-    world.checks.observer = Some(open_hosts);
-    world.put("first", "1");
-    world.start_all();
-    world.run(SECOND * 4);
-    world.crash(1);
+fn lagging_node_receives_authentication_before_dependent_overrides() {
+    let mut sim =
+        SimulatedFleet::new(Options { nodes: 2, cities: 2, ..Options::default() }, seed(1));
+    sim.checks.observer = Some(open_hosts);
+    sim.put("first", "1");
+    sim.start_all();
+    sim.run(SECOND * 4);
+    sim.crash(1);
     for round in 0..10 {
-        world.set_authority(true);
+        sim.set_authority(true);
         let site = format!("site-{round}");
-        world.put(&site, &format!("site h{round} 0"));
-        assert!(world.run_until(SECOND * 30, |world| world.all_have(&site, 1)).is_some());
-        world.set_authority(false);
+        sim.put(&site, &format!("site h{round} 0"));
+        assert!(sim.run_until(SECOND * 30, |sim| sim.all_have(&site, 1)).is_some());
+        sim.set_authority(false);
         let rule = format!("rule-{round}");
-        world.write_at(0, vec![override_write(&rule, &format!("private h{round} 0"))]);
-        world.run(SECOND);
-        world.start(1);
-        assert!(world.run_until(SECOND * 60, |world| world.all_have(&rule, 1)).is_some());
-        world.crash(1);
+        sim.write_at(0, vec![override_write(&rule, &format!("private h{round} 0"))]);
+        sim.run(SECOND);
+        sim.start(1);
+        assert!(sim.run_until(SECOND * 60, |sim| sim.all_have(&rule, 1)).is_some());
+        sim.crash(1);
     }
-    assert_eq!(world.checks.observed, [""; 0]);
+    assert_eq!(sim.checks.observed, [""; 0]);
 }
 
 /// A single schedule may deliver every site in time by chance.
 #[test]
-fn without_prerequisites_the_same_writes_open_hosts() {
+fn unordered_writes_expose_private_hosts() {
     assert!(seeds(3, 12).any(|seed| !run(seed, false).is_empty()));
 }
 

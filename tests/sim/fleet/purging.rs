@@ -16,7 +16,7 @@ use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::caches::{Cache, Mechanism, Origin};
-use super::world::{Happening, World, address, index_of};
+use super::simulation::{SimEvent, SimulatedFleet, address, index_of};
 
 /// Everything about purges that is not in the engines.
 pub struct Purging {
@@ -41,7 +41,7 @@ pub struct Purging {
     disks: BTreeMap<usize, Vec<Arc<PurgeBatch>>>,
 }
 
-pub enum PurgeHappening {
+pub enum PurgeEvent {
     Seal,
     Report { node: usize, ticket: Ticket, positions: PurgePositions },
     HandIn(Vec<Arc<PurgeBatch>>),
@@ -68,7 +68,7 @@ impl Default for Purging {
     }
 }
 
-impl World {
+impl SimulatedFleet {
     /// Changes a page, and purges it at the orchestrator.
     pub fn purge_page(&mut self, page: usize) {
         let (purge, change) = self.purging.origin.change(page);
@@ -131,7 +131,7 @@ impl World {
                     let (ticket, positions) = (follower.ticket, report.purges.clone().unwrap());
                     self.send_to_authority(
                         index,
-                        PurgeHappening::Report { node: index, ticket, positions },
+                        PurgeEvent::Report { node: index, ticket, positions },
                     );
                 }
             }
@@ -163,13 +163,13 @@ impl World {
             PurgeEffect::Pull { from, since } => {
                 let (from, life) = (index_of(from), self.nodes[index].life);
                 if self.reaches(index, from) {
-                    let pull = PurgeHappening::Pull { from, asker: index, life, since };
+                    let pull = PurgeEvent::Pull { from, asker: index, life, since };
                     let delay = self.distance(index, from);
-                    self.at(delay, Happening::Purge(pull));
+                    self.at(delay, SimEvent::Purge(pull));
                 }
             }
             PurgeEffect::HandIn(batches) => {
-                self.send_to_authority(index, PurgeHappening::HandIn(batches))
+                self.send_to_authority(index, PurgeEvent::HandIn(batches))
             }
             PurgeEffect::Issued { batch, requests } => {
                 for change in requests {
@@ -181,15 +181,15 @@ impl World {
         }
     }
 
-    fn send_to_authority(&mut self, index: usize, happening: PurgeHappening) {
+    fn send_to_authority(&mut self, index: usize, event: PurgeEvent) {
         let delay = self.distance_to_authority(index);
-        self.at(delay, Happening::Purge(happening));
+        self.at(delay, SimEvent::Purge(event));
     }
 
-    pub(super) fn purge_happens(&mut self, happening: PurgeHappening) {
-        match happening {
-            PurgeHappening::Seal => self.seal(),
-            PurgeHappening::Report { node, ticket, positions } => {
+    pub(super) fn purge_happens(&mut self, event: PurgeEvent) {
+        match event {
+            PurgeEvent::Seal => self.seal(),
+            PurgeEvent::Report { node, ticket, positions } => {
                 let Purging { cursors, logs, .. } = &mut self.purging;
                 if cursors.get(&node).is_none_or(|(held, _)| *held != ticket) {
                     cursors.insert(node, (ticket, Cursor::default()));
@@ -200,21 +200,21 @@ impl World {
                 }
                 self.send_batches(node);
             }
-            PurgeHappening::HandIn(batches) if self.authority.up => {
+            PurgeEvent::HandIn(batches) if self.authority.up => {
                 for batch in batches {
                     assert!(batch.is_trusted(self.authority.commits.trust()));
                     self.purging.logs.insert(batch);
                 }
                 (0..self.nodes.len()).for_each(|node| self.send_batches(node));
             }
-            PurgeHappening::HandIn(_) => {}
-            PurgeHappening::Pull { from, asker, life, since } => {
+            PurgeEvent::HandIn(_) => {}
+            PurgeEvent::Pull { from, asker, life, since } => {
                 let engine = self.nodes[from].engine.as_ref();
                 let batches = engine.map(|engine| engine.purge_logs().page_after(&since));
                 if self.reaches(from, asker) {
                     let input = Input::Purges(PurgeInput::Pulled { from: address(from), batches });
                     let delay = self.distance(from, asker);
-                    self.at(delay, Happening::Input { node: asker, life, input });
+                    self.at(delay, SimEvent::Input { node: asker, life, input });
                 }
             }
         }
@@ -234,7 +234,7 @@ impl World {
             (0..self.nodes.len()).for_each(|node| self.send_batches(node));
         }
         if let Some(due) = self.purging.issuer.deadline() {
-            self.at(due.since(now), Happening::Purge(PurgeHappening::Seal));
+            self.at(due.since(now), SimEvent::Purge(PurgeEvent::Seal));
         }
     }
 

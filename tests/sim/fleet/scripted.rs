@@ -11,60 +11,60 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Body;
 use tradewind_test_support::repository_path;
 
-use super::world::{MS, Options, World};
+use super::simulation::{MS, Options, SimulatedFleet};
 
-struct Stage {
-    world: World,
+struct ScriptRunner {
+    sim: SimulatedFleet,
     /// Events shown so far, per node.
     shown: Vec<usize>,
 }
 
-fn carry_out(stage: &mut Option<Stage>, command: &str) -> String {
+fn run_command(runner: &mut Option<ScriptRunner>, command: &str) -> String {
     let words: Vec<&str> = command.split_whitespace().collect();
     if let ["fleet", rest @ ..] = words.as_slice() {
-        *stage = Some(begin(rest));
+        *runner = Some(begin(rest));
         return "ok\n".to_string();
     }
-    let stage = stage.as_mut().expect("a scenario begins with `fleet`");
-    let world = &mut stage.world;
+    let runner = runner.as_mut().expect("a scenario begins with `fleet`");
+    let sim = &mut runner.sim;
     match words.as_slice() {
-        ["put", id, body] => position(world.put(id, body)),
-        ["retire", id] => position(world.retire(id)),
+        ["put", id, body] => position(sim.put(id, body)),
+        ["retire", id] => position(sim.retire(id)),
         ["run", ms] => {
-            world.run(MS * ms.parse::<u32>().unwrap());
-            stage.events()
+            sim.run(MS * ms.parse::<u32>().unwrap());
+            runner.events()
         }
         ["orchestrator", "down"] => {
-            world.set_authority(false);
+            sim.set_authority(false);
             "ok\n".to_string()
         }
         ["orchestrator", "up"] => {
-            world.set_authority(true);
+            sim.set_authority(true);
             "ok\n".to_string()
         }
         ["silence", node] => {
-            world.faults.black_holes.insert(number(node));
+            sim.faults.black_holes.insert(number(node));
             "ok\n".to_string()
         }
         ["cut", a, b] => {
-            world.faults.cuts.insert((number(a), number(b)));
-            world.faults.cuts.insert((number(b), number(a)));
+            sim.faults.cuts.insert((number(a), number(b)));
+            sim.faults.cuts.insert((number(b), number(a)));
             "ok\n".to_string()
         }
         ["heal"] => {
-            world.faults = super::world::Faults::default();
+            sim.faults = super::simulation::Faults::default();
             "ok\n".to_string()
         }
         ["crash", node] => {
-            world.crash(number(node));
+            sim.crash(number(node));
             "ok\n".to_string()
         }
         ["wipe", node] => {
-            world.wipe(number(node));
+            sim.wipe(number(node));
             "ok\n".to_string()
         }
         ["start", node] => {
-            world.start(number(node));
+            sim.start(number(node));
             "ok\n".to_string()
         }
         ["write", node, id, body] => {
@@ -80,16 +80,16 @@ fn carry_out(stage: &mut Option<Stage>, command: &str) -> String {
                 expected: Expected::Anything,
                 requires: Vec::new(),
             };
-            let ticket = world.write_at(number(node), vec![write]);
-            world.run(MS * 5);
-            format!("{:?}\n", world.answers.get(&ticket))
+            let ticket = sim.write_at(number(node), vec![write]);
+            sim.run(MS * 5);
+            format!("{:?}\n", sim.answers.get(&ticket))
         }
-        ["show"] => stage.table(),
+        ["show"] => runner.table(),
         other => panic!("no such command: {other:?}"),
     }
 }
 
-fn begin(words: &[&str]) -> Stage {
+fn begin(words: &[&str]) -> ScriptRunner {
     let mut options = Options { nodes: 3, cities: 1, ..Options::default() };
     for word in words {
         let (name, value) = word.split_once('=').unwrap();
@@ -101,9 +101,9 @@ fn begin(words: &[&str]) -> Stage {
         }
     }
     let nodes = options.nodes;
-    let mut world = World::new(options, 7);
-    world.start_all();
-    Stage { world, shown: vec![0; nodes] }
+    let mut sim = SimulatedFleet::new(options, 7);
+    sim.start_all();
+    ScriptRunner { sim, shown: vec![0; nodes] }
 }
 
 fn number(node: &str) -> usize {
@@ -114,11 +114,11 @@ fn position(at: tradewind_model::ledger::head::Position) -> String {
     format!("epoch {} revision {}\n", at.epoch, at.revision)
 }
 
-impl Stage {
+impl ScriptRunner {
     /// What the nodes had to tell, apart from who their neighbours are.
     fn events(&mut self) -> String {
         let mut out = String::new();
-        for (index, node) in self.world.nodes.iter().enumerate() {
+        for (index, node) in self.sim.nodes.iter().enumerate() {
             for (_, event) in &node.told[self.shown[index]..] {
                 let line = match event {
                     Event::NeighbourUp(_) | Event::NeighbourDown(_) => continue,
@@ -146,12 +146,12 @@ impl Stage {
 
     fn table(&self) -> String {
         let mut out = String::new();
-        for (index, node) in self.world.nodes.iter().enumerate() {
+        for (index, node) in self.sim.nodes.iter().enumerate() {
             let Some(engine) = &node.engine else {
                 writeln!(out, "n{index} down").unwrap();
                 continue;
             };
-            let status = engine.status(self.world.now);
+            let status = engine.status(self.sim.now);
             let at = status.accepted.map_or("-".to_string(), |at| at.revision.to_string());
             write!(out, "n{index} {} revision {at}:", status.feed.as_str()).unwrap();
             for id in status.rule_set.ids() {
@@ -170,7 +170,7 @@ impl Stage {
 
 fn play(path: &Path) {
     let text = std::fs::read_to_string(path).unwrap();
-    let mut stage = None;
+    let mut runner = None;
     let mut played = String::new();
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
@@ -187,7 +187,7 @@ fn play(path: &Path) {
                 lines.next();
             }
         }
-        played.push_str(&carry_out(&mut stage, line));
+        played.push_str(&run_command(&mut runner, line));
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(path, &played).unwrap();
@@ -197,7 +197,7 @@ fn play(path: &Path) {
 }
 
 #[test]
-fn scenarios_unfold_as_written() {
+fn scripted_fleet_scenarios_match_expected_traces() {
     let root = repository_path("tests/data/scenarios");
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -4,33 +4,33 @@ use std::time::Duration;
 
 use super::findings::{Findings, seeds};
 use super::node::Policy;
+use super::simulation::{Simulation, percentile};
 use super::target::Pauses;
 use super::traffic::{Service, Traffic};
-use super::world::{World, percentile};
 
 const PAGES: Service = Service::LogNormal { mean: 100.0, sigma: 0.3 };
 
 /// Two regions that are 60 ms apart. The four near targets are replaced by targets 4 to 7 after 300
 /// requests.
-fn redeployed(per_second: f64, seed: u64) -> World {
+fn redeployed(per_second: f64, seed: u64) -> Simulation {
     let traffic = Traffic::of(PAGES);
-    let mut world = World::regions(Policy::Latency, &[0.5, 60.0], 8, traffic, per_second, seed);
-    world.targets[4..8].iter_mut().for_each(|pod| pod.absent = true);
-    world.run(300.0 / per_second);
-    world.targets[..8].iter_mut().for_each(|pod| pod.absent = !pod.absent);
-    world
+    let mut sim = Simulation::regions(Policy::Latency, &[0.5, 60.0], 8, traffic, per_second, seed);
+    sim.targets[4..8].iter_mut().for_each(|pod| pod.absent = true);
+    sim.run(300.0 / per_second);
+    sim.targets[..8].iter_mut().for_each(|pod| pod.absent = !pod.absent);
+    sim
 }
 
 #[test]
-fn redeployed_region_is_left_when_it_slows_down() {
+fn traffic_leaves_redeployed_region_when_it_slows_down() {
     let mut findings = Findings::default();
     for per_second in [0.1, 1.0] {
         let run = |seed| {
-            let mut world = redeployed(per_second, seed);
-            world.run(70.0);
-            world.targets[4..8].iter_mut().for_each(|pod| pod.added_ms = 400.0);
-            world.run(20.0 / per_second);
-            world.region_share(0, 100.0 / per_second)
+            let mut sim = redeployed(per_second, seed);
+            sim.run(70.0);
+            sim.targets[4..8].iter_mut().for_each(|pod| pod.added_ms = 400.0);
+            sim.run(20.0 / per_second);
+            sim.region_share(0, 100.0 / per_second)
         };
         findings.require(&format!("{per_second}/s"), seeds().map(run), 0.0..0.25);
     }
@@ -43,10 +43,10 @@ fn redeployed_region_gets_requests_to_warm_up() {
     let mut findings = Findings::default();
     for per_second in [0.1, 1.0, 10.0] {
         let run = |seed| {
-            let mut world = redeployed(per_second, seed);
-            world.targets[4..8].iter_mut().for_each(|pod| pod.warm_up = 50);
-            world.run(1_500.0 / per_second);
-            world.region_share(0, 200.0 / per_second)
+            let mut sim = redeployed(per_second, seed);
+            sim.targets[4..8].iter_mut().for_each(|pod| pod.warm_up = 50);
+            sim.run(1_500.0 / per_second);
+            sim.region_share(0, 200.0 / per_second)
         };
         findings.require(&format!("{per_second}/s"), seeds().map(run), 0.85..1.01);
     }
@@ -54,13 +54,13 @@ fn redeployed_region_gets_requests_to_warm_up() {
 }
 
 #[test]
-fn traffic_stays_despite_cold_first_responses() {
+fn slow_first_responses_after_deploy_do_not_shift_traffic() {
     let mut findings = Findings::default();
     for per_second in [0.01, 1.0] {
         let run = |seed| {
-            let mut world = redeployed(per_second, seed);
-            world.targets[4..8].iter_mut().for_each(|pod| pod.warm_up = 1);
-            world.region_share(0, 200.0 / per_second)
+            let mut sim = redeployed(per_second, seed);
+            sim.targets[4..8].iter_mut().for_each(|pod| pod.warm_up = 1);
+            sim.region_share(0, 200.0 / per_second)
         };
         findings.require(&format!("{per_second}/s"), seeds().map(run), 0.97..1.01);
     }
@@ -68,18 +68,18 @@ fn traffic_stays_despite_cold_first_responses() {
 }
 
 #[test]
-fn wrong_estimate_from_neighbour_neither_moves_traffic_nor_starves_target() {
+fn outdated_estimate_from_neighbour_does_not_starve_target() {
     let run = |seed| {
-        let mut world =
-            World::regions(Policy::Latency, &[0.5, 60.0], 2, Traffic::of(PAGES), 1.0, seed);
-        world.targets[0].added_ms = 2_000.0;
-        world.run(60.0);
-        world.targets[0].added_ms = 0.0;
-        let new = world.join(0, true);
-        world.run(600.0);
+        let mut sim =
+            Simulation::regions(Policy::Latency, &[0.5, 60.0], 2, Traffic::of(PAGES), 1.0, seed);
+        sim.targets[0].added_ms = 2_000.0;
+        sim.run(60.0);
+        sim.targets[0].added_ms = 0.0;
+        let new = sim.join(0, true);
+        sim.run(600.0);
 
         let targets: Vec<_> =
-            world.done.iter().filter(|one| one.node == new).map(|one| one.target).collect();
+            sim.done.iter().filter(|one| one.node == new).map(|one| one.target).collect();
         let near = targets.iter().filter(|target| **target < 2).count();
         let late = &targets[targets.len() - 200..];
         let tried = late.iter().filter(|target| **target == 0).count();
@@ -94,7 +94,7 @@ fn wrong_estimate_from_neighbour_neither_moves_traffic_nor_starves_target() {
 
 #[test]
 #[ignore = "slow"]
-fn traffic_stays_after_stall_of_all_regions() {
+fn traffic_stays_local_after_all_regions_stall() {
     let mut findings = Findings::default();
     for (per_second, lasting_ms) in [1.0, 5.0, 50.0]
         .into_iter()
@@ -102,14 +102,14 @@ fn traffic_stays_after_stall_of_all_regions() {
     {
         let run = |seed| {
             let traffic = Traffic::of(PAGES);
-            let mut world =
-                World::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, per_second, seed);
-            world.run(120.0);
+            let mut sim =
+                Simulation::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, per_second, seed);
+            sim.run(120.0);
             // The simulation begins at second 1, so the pause begins now.
             let pause = Pauses { every_ms: 1e9, lasting_ms, offset_ms: 1e9 - 121_000.0 };
-            world.targets.iter_mut().for_each(|pod| pod.pauses = Some(pause));
-            world.run(lasting_ms / 1e3 + 0.5);
-            world.region_share(0, 60.0)
+            sim.targets.iter_mut().for_each(|pod| pod.pauses = Some(pause));
+            sim.run(lasting_ms / 1e3 + 0.5);
+            sim.region_share(0, 60.0)
         };
         let what = format!("{per_second}/s, {lasting_ms} ms");
         findings.require(&what, seeds().map(run), 0.95..1.01);
@@ -119,19 +119,19 @@ fn traffic_stays_after_stall_of_all_regions() {
 
 #[test]
 #[ignore = "slow"]
-fn quiet_nodes_do_not_overload_slightly_faster_target() {
+fn low_traffic_nodes_do_not_overload_slightly_faster_target() {
     let mut findings = Findings::default();
     for (pods, load) in [(8, 0.3), (8, 0.6), (4, 0.5), (3, 0.7), (2, 0.3), (2, 0.6)] {
         let p99 = |policy, seed| {
             let per_node = load * (pods as f64 + 0.5) * 2.0 / 0.1 / 100.0;
-            let mut world =
-                World::new(policy, vec![vec![0.5]], (100, pods), per_node, (0.0, 2), seed);
-            world.traffic = Traffic { timeout: Duration::from_secs(600), ..Traffic::of(PAGES) };
-            world.targets[0].slowness = 1.0 / 1.5;
-            world.run(30.0 / per_node);
-            world.done.clear();
-            world.run(100.0 / per_node);
-            percentile(&world.done, 99)
+            let mut sim =
+                Simulation::new(policy, vec![vec![0.5]], (100, pods), per_node, (0.0, 2), seed);
+            sim.traffic = Traffic { timeout: Duration::from_secs(600), ..Traffic::of(PAGES) };
+            sim.targets[0].slowness = 1.0 / 1.5;
+            sim.run(30.0 / per_node);
+            sim.done.clear();
+            sim.run(100.0 / per_node);
+            percentile(&sim.done, 99)
         };
         let ratio = |seed| p99(Policy::Latency, seed) / p99(Policy::LeastRequests, seed);
         findings.require(&format!("{pods} pods at {load}"), seeds().take(4).map(ratio), 0.0..1.05);

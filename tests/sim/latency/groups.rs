@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::findings::{Findings, seeds};
 use super::node::Policy;
+use super::simulation::Simulation;
 use super::traffic::{Service, Traffic};
-use super::world::World;
 
 const PAGES: Service = Service::LogNormal { mean: 100.0, sigma: 0.3 };
 
 /// Two targets in each of two regions that are 60 ms apart, after 600 requests.
-fn settled(traffic: Traffic, per_second: f64, seed: u64) -> World {
-    let mut world = World::regions(Policy::Latency, &[0.5, 60.0], 2, traffic, per_second, seed);
-    world.run(600.0 / per_second);
-    world
+fn settled(traffic: Traffic, per_second: f64, seed: u64) -> Simulation {
+    let mut sim = Simulation::regions(Policy::Latency, &[0.5, 60.0], 2, traffic, per_second, seed);
+    sim.run(600.0 / per_second);
+    sim
 }
 
 fn domains(count: usize) -> Traffic {
@@ -26,26 +26,26 @@ fn with_other_rule(share: f64, service: Service) -> Traffic {
 }
 
 /// Runs for this many requests, and returns the share of the domains' requests that stay near.
-fn near_share(world: &mut World, requests: f64) -> f64 {
-    let begun = world.now;
-    world.run(requests / world.per_second);
-    let done = world.done.iter().filter(|one| one.rule >= 2 && one.sent >= begun);
+fn near_share(sim: &mut Simulation, requests: f64) -> f64 {
+    let begun = sim.now;
+    sim.run(requests / sim.per_second);
+    let done = sim.done.iter().filter(|one| one.rule >= 2 && one.sent >= begun);
     done.clone().filter(|one| one.target < 2).count() as f64 / done.count() as f64
 }
 
 #[test]
 #[ignore = "slow"]
-fn quiet_rules_leave_slow_region_and_return_together() {
+fn low_traffic_rules_avoid_slow_region_until_it_recovers() {
     let mut findings = Findings::default();
     for (count, per_second) in [(200, 10.0), (200, 0.1), (30, 1.0), (3, 1.0)] {
         let run = |seed| {
-            let mut world = settled(domains(count), per_second, seed);
-            world.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 400.0);
-            near_share(&mut world, 30.0);
-            let during = near_share(&mut world, 600.0);
-            world.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 0.0);
-            near_share(&mut world, 200.0);
-            (during, near_share(&mut world, 200.0))
+            let mut sim = settled(domains(count), per_second, seed);
+            sim.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 400.0);
+            near_share(&mut sim, 30.0);
+            let during = near_share(&mut sim, 600.0);
+            sim.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 0.0);
+            near_share(&mut sim, 200.0);
+            (during, near_share(&mut sim, 200.0))
         };
         let all: Vec<_> = seeds().map(run).collect();
         let what = format!("{count} rules, {per_second}/s");
@@ -57,13 +57,13 @@ fn quiet_rules_leave_slow_region_and_return_together() {
 
 #[test]
 #[ignore = "slow"]
-fn quiet_rules_follow_busy_rule_out_of_slow_region() {
+fn low_traffic_rules_follow_busy_rule_out_of_slow_region() {
     let run = |seed| {
-        let mut world = settled(with_other_rule(0.99, PAGES), 10.0, seed);
-        world.run(300.0);
-        world.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 400.0);
-        world.run(5.0);
-        near_share(&mut world, 600.0)
+        let mut sim = settled(with_other_rule(0.99, PAGES), 10.0, seed);
+        sim.run(300.0);
+        sim.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 400.0);
+        sim.run(5.0);
+        near_share(&mut sim, 600.0)
     };
     let mut findings = Findings::default();
     findings.require("share", seeds().map(run), 0.0..0.25);
@@ -72,16 +72,15 @@ fn quiet_rules_follow_busy_rule_out_of_slow_region() {
 
 #[test]
 #[ignore = "slow"]
-fn rules_stay_if_another_is_slow_everywhere() {
+fn globally_slow_rule_does_not_reroute_other_rules() {
     let mut findings = Findings::default();
     for (share, per_second) in [(0.1, 5.0), (0.5, 2.0), (0.9, 10.0)] {
         let run = |seed| {
-            let mut world = settled(with_other_rule(share, PAGES), per_second, seed);
-            world
-                .targets
+            let mut sim = settled(with_other_rule(share, PAGES), per_second, seed);
+            sim.targets
                 .iter_mut()
                 .for_each(|pod| (pod.faulty_rule, pod.slowness) = (Some(1), 15.0));
-            near_share(&mut world, 600.0)
+            near_share(&mut sim, 600.0)
         };
         findings.require(&format!("{share} of {per_second}/s"), seeds().map(run), 0.97..1.01);
     }
@@ -89,16 +88,16 @@ fn rules_stay_if_another_is_slow_everywhere() {
 }
 
 #[test]
-fn rules_stay_if_another_hangs_in_their_region() {
+fn hanging_rule_does_not_reroute_other_rules() {
     let mut findings = Findings::default();
     for (share, per_second) in [(0.3, 2.0), (0.9, 10.0)] {
         let run = |seed| {
             let client_timeout = Some(Duration::from_secs(10));
             let traffic = Traffic { client_timeout, ..with_other_rule(share, PAGES) };
-            let mut world = settled(traffic, per_second, seed);
-            let near = world.targets[..2].iter_mut();
+            let mut sim = settled(traffic, per_second, seed);
+            let near = sim.targets[..2].iter_mut();
             near.for_each(|pod| (pod.faulty_rule, pod.hanging) = (Some(1), true));
-            near_share(&mut world, 600.0)
+            near_share(&mut sim, 600.0)
         };
         findings.require(&format!("{share} of {per_second}/s"), seeds().map(run), 0.85..1.01);
     }
@@ -107,15 +106,15 @@ fn rules_stay_if_another_hangs_in_their_region() {
 
 #[test]
 #[ignore = "slow"]
-fn rules_stay_during_bursts_of_unlike_rule() {
+fn bursts_on_one_rule_do_not_reroute_other_rules() {
     let mut findings = Findings::default();
     for mean in [2.0, 2_000.0] {
         let run = |seed| {
             let other = Service::LogNormal { mean, sigma: 0.3 };
-            let mut world = settled(domains(30), 1.5, seed);
+            let mut sim = settled(domains(30), 1.5, seed);
             let shares = [0.9, 0.0, 0.9, 0.0].map(|share| {
-                world.traffic = with_other_rule(share, other);
-                near_share(&mut world, 300.0)
+                sim.traffic = with_other_rule(share, other);
+                near_share(&mut sim, 300.0)
             });
             shares.iter().sum::<f64>() / 4.0
         };
@@ -125,14 +124,14 @@ fn rules_stay_during_bursts_of_unlike_rule() {
 }
 
 #[test]
-fn young_rules_of_different_speeds_stay_in_healthy_region() {
+fn new_rules_with_different_latencies_stay_in_healthy_region() {
     let mut findings = Findings::default();
     for (domain_factor, mean) in [(3.7, 3.0), (2.0, 20.0)] {
         let run = |seed| {
             let fastest = Traffic::of(Service::LogNormal { mean, sigma: 0.3 });
             let traffic = Traffic { domains: 6, domain_factor, ..fastest };
             near_share(
-                &mut World::regions(Policy::Latency, &[0.5, 90.0], 2, traffic, 6.0, seed),
+                &mut Simulation::regions(Policy::Latency, &[0.5, 90.0], 2, traffic, 6.0, seed),
                 450.0,
             )
         };
@@ -143,7 +142,7 @@ fn young_rules_of_different_speeds_stay_in_healthy_region() {
 
 #[test]
 #[ignore = "slow"]
-fn quiet_rules_with_reports_stay_in_healthy_region() {
+fn low_traffic_rules_stay_local_despite_occasional_slow_requests() {
     let run = |seed| {
         let reports = Some((0.1, Service::LogNormal { mean: 3_000.0, sigma: 0.3 }));
         near_share(&mut settled(Traffic { others: reports, ..domains(30) }, 2.0, seed), 3_000.0)

@@ -7,11 +7,11 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_test_support::seeds;
 
 use super::node::Policy;
+use super::simulation::Simulation;
 use super::traffic::{Service, Traffic};
-use super::world::World;
 
 /// Up to a fifth of the requests are reports, and the node has at least 20 a second.
-fn world(seed: u64) -> World {
+fn simulation(seed: u64) -> Simulation {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
     let reports = rng.random_range(0.0..0.2);
     let mut spread = |least: f64, most: f64| rng.random_range(least.ln()..most.ln()).exp();
@@ -23,29 +23,29 @@ fn world(seed: u64) -> World {
     };
     let distances = [0.5, spread(15.0, 120.0)];
     let pods = spread(1.0, 13.0) as usize;
-    let mut world =
-        World::regions(Policy::Latency, &distances, pods, traffic, spread(20.0, 200.0), seed);
-    world.targets.iter_mut().for_each(|pod| pod.servers = 2_000);
-    world
+    let mut sim =
+        Simulation::regions(Policy::Latency, &distances, pods, traffic, spread(20.0, 200.0), seed);
+    sim.targets.iter_mut().for_each(|pod| pod.servers = 2_000);
+    sim
 }
 
 #[test]
-fn a_hanging_region_loses_nine_tenths_of_its_traffic_within_three_seconds_despite_reports() {
+fn hung_region_loses_most_traffic_within_three_seconds() {
     let mut wrong = Vec::new();
     let mut shares = Vec::new();
     for seed in seeds(4, 1_000) {
-        let mut world = world(seed);
-        world.run(40.0);
-        let before = world.region_share(0, 10.0);
-        world.targets.iter_mut().for_each(|pod| pod.hanging = pod.region == 0);
-        world.run(3.0);
-        let during = [5.0, 15.0].map(|seconds| world.region_share(0, seconds));
-        world.targets.iter_mut().for_each(|pod| pod.hanging = false);
-        world.run(15.0);
-        shares.push([before, during[0], world.region_share(0, 10.0)]);
+        let mut sim = simulation(seed);
+        sim.run(40.0);
+        let before = sim.region_share(0, 10.0);
+        sim.targets.iter_mut().for_each(|pod| pod.hanging = pod.region == 0);
+        sim.run(3.0);
+        let during = [5.0, 15.0].map(|seconds| sim.region_share(0, seconds));
+        sim.targets.iter_mut().for_each(|pod| pod.hanging = false);
+        sim.run(15.0);
+        shares.push([before, during[0], sim.region_share(0, 10.0)]);
         assert!(during[1] <= 0.1, "seed {seed}: {during:?} stay");
         if during[0] > 0.1 {
-            let World { per_second, traffic, targets, .. } = world;
+            let Simulation { per_second, traffic, targets, .. } = sim;
             wrong.push(format!(
                 "seed {seed}: {during:.2?} stay of {per_second:.0}/s, {} pods, {traffic:.2?}",
                 targets.len()

@@ -7,8 +7,8 @@ use tradewind_test_support::sized;
 
 use super::findings::{Findings, seeds};
 use super::node::Policy;
+use super::simulation::{Simulation, mean_and_p99, percentile};
 use super::traffic::{Service, Traffic};
-use super::world::{World, mean_and_p99, percentile};
 
 const PAGES: Service = Service::LogNormal { mean: 20.0, sigma: 0.3 };
 
@@ -42,20 +42,20 @@ fn long_calls() -> Vec<(&'static str, Traffic)> {
     ]
 }
 
-/// A world whose targets have servers enough.
-fn idle(policy: Policy, traffic: &Traffic, per_second: f64, seed: u64) -> World {
-    let mut world = World::three_regions(policy, traffic.clone(), per_second, seed);
-    world.targets.iter_mut().for_each(|target| target.servers = 10_000);
-    world
+/// A simulation whose targets never run out of workers.
+fn idle(policy: Policy, traffic: &Traffic, per_second: f64, seed: u64) -> Simulation {
+    let mut sim = Simulation::three_regions(policy, traffic.clone(), per_second, seed);
+    sim.targets.iter_mut().for_each(|target| target.servers = 10_000);
+    sim
 }
 
 /// The share that stays in the region, and the median beside that of always staying.
 fn staying(traffic: &Traffic, per_second: f64, seconds: (f64, f64), seed: u64) -> (f64, f64) {
     let [ours, near] = [Policy::Latency, Policy::First].map(|policy| {
-        let mut world = idle(policy, traffic, per_second, seed);
-        world.run(seconds.0);
-        world.done.clear();
-        (world.share(0, seconds.1), percentile(&world.done, 50))
+        let mut sim = idle(policy, traffic, per_second, seed);
+        sim.run(seconds.0);
+        sim.done.clear();
+        (sim.share(0, seconds.1), percentile(&sim.done, 50))
     });
     (ours.0, ours.1 / near.1)
 }
@@ -77,19 +77,19 @@ fn require_staying(cases: &[(&str, Traffic)], rates: &[(f64, (f64, f64))]) {
 
 #[test]
 #[ignore = "slow"]
-fn slow_requests_beside_pages_send_no_traffic_away() {
+fn occasional_slow_requests_do_not_shift_traffic() {
     require_staying(&mixes(), &[(0.2, (0.0, 7_200.0)), (20.0, (5.0, 120.0))]);
 }
 
 #[test]
 #[ignore = "slow"]
-fn long_calls_stay_in_the_region() {
+fn long_running_requests_stay_in_local_region() {
     require_staying(&long_calls(), &[(0.2, (120.0, 14_400.0)), (20.0, (120.0, 300.0))]);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_many_requests_in_progress_are_no_queue_where_there_are_workers_for_them() {
+fn nightly_high_concurrency_is_not_mistaken_for_queueing() {
     require_staying(&mixes(), &[(1_000.0, (5.0, 40.0))]);
     require_staying(&long_calls(), &[(200.0, (120.0, 200.0))]);
 }
@@ -101,8 +101,8 @@ enum Fault {
     Failing,
 }
 
-fn set(world: &mut World, fault: Fault, on: bool) {
-    let near = &mut world.targets[0];
+fn set(sim: &mut Simulation, fault: Fault, on: bool) {
+    let near = &mut sim.targets[0];
     match fault {
         Fault::Slow => near.slowness = if on { 10.0 } else { 1.0 },
         Fault::Hanging => near.hanging = on,
@@ -118,14 +118,14 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
         for fault in [Fault::Slow, Fault::Hanging, Fault::Failing] {
             for &lasting in lasting {
                 let run = |seed| {
-                    let mut world = idle(Policy::Latency, traffic, 20.0, seed);
-                    world.run(2.0 * back);
-                    set(&mut world, fault, true);
-                    world.run(left);
-                    let during = world.share(0, lasting - left);
-                    set(&mut world, fault, false);
-                    world.run(back);
-                    (during, world.share(0, left))
+                    let mut sim = idle(Policy::Latency, traffic, 20.0, seed);
+                    sim.run(2.0 * back);
+                    set(&mut sim, fault, true);
+                    sim.run(left);
+                    let during = sim.share(0, lasting - left);
+                    set(&mut sim, fault, false);
+                    sim.run(back);
+                    (during, sim.share(0, left))
                 };
                 let all: Vec<(f64, f64)> = seeds().map(run).collect();
                 let what = format!("{name}, {fault:?} for {lasting} s");
@@ -139,19 +139,19 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
 
 #[test]
 #[ignore = "slow"]
-fn a_faulty_target_is_left_within_5_s_and_used_again_within_15_s() {
+fn traffic_leaves_faulty_target_and_returns_within_seconds() {
     require_failover(&mixes(), sized(&[15.0][..], &[15.0, 100.0]), 5.0, 15.0);
 }
 
 #[test]
 #[ignore = "slow"]
-fn with_long_calls_a_faulty_target_is_left_within_60_s_and_used_again_within_120_s() {
+fn long_running_requests_avoid_faulty_target_until_it_recovers() {
     require_failover(&long_calls(), &[180.0], 60.0, 120.0);
 }
 
 #[test]
 #[ignore = "slow"]
-fn an_overloaded_region_spills_over_and_stays_in_use() {
+fn overloaded_region_spills_over_only_part_of_its_traffic() {
     let [reports, calls] = [mixes().remove(2).1, long_calls().remove(0).1];
     // Each load is one and a half times what the near target can serve.
     let cases = [
@@ -164,13 +164,13 @@ fn an_overloaded_region_spills_over_and_stays_in_use() {
     let mut findings = Findings::default();
     for (name, traffic, servers, rate, seconds, most_ms) in cases {
         let run = |seed| {
-            let mut world = idle(Policy::Latency, &traffic, rate / 5.0, seed);
-            world.targets[0].servers = servers;
-            world.run(seconds);
-            world.per_second = rate;
-            world.run(seconds / 2.0);
-            world.done.clear();
-            (world.share(0, seconds), mean_and_p99(&world.done).0)
+            let mut sim = idle(Policy::Latency, &traffic, rate / 5.0, seed);
+            sim.targets[0].servers = servers;
+            sim.run(seconds);
+            sim.per_second = rate;
+            sim.run(seconds / 2.0);
+            sim.done.clear();
+            (sim.share(0, seconds), mean_and_p99(&sim.done).0)
         };
         let all: Vec<(f64, f64)> = seeds().map(run).collect();
         findings.require(&format!("{name}, share"), all.iter().map(|one| one.0), 0.1..0.75);
@@ -180,30 +180,30 @@ fn an_overloaded_region_spills_over_and_stays_in_use() {
 }
 
 /// A request every two seconds, from clients that give up after seven.
-fn sparse(traffic: &Traffic, seed: u64) -> World {
+fn sparse(traffic: &Traffic, seed: u64) -> Simulation {
     let client_timeout = Some(Duration::from_secs(7));
     idle(Policy::Latency, &Traffic { regular: true, client_timeout, ..traffic.clone() }, 0.5, seed)
 }
 
 #[test]
 #[ignore = "slow"]
-fn clients_that_give_up_lead_away_from_a_hanging_target() {
+fn client_timeouts_steer_traffic_away_from_hung_target() {
     let mut findings = Findings::default();
     // A report of 1.5 s is hardly overdue after 2 s, so it takes one more where reports are common.
     let cases = [(0, 8.0, 3.5), (0, 600.0, 3.5), (1, 600.0, 3.5), (2, 600.0, 4.5), (7, 600.0, 3.5)];
     for (mix, before, most_in_a_row) in cases {
         let (name, traffic) = &mixes()[mix];
         let run = |seed| {
-            let mut world = sparse(traffic, seed);
-            world.run(before);
-            world.targets[0].hanging = true;
-            world.share(0, 20.0);
-            let in_a_row = world.chosen.iter().take_while(|target| **target == 0).count();
-            let later = world.share(0, 1_800.0);
-            let farthest = world.chosen.iter().filter(|target| **target == 2).count();
-            world.targets[0].hanging = false;
-            world.run(180.0);
-            [in_a_row as f64, later, farthest as f64 / 900.0, world.share(0, 120.0)]
+            let mut sim = sparse(traffic, seed);
+            sim.run(before);
+            sim.targets[0].hanging = true;
+            sim.share(0, 20.0);
+            let in_a_row = sim.chosen.iter().take_while(|target| **target == 0).count();
+            let later = sim.share(0, 1_800.0);
+            let farthest = sim.chosen.iter().filter(|target| **target == 2).count();
+            sim.targets[0].hanging = false;
+            sim.run(180.0);
+            [in_a_row as f64, later, farthest as f64 / 900.0, sim.share(0, 120.0)]
         };
         let all: Vec<[f64; 4]> = seeds().map(run).collect();
         let ranges = [1.0..most_in_a_row, 0.0..0.05, 0.0..0.02, 0.9..1.01];
@@ -217,35 +217,35 @@ fn clients_that_give_up_lead_away_from_a_hanging_target() {
 }
 
 #[test]
-fn with_little_traffic_failover_goes_to_the_nearest_remaining_region() {
+fn sparse_traffic_fails_over_to_nearest_healthy_region() {
     for seed in 0..20 {
-        let mut world = sparse(&Traffic::of(PAGES), seed);
-        world.run(10.0);
-        world.targets[0].failing = true;
-        let second = world.share(1, 300.0);
-        assert!(second > 0.75 && !world.chosen.contains(&2), "seed {seed}: {:?}", world.chosen);
+        let mut sim = sparse(&Traffic::of(PAGES), seed);
+        sim.run(10.0);
+        sim.targets[0].failing = true;
+        let second = sim.share(1, 300.0);
+        assert!(second > 0.75 && !sim.chosen.contains(&2), "seed {seed}: {:?}", sim.chosen);
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
+fn traffic_avoids_local_target_that_is_often_slow() {
     let mut findings = Findings::default();
     for (name, traffic) in &mixes()[..3] {
         let always = |seed| {
-            let mut world = idle(Policy::Latency, traffic, 20.0, seed);
-            world.targets[0].slowness = 15.0;
-            world.run(60.0);
-            world.share(0, 120.0)
+            let mut sim = idle(Policy::Latency, traffic, 20.0, seed);
+            sim.targets[0].slowness = 15.0;
+            sim.run(60.0);
+            sim.share(0, 120.0)
         };
         findings.require(&format!("{name}, always"), seeds().map(always), 0.0..0.2);
         let often = |seed| {
-            let mut world = idle(Policy::Latency, traffic, 20.0, seed);
-            world.run(60.0);
-            world.targets[0].slowness = 100.0;
-            world.targets[0].slow_share = 0.6;
-            world.run(30.0);
-            world.share(0, 120.0)
+            let mut sim = idle(Policy::Latency, traffic, 20.0, seed);
+            sim.run(60.0);
+            sim.targets[0].slowness = 100.0;
+            sim.targets[0].slow_share = 0.6;
+            sim.run(30.0);
+            sim.share(0, 120.0)
         };
         findings.require(&format!("{name}, often"), seeds().map(often), 0.0..0.5);
     }
@@ -253,14 +253,14 @@ fn a_near_target_that_was_always_slow_or_is_often_slow_is_left() {
 }
 
 #[test]
-fn a_quiet_young_rule_leaves_a_region_that_becomes_slow() {
+fn new_low_traffic_rule_leaves_region_that_slows_down() {
     let run = |seed| {
         let traffic = Traffic::of(Service::LogNormal { mean: 100.0, sigma: 0.3 });
-        let mut world = World::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, 1.0, seed);
-        world.run(35.0);
-        world.targets[..3].iter_mut().for_each(|target| target.slowness = 8.0);
-        world.run(15.0);
-        world.region_share(0, 120.0)
+        let mut sim = Simulation::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, 1.0, seed);
+        sim.run(35.0);
+        sim.targets[..3].iter_mut().for_each(|target| target.slowness = 8.0);
+        sim.run(15.0);
+        sim.region_share(0, 120.0)
     };
     let mut findings = Findings::default();
     findings.require("share", seeds().map(run), 0.0..0.2);
@@ -268,13 +268,13 @@ fn a_quiet_young_rule_leaves_a_region_that_becomes_slow() {
 }
 
 #[test]
-fn a_region_in_which_some_requests_have_always_stalled_is_left() {
+fn traffic_avoids_region_with_persistent_tail_latency() {
     let run = |seed| {
         let traffic = Traffic::of(Service::LogNormal { mean: 100.0, sigma: 0.3 });
-        let mut world = World::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, 7.0, seed);
-        world.targets[..3].iter_mut().for_each(|it| (it.slowness, it.slow_share) = (16.0, 0.25));
-        world.run(120.0);
-        world.region_share(0, 120.0)
+        let mut sim = Simulation::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, 7.0, seed);
+        sim.targets[..3].iter_mut().for_each(|it| (it.slowness, it.slow_share) = (16.0, 0.25));
+        sim.run(120.0);
+        sim.region_share(0, 120.0)
     };
     let mut findings = Findings::default();
     findings.require("share", seeds().map(run), 0.0..0.3);
@@ -283,7 +283,7 @@ fn a_region_in_which_some_requests_have_always_stalled_is_left() {
 
 #[test]
 #[ignore = "slow"]
-fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
+fn target_hanging_for_one_rule_still_serves_other_rule() {
     let mut findings = Findings::default();
     let api = Some((0.25, about(100.0)));
     let traffic = Traffic { others: api, own_rule: true, ..Traffic::of(PAGES) };
@@ -293,27 +293,27 @@ fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
         let client_timeout = gives_up.map(Duration::from_secs);
         let traffic = Traffic { client_timeout, ..traffic.clone() };
         let run = |seed| {
-            let mut world = idle(Policy::Latency, &traffic, 20.0, seed);
+            let mut sim = idle(Policy::Latency, &traffic, 20.0, seed);
             // Of the API's requests that succeed in 60 s, and of the pages, those of the near target.
-            let near = |world: &mut World| {
-                world.done.clear();
-                world.run(60.0);
+            let near = |sim: &mut Simulation| {
+                sim.done.clear();
+                sim.run(60.0);
                 [1, 0].map(|rule| {
-                    let done = world.done.iter().filter(|one| one.rule == rule);
+                    let done = sim.done.iter().filter(|one| one.rule == rule);
                     let near = done.clone().filter(|one| one.target == 0).count();
                     near as f64 / done.count() as f64
                 })
             };
-            world.run(60.0);
-            world.targets[0].faulty_rule = Some(1);
-            world.targets[0].hanging = hangs;
-            world.targets[0].slowness = 20.0;
-            world.run(10.0);
-            let [api, pages] = near(&mut world);
-            world.targets[0].hanging = false;
-            world.targets[0].slowness = 1.0;
-            world.run(15.0);
-            [api, pages, near(&mut world)[0]]
+            sim.run(60.0);
+            sim.targets[0].faulty_rule = Some(1);
+            sim.targets[0].hanging = hangs;
+            sim.targets[0].slowness = 20.0;
+            sim.run(10.0);
+            let [api, pages] = near(&mut sim);
+            sim.targets[0].hanging = false;
+            sim.targets[0].slowness = 1.0;
+            sim.run(15.0);
+            [api, pages, near(&mut sim)[0]]
         };
         let runs: Vec<[f64; 3]> = seeds().map(run).collect();
         let figures = |at: usize| runs.iter().map(move |run| run[at]);
@@ -326,18 +326,18 @@ fn a_target_that_hangs_for_one_rule_loses_that_rule_and_keeps_the_other() {
 
 #[test]
 #[ignore = "slow"]
-fn traffic_stays_where_the_near_target_is_still_the_best() {
+fn slowed_local_target_keeps_traffic_while_still_fastest() {
     let mut findings = Findings::default();
     // Where a tenth are reports, twice the mean time would be more than the distance.
     for ((name, traffic), alone) in mixes().iter().zip([2.0, 2.0, 1.25, 1.25]).step_by(sized(2, 1))
     {
         for (slowed, slowness) in [(1, alone), (3, 10.0)] {
             let run = |seed| {
-                let mut world = idle(Policy::Latency, traffic, 20.0, seed);
-                world.run(60.0);
-                world.targets[..slowed].iter_mut().for_each(|target| target.slowness = slowness);
-                world.run(60.0);
-                world.share(0, 120.0)
+                let mut sim = idle(Policy::Latency, traffic, 20.0, seed);
+                sim.run(60.0);
+                sim.targets[..slowed].iter_mut().for_each(|target| target.slowness = slowness);
+                sim.run(60.0);
+                sim.share(0, 120.0)
             };
             let what = format!("{name}, {slowed} targets {slowness} times as slow");
             findings.require(&what, seeds().map(run), 0.75..1.01);
@@ -349,7 +349,7 @@ fn traffic_stays_where_the_near_target_is_still_the_best() {
 /// The first requests of a young rule look like a hang, after which the near target starts slowly.
 #[test]
 #[ignore = "slow"]
-fn a_slow_start_ends_although_calls_outlast_the_pause_between_explorations() {
+fn slow_start_completes_despite_long_running_requests() {
     let (_, evenly_spread) = &long_calls()[1];
     for seed in [0, 9].into_iter().take(sized(1, 2)) {
         let (share, _) = staying(evenly_spread, 200.0, (120.0, 60.0), seed);

@@ -1,13 +1,13 @@
-//! Choosing targets by latency in a world of seeds and virtual time.
+//! Choosing targets by latency in seeded simulations with virtual time.
 //!
-//! `world` has regions and targets with queues, `node` chooses between them, and `traffic` describes
+//! `simulation` has regions and targets with queues, `node` chooses between them, and `traffic` describes
 //! the requests. The other files hold what is promised of the latency policy: `steering` with
-//! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic,
+//! requests of one kind, `comparison` against other proxies, `mixed` with real traffic,
 //! `places` between regions of several pods, `groups` with many quiet rules, `changes` after deployments
 //! and stalls, and `pods`, `regions` and `hangs` with random workloads. `sweep` compares with an oracle.
 
-mod beside;
 mod changes;
+mod comparison;
 mod findings;
 mod groups;
 mod hangs;
@@ -16,8 +16,8 @@ mod node;
 mod places;
 mod pods;
 mod regions;
+mod simulation;
 mod steering;
 mod sweep;
 mod target;
 mod traffic;
-mod world;

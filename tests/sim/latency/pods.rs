@@ -9,9 +9,9 @@ use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::findings::{Findings, seeds};
 use super::node::Policy;
+use super::simulation::{Simulation, percentile};
 use super::target::{Pauses, SERVER_ERROR, Target};
 use super::traffic::{Service, Traffic};
-use super::world::{World, percentile};
 
 /// A random service in one region.
 #[derive(Debug)]
@@ -26,12 +26,12 @@ struct Workload {
     streams: bool,
     /// Whether 3 % of the requests take twenty times as long.
     reports: bool,
-    trouble: Trouble,
+    fault: Fault,
 }
 
 /// What happens when the measurement begins.
 #[derive(Clone, Copy, Debug)]
-enum Trouble {
+enum Fault {
     None,
     SlowPod,
     HangingPod,
@@ -52,16 +52,16 @@ impl Workload {
         let mut spread = |least: f64, most: f64| rng.random_range(least.ln()..most.ln()).exp();
         let (pods, workers, mean_ms) = (spread(2.0, 61.0), spread(1.0, 201.0), spread(20.0, 1e3));
         let error = *[RequestOutcome::Refused, SERVER_ERROR].choose(rng).unwrap();
-        let troubles = [
-            Trouble::None,
-            Trouble::SlowPod,
-            Trouble::HangingPod,
-            Trouble::WarmUp,
-            Trouble::Pauses,
-            Trouble::SlowDatabase,
-            Trouble::QuickErrors(1.0, error),
-            Trouble::QuickErrors(rng.random_range(0.1..0.9), error),
-            Trouble::BrokenPage(error),
+        let faults = [
+            Fault::None,
+            Fault::SlowPod,
+            Fault::HangingPod,
+            Fault::WarmUp,
+            Fault::Pauses,
+            Fault::SlowDatabase,
+            Fault::QuickErrors(1.0, error),
+            Fault::QuickErrors(rng.random_range(0.1..0.9), error),
+            Fault::BrokenPage(error),
         ];
         Workload {
             pods: pods as usize,
@@ -72,15 +72,13 @@ impl Workload {
             sigma: rng.random_range(0.1..1.0),
             streams: rng.random_bool(0.3),
             reports: rng.random_bool(0.25),
-            trouble: *troubles.choose(rng).unwrap(),
+            fault: *faults.choose(rng).unwrap(),
         }
     }
 
     fn per_second(&self) -> f64 {
-        let lost = matches!(
-            self.trouble,
-            Trouble::SlowPod | Trouble::HangingPod | Trouble::QuickErrors(..)
-        );
+        let lost =
+            matches!(self.fault, Fault::SlowPod | Fault::HangingPod | Fault::QuickErrors(..));
         let workers = (self.pods - usize::from(lost)) * self.workers;
         let mean_ms = self.mean_ms * if self.reports { 0.97 + 0.03 * 20.0 } else { 1.0 };
         self.load * workers as f64 / mean_ms * 1e3
@@ -96,21 +94,19 @@ impl Workload {
         }
     }
 
-    fn begin_trouble(&self, at: usize, pod: &mut Target) {
-        match self.trouble {
-            Trouble::SlowPod if at == 0 => pod.slowness = 5.0,
-            Trouble::HangingPod if at == 0 => pod.hanging = true,
-            Trouble::WarmUp if at % 2 == 1 => (pod.served, pod.warm_up) = (0, 60),
-            Trouble::Pauses => {
+    fn begin_fault(&self, at: usize, pod: &mut Target) {
+        match self.fault {
+            Fault::SlowPod if at == 0 => pod.slowness = 5.0,
+            Fault::HangingPod if at == 0 => pod.hanging = true,
+            Fault::WarmUp if at % 2 == 1 => (pod.served, pod.warm_up) = (0, 60),
+            Fault::Pauses => {
                 let (every_ms, lasting_ms) = (200.0 * self.mean_ms, 8.0 * self.mean_ms);
                 let offset_ms = every_ms * at as f64 / self.pods as f64;
                 pod.pauses = Some(Pauses { every_ms, lasting_ms, offset_ms });
             }
-            Trouble::SlowDatabase => pod.slowness = 1.0,
-            Trouble::QuickErrors(share, error) if at == 0 => {
-                pod.quick_errors = Some((share, error))
-            }
-            Trouble::BrokenPage(error) => pod.quick_errors = Some((0.1, error)),
+            Fault::SlowDatabase => pod.slowness = 1.0,
+            Fault::QuickErrors(share, error) if at == 0 => pod.quick_errors = Some((share, error)),
+            Fault::BrokenPage(error) => pod.quick_errors = Some((0.1, error)),
             _ => {}
         }
     }
@@ -118,30 +114,30 @@ impl Workload {
     /// The share of the requests that fail, and p99 of the others.
     fn run(&self, policy: Policy, seed: u64) -> (f64, f64) {
         let (per_node, sizes) = (self.per_second() / self.nodes as f64, (self.nodes, self.pods));
-        let mut world =
-            World::new(policy, vec![vec![0.5]], sizes, per_node, (0.0, self.workers), seed);
-        world.traffic = self.traffic();
-        if matches!(self.trouble, Trouble::SlowDatabase) {
-            world.targets.iter_mut().for_each(|pod| pod.slowness = 0.25);
+        let mut sim =
+            Simulation::new(policy, vec![vec![0.5]], sizes, per_node, (0.0, self.workers), seed);
+        sim.traffic = self.traffic();
+        if matches!(self.fault, Fault::SlowDatabase) {
+            sim.targets.iter_mut().for_each(|pod| pod.slowness = 0.25);
         }
         let seconds = (2_000.0 / self.per_second()).max(6.0 * self.mean_ms / 1e3);
-        world.run(seconds / 3.0);
-        let begun = world.now;
-        world.targets.iter_mut().enumerate().for_each(|(at, pod)| self.begin_trouble(at, pod));
-        world.run(seconds);
+        sim.run(seconds / 3.0);
+        let begun = sim.now;
+        sim.targets.iter_mut().enumerate().for_each(|(at, pod)| self.begin_fault(at, pod));
+        sim.run(seconds);
         // The requests in progress count too.
-        world.per_second = 1e-6;
-        world.run(200.0);
-        world.done.retain(|one| one.sent >= begun);
-        let all = world.done.len() as f64;
-        world.done.retain(|one| !one.failed);
-        (1.0 - world.done.len() as f64 / all, percentile(&world.done, 99))
+        sim.per_second = 1e-6;
+        sim.run(200.0);
+        sim.done.retain(|one| one.sent >= begun);
+        let all = sim.done.len() as f64;
+        sim.done.retain(|one| !one.failed);
+        (1.0 - sim.done.len() as f64 / all, percentile(&sim.done, 99))
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() {
+fn default_policy_matches_least_requests_on_most_random_workloads() {
     let (mut worse, mut ratios) = (Vec::new(), Vec::new());
     for seed in tradewind_test_support::seeds(20, 2_000) {
         let workload = Workload::draw(seed);
@@ -161,15 +157,16 @@ fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() 
 const PAGES: Service = Service::LogNormal { mean: 100.0, sigma: 0.3 };
 
 /// Eight pods that have had requests for a minute.
-fn eight(traffic: &Traffic, per_second: f64, seed: u64) -> World {
-    let mut world = World::regions(Policy::Latency, &[0.5], 8, traffic.clone(), per_second, seed);
-    world.run(60.0);
-    world
+fn eight_pods(traffic: &Traffic, per_second: f64, seed: u64) -> Simulation {
+    let mut sim =
+        Simulation::regions(Policy::Latency, &[0.5], 8, traffic.clone(), per_second, seed);
+    sim.run(60.0);
+    sim
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_recovered() {
+fn pod_rejecting_requests_gets_less_traffic_until_it_recovers() {
     let mut findings = Findings::default();
     let reports = Some((0.1, Service::Uniform(2_000.0, 6_000.0)));
     for (name, traffic, tunnels) in [
@@ -179,13 +176,13 @@ fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_reco
         ("tunnels at the others", Traffic::of(PAGES), 500),
     ] {
         let run = |seed| {
-            let mut world = eight(&traffic, 40.0, seed);
-            (1..8).for_each(|pod| world.open_tunnels(pod, tunnels));
-            world.targets[0].quick_errors = Some((1.0, RequestOutcome::Refused));
-            let during = world.share(0, 60.0);
-            world.targets[0].quick_errors = None;
-            world.run(40.0);
-            (during, world.share(0, 30.0))
+            let mut sim = eight_pods(&traffic, 40.0, seed);
+            (1..8).for_each(|pod| sim.open_tunnels(pod, tunnels));
+            sim.targets[0].quick_errors = Some((1.0, RequestOutcome::Refused));
+            let during = sim.share(0, 60.0);
+            sim.targets[0].quick_errors = None;
+            sim.run(40.0);
+            (during, sim.share(0, 30.0))
         };
         let all: Vec<_> = seeds().map(run).collect();
         findings.require(&format!("{name}, during"), all.iter().map(|it| it.0), 0.005..0.0625);
@@ -195,22 +192,22 @@ fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_reco
 }
 
 #[test]
-fn a_pod_that_hangs_is_left_even_if_its_clients_give_up_or_it_serves_another_rule() {
+fn hung_pod_is_avoided_even_when_clients_time_out() {
     let mut findings = Findings::default();
     let impatient = Traffic { client_timeout: Some(Duration::from_secs(1)), ..Traffic::of(PAGES) };
     let two_rules = Traffic { others: Some((0.5, PAGES)), own_rule: true, ..impatient.clone() };
     for (traffic, faulty_rule) in [(impatient, None), (two_rules, Some(1))] {
         let run = |seed| {
-            let mut world = eight(&traffic, 4.0, seed);
-            (world.targets[0].hanging, world.targets[0].faulty_rule) = (true, faulty_rule);
-            world.done.clear();
-            world.run(600.0);
-            world.done.retain(|one| one.rule == faulty_rule.unwrap_or(0));
-            let failed = world.done.iter().filter(|one| one.failed).count();
-            let failed = failed as f64 / world.done.len() as f64;
-            world.targets[0].hanging = false;
-            world.run(30.0);
-            (failed, world.share(0, 200.0))
+            let mut sim = eight_pods(&traffic, 4.0, seed);
+            (sim.targets[0].hanging, sim.targets[0].faulty_rule) = (true, faulty_rule);
+            sim.done.clear();
+            sim.run(600.0);
+            sim.done.retain(|one| one.rule == faulty_rule.unwrap_or(0));
+            let failed = sim.done.iter().filter(|one| one.failed).count();
+            let failed = failed as f64 / sim.done.len() as f64;
+            sim.targets[0].hanging = false;
+            sim.run(30.0);
+            (failed, sim.share(0, 200.0))
         };
         let all: Vec<_> = seeds().map(run).collect();
         findings.require(
@@ -224,13 +221,13 @@ fn a_pod_that_hangs_is_left_even_if_its_clients_give_up_or_it_serves_another_rul
 }
 
 #[test]
-fn slow_pod_gets_only_occasional_tests() {
+fn slow_pod_receives_only_occasional_requests() {
     let mut findings = Findings::default();
     let run = |seed| {
-        let mut world = eight(&Traffic::of(PAGES), 2.0, seed);
-        world.targets[0].slowness = 5.0;
-        world.run(1_500.0);
-        world.share(0, 1_500.0)
+        let mut sim = eight_pods(&Traffic::of(PAGES), 2.0, seed);
+        sim.targets[0].slowness = 5.0;
+        sim.run(1_500.0);
+        sim.share(0, 1_500.0)
     };
     findings.require("share", seeds().map(run), 0.001..0.012);
     findings.assert_none();
@@ -238,15 +235,15 @@ fn slow_pod_gets_only_occasional_tests() {
 
 #[test]
 #[ignore = "slow"]
-fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
+fn fast_requests_do_not_queue_behind_abandoned_slow_request() {
     let mut findings = Findings::default();
     // With many workers the report is no obstacle, and avoiding its pod must not harm either.
-    for (workers, report_ms, patience_ms, most) in
+    for (workers, report_ms, timeout_ms, most) in
         [(1, 5_000.0, 600, 0.028), (1, 10_000.0, 3_000, 0.023), (16, 5_000.0, 600, 0.014)]
     {
         let run = |seed| {
             let per_second = 12.0 * workers as f64;
-            let mut world = World::new(
+            let mut sim = Simulation::new(
                 Policy::Latency,
                 vec![vec![0.5]],
                 (1, 6),
@@ -254,13 +251,13 @@ fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
                 (0.0, workers),
                 seed,
             );
-            world.traffic = Traffic {
+            sim.traffic = Traffic {
                 others: Some((0.01, Service::Uniform(0.9 * report_ms, report_ms))),
-                client_timeout: Some(Duration::from_millis(patience_ms)),
+                client_timeout: Some(Duration::from_millis(timeout_ms)),
                 ..Traffic::of(PAGES)
             };
-            world.run(5_000.0 / per_second);
-            world.done.iter().filter(|one| one.failed).count() as f64 / world.done.len() as f64
+            sim.run(5_000.0 / per_second);
+            sim.done.iter().filter(|one| one.failed).count() as f64 / sim.done.len() as f64
         };
         findings.require(
             &format!("{workers} workers, {report_ms} ms"),
@@ -272,20 +269,19 @@ fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
 }
 
 #[test]
-fn pods_that_are_reloaded_unnoticed_warm_up() {
+fn silently_restarted_pods_get_enough_traffic_to_warm_up() {
     let mut findings = Findings::default();
     for (reloaded, per_second) in [(1, 2.0), (3, 2.0), (3, 10.0), (3, 50.0)] {
         let run = |seed| {
             let traffic = Traffic::of(Service::LogNormal { mean: 20.0, sigma: 0.2 });
-            let mut world = World::regions(Policy::Latency, &[0.5], 4, traffic, per_second, seed);
-            world.run(600.0 / per_second);
+            let mut sim =
+                Simulation::regions(Policy::Latency, &[0.5], 4, traffic, per_second, seed);
+            sim.run(600.0 / per_second);
 
-            world.targets[..reloaded]
-                .iter_mut()
-                .for_each(|pod| (pod.served, pod.warm_up) = (0, 40));
-            world.run(600.0 / per_second);
+            sim.targets[..reloaded].iter_mut().for_each(|pod| (pod.served, pod.warm_up) = (0, 40));
+            sim.run(600.0 / per_second);
 
-            world.share(3, 300.0 / per_second)
+            sim.share(3, 300.0 / per_second)
         };
         let what = format!("{reloaded} pods, {per_second}/s");
         findings.require(&what, seeds().map(run), 0.18..0.32);

@@ -8,9 +8,9 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_test_support::seeds;
 
 use super::node::Policy;
+use super::simulation::{Simulation, mean_and_p99};
 use super::target::Target;
 use super::traffic::{Service, Traffic};
-use super::world::{World, mean_and_p99};
 
 /// A random service. Its nodes are in the first region.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ struct Workload {
     streams: bool,
     /// After so many times the duration of a page, clients give up.
     patience: f64,
-    trouble: Trouble,
+    fault: Fault,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ enum Mix {
 
 /// What happens during the measurement. Slowdowns begin with it, and last for a third of it.
 #[derive(Clone, Copy, Debug)]
-enum Trouble {
+enum Fault {
     None,
     /// The load rises steadily to this part of one region's capacity.
     Ramp(f64),
@@ -67,7 +67,7 @@ enum Trouble {
 
 /// What the clients of one run saw. Times are in ms, and include requests that were given up.
 #[derive(Clone, Copy, Debug)]
-struct Figures {
+struct Stats {
     failed: f64,
     mean: f64,
     p99: f64,
@@ -93,21 +93,21 @@ impl Workload {
         let (nodes, pods, workers) = (spread(1.0, 9.0), spread(1.0, 9.0), spread(1.0, 65.0));
         let (page_ms, patience) = (spread(20.0, 1e3), spread(15.0, 100.0));
         let (peak, slowness) = (spread(1.0, 1.5), spread(2.0, 10.0));
-        let troubles = [
-            Trouble::None,
-            Trouble::None,
-            Trouble::Ramp(peak),
-            Trouble::Overload(peak),
-            Trouble::Bursts(peak),
-            Trouble::Slow(slowness),
-            Trouble::SlowStart(slowness),
-            Trouble::SlowPages(slowness),
-            Trouble::Stalls(spread(5.0, 20.0), spread(0.1, 0.5)),
-            Trouble::SlowDatabase,
+        let faults = [
+            Fault::None,
+            Fault::None,
+            Fault::Ramp(peak),
+            Fault::Overload(peak),
+            Fault::Bursts(peak),
+            Fault::Slow(slowness),
+            Fault::SlowStart(slowness),
+            Fault::SlowPages(slowness),
+            Fault::Stalls(spread(5.0, 20.0), spread(0.1, 0.5)),
+            Fault::SlowDatabase,
         ];
-        let trouble = *troubles.choose(rng).unwrap();
-        let mix = match trouble {
-            Trouble::SlowPages(_) => Mix::Files,
+        let fault = *faults.choose(rng).unwrap();
+        let mix = match fault {
+            Fault::SlowPages(_) => Mix::Files,
             _ => *[Mix::Pages, Mix::Pages, Mix::Files, Mix::Reports].choose(rng).unwrap(),
         };
         distances.truncate(rng.random_range(2..=3));
@@ -123,7 +123,7 @@ impl Workload {
             mix,
             streams: rng.random_bool(0.15),
             patience,
-            trouble,
+            fault,
         }
     }
 
@@ -155,65 +155,69 @@ impl Workload {
     }
 
     fn load_at(&self, step: usize) -> f64 {
-        match self.trouble {
-            Trouble::Ramp(peak) => self.load + (peak - self.load) * step as f64 / STEPS as f64,
-            Trouble::Overload(peak) => peak,
-            Trouble::Bursts(peak) if step % 10 == 2 => peak,
+        match self.fault {
+            Fault::Ramp(peak) => self.load + (peak - self.load) * step as f64 / STEPS as f64,
+            Fault::Overload(peak) => peak,
+            Fault::Bursts(peak) if step % 10 == 2 => peak,
             _ => self.load,
         }
     }
 
-    fn set_speed(&self, pod: &mut Target, is_troubled: bool) {
+    fn set_speed(&self, pod: &mut Target, is_faulty: bool) {
         let is_near = pod.region == 0;
-        (pod.slowness, pod.slow_share, pod.slow_from_ms) = match self.trouble {
-            _ if !is_troubled => (1.0, 1.0, 0.0),
-            Trouble::Slow(slowness) | Trouble::SlowStart(slowness) if is_near => {
-                (slowness, 1.0, 0.0)
-            }
-            Trouble::SlowPages(slowness) if is_near => (slowness, 1.0, self.page_ms / 5.0),
-            Trouble::Stalls(slowness, share) if is_near => (slowness, share, 0.0),
-            Trouble::SlowDatabase => (2.0, 1.0, 0.0),
+        (pod.slowness, pod.slow_share, pod.slow_from_ms) = match self.fault {
+            _ if !is_faulty => (1.0, 1.0, 0.0),
+            Fault::Slow(slowness) | Fault::SlowStart(slowness) if is_near => (slowness, 1.0, 0.0),
+            Fault::SlowPages(slowness) if is_near => (slowness, 1.0, self.page_ms / 5.0),
+            Fault::Stalls(slowness, share) if is_near => (slowness, share, 0.0),
+            Fault::SlowDatabase => (2.0, 1.0, 0.0),
             _ => (1.0, 1.0, 0.0),
         };
     }
 
-    fn run(&self, policy: Policy, seed: u64) -> Figures {
+    fn run(&self, policy: Policy, seed: u64) -> Stats {
         let per_node = |load: f64| load * self.capacity() / self.nodes as f64;
         let (sizes, rate) = ((self.nodes, self.pods), per_node(self.load));
-        let mut world =
-            World::regions_with_nodes(policy, &self.distances, sizes, self.traffic(), rate, seed);
-        for pod in &mut world.targets {
+        let mut sim = Simulation::regions_with_nodes(
+            policy,
+            &self.distances,
+            sizes,
+            self.traffic(),
+            rate,
+            seed,
+        );
+        for pod in &mut sim.targets {
             pod.cores = self.shares_cores.then_some(self.workers);
             pod.servers = self.workers * if self.shares_cores { 16 } else { 1 };
-            self.set_speed(pod, matches!(self.trouble, Trouble::SlowStart(_)));
+            self.set_speed(pod, matches!(self.fault, Fault::SlowStart(_)));
         }
         // Each node has a thousand requests, and a hundred pages fit after one another.
         let seconds = (1_000.0 / rate).max(self.page_ms / 10.0);
-        world.run(seconds / 2.0);
-        let begun = world.now;
+        sim.run(seconds / 2.0);
+        let begun = sim.now;
         for step in 0..STEPS {
-            world.per_second = per_node(self.load_at(step));
-            world.targets.iter_mut().for_each(|pod| self.set_speed(pod, step < STEPS / 3));
-            world.run(seconds / STEPS as f64);
+            sim.per_second = per_node(self.load_at(step));
+            sim.targets.iter_mut().for_each(|pod| self.set_speed(pod, step < STEPS / 3));
+            sim.run(seconds / STEPS as f64);
         }
         // The requests in progress count too.
-        world.per_second = 1e-6;
-        world.run(200.0);
-        world.done.retain(|one| one.sent >= begun);
-        let share = |count: usize| count as f64 / world.done.len() as f64;
-        let (mean, p99) = mean_and_p99(&world.done);
-        Figures {
-            failed: share(world.done.iter().filter(|one| one.failed).count()),
+        sim.per_second = 1e-6;
+        sim.run(200.0);
+        sim.done.retain(|one| one.sent >= begun);
+        let share = |count: usize| count as f64 / sim.done.len() as f64;
+        let (mean, p99) = mean_and_p99(&sim.done);
+        Stats {
+            failed: share(sim.done.iter().filter(|one| one.failed).count()),
             mean,
             p99,
-            left: share(world.done.iter().filter(|one| one.target >= self.pods).count()),
+            left: share(sim.done.iter().filter(|one| one.target >= self.pods).count()),
         }
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn nine_of_ten_random_workloads_are_as_fast_as_least_connections_and_far_fewer_leave() {
+fn default_policy_matches_least_connections_with_less_cross_region_traffic() {
     let (mut worse, mut count, mut left) = (Vec::new(), 0, [0.0; 2]);
     for seed in seeds(8, 2_000) {
         let workload = Workload::draw(seed);

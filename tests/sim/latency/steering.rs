@@ -1,9 +1,9 @@
-//! What is promised of the latency policy, in worlds with and without trouble.
+//! The guarantees of the latency policy, with and without faults.
 
 use tradewind_test_support::sized;
 
 use super::node::Policy;
-use super::world::{Done, World, mean_and_p99};
+use super::simulation::{Done, Simulation, mean_and_p99};
 
 /// Five regions, as far apart as continents are.
 fn five_regions() -> Vec<Vec<f64>> {
@@ -17,9 +17,9 @@ fn five_regions() -> Vec<Vec<f64>> {
 }
 
 /// The demo's three regions.
-fn demo(policy: Policy, seed: u64) -> World {
+fn demo(policy: Policy, seed: u64) -> Simulation {
     let rtt = vec![vec![0.2, 88.0, 160.0], vec![88.0, 0.2, 220.0], vec![160.0, 220.0, 0.2]];
-    World::new(policy, rtt, (3, 2), 100.0, (2.0, 64), seed)
+    Simulation::new(policy, rtt, (3, 2), 100.0, (2.0, 64), seed)
 }
 
 fn share(done: &[Done], target: usize, node_is: impl Fn(usize) -> bool) -> f64 {
@@ -29,46 +29,46 @@ fn share(done: &[Done], target: usize, node_is: impl Fn(usize) -> bool) -> f64 {
 }
 
 #[test]
-fn a_target_slowed_by_300_ms_loses_its_traffic_in_2_s_and_has_it_back_within_10_s() {
+fn slow_target_loses_traffic_and_regains_it_within_seconds() {
     for seed in 1..=sized(1, 3) {
         println!("seed {seed}");
-        let mut world = demo(Policy::Latency, seed);
-        world.run(10.0);
+        let mut sim = demo(Policy::Latency, seed);
+        sim.run(10.0);
         let local = |node: usize| node < 3;
-        world.done.clear();
-        world.run(2.0);
-        let before = share(&world.done, 0, local) + share(&world.done, 1, local);
+        sim.done.clear();
+        sim.run(2.0);
+        let before = share(&sim.done, 0, local) + share(&sim.done, 1, local);
         assert!(before > 0.95, "requests stay in their region: {before:.2}");
 
-        world.targets[0].added_ms = 300.0;
-        world.run(2.0);
-        world.done.clear();
-        world.run(2.0);
-        let slowed = share(&world.done, 0, local);
+        sim.targets[0].added_ms = 300.0;
+        sim.run(2.0);
+        sim.done.clear();
+        sim.run(2.0);
+        let slowed = share(&sim.done, 0, local);
         assert!(slowed < 0.05, "after two seconds {slowed:.3} still went there");
-        let seen = world.done.iter().filter(|one| one.target == 0);
+        let seen = sim.done.iter().filter(|one| one.target == 0);
         assert!(seen.clone().all(|one| one.took_ms > 300.0), "the target was slow");
 
-        world.run(10.0);
-        world.targets[0].added_ms = 0.0;
-        world.run(8.0);
-        world.done.clear();
-        world.run(2.0);
-        let healed = share(&world.done, 0, local);
+        sim.run(10.0);
+        sim.targets[0].added_ms = 0.0;
+        sim.run(8.0);
+        sim.done.clear();
+        sim.run(2.0);
+        let healed = share(&sim.done, 0, local);
         assert!(healed > 0.2, "ten seconds after healing only {healed:.3} went there");
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn in_one_world_the_policy_beats_peak_ewma_and_keeps_up_with_a_full_scan() {
+fn latency_policy_beats_peak_ewma_and_matches_full_scan() {
     let run = |policy: Policy| {
         // Four nodes and four targets a region; about 55 % of what the servers can do.
-        let mut world = World::new(policy, five_regions(), (2, 4), 220.0, (10.0, 2), 11);
-        world.run(sized(4.0, 10.0));
-        world.done.clear();
-        world.run(sized(4.0, 20.0));
-        mean_and_p99(&world.done)
+        let mut sim = Simulation::new(policy, five_regions(), (2, 4), 220.0, (10.0, 2), 11);
+        sim.run(sized(4.0, 10.0));
+        sim.done.clear();
+        sim.run(sized(4.0, 20.0));
+        mean_and_p99(&sim.done)
     };
     let ours = run(Policy::Latency);
     let peak = run(Policy::PeakEwma);
@@ -85,35 +85,35 @@ fn in_one_world_the_policy_beats_peak_ewma_and_keeps_up_with_a_full_scan() {
 
 #[test]
 #[ignore = "slow"]
-fn a_target_that_fails_fast_attracts_nothing() {
-    let mut world = demo(Policy::Latency, 5);
-    world.run(10.0);
-    world.targets[0].failing = true;
-    world.done.clear();
-    world.run(30.0);
-    let failed = world.done.iter().filter(|one| one.failed).count();
+fn fast_failing_target_does_not_attract_traffic() {
+    let mut sim = demo(Policy::Latency, 5);
+    sim.run(10.0);
+    sim.targets[0].failing = true;
+    sim.done.clear();
+    sim.run(30.0);
+    let failed = sim.done.iter().filter(|one| one.failed).count();
     assert!(failed > 0, "the target failed");
-    let share = failed as f64 / world.done.len() as f64;
-    println!("{failed} of {} failed", world.done.len());
+    let share = failed as f64 / sim.done.len() as f64;
+    println!("{failed} of {} failed", sim.done.len());
     assert!(share <= 0.003, "{share:.4} of the requests failed");
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_target_slowed_tenfold_loses_most_of_its_share_and_gets_it_back() {
-    let mut world = demo(Policy::Latency, 6);
-    world.run(10.0);
-    world.targets[2].slowness = 10.0;
-    world.run(2.0);
-    world.done.clear();
-    world.run(2.0);
+fn target_regains_traffic_share_after_tenfold_slowdown() {
+    let mut sim = demo(Policy::Latency, 6);
+    sim.run(10.0);
+    sim.targets[2].slowness = 10.0;
+    sim.run(2.0);
+    sim.done.clear();
+    sim.run(2.0);
     let local = |node: usize| (3..6).contains(&node);
-    let slowed = share(&world.done, 2, local);
+    let slowed = share(&sim.done, 2, local);
     assert!(slowed < 0.25, "{slowed:.3} still go to a target ten times as slow");
-    world.targets[2].slowness = 1.0;
-    world.run(8.0);
-    world.done.clear();
-    world.run(2.0);
-    let healed = share(&world.done, 2, local);
+    sim.targets[2].slowness = 1.0;
+    sim.run(8.0);
+    sim.done.clear();
+    sim.run(2.0);
+    let healed = share(&sim.done, 2, local);
     assert!(healed > 0.4, "eight seconds after recovery only {healed:.3} went there");
 }

@@ -11,7 +11,7 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::samples::id;
 use tradewind_test_support::sized;
 
-use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, Scanner, World};
+use super::{BLOG, Event, Fault, FaultSimulation, PROMO, Place, RULES, SHOP, Scanner};
 
 /// A fault, where it is, and the kind of its problem.
 pub(super) fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static str) {
@@ -46,86 +46,86 @@ pub(super) fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static st
 }
 
 /// Whether a problem names the place of the fault, and none for a fault that is everywhere.
-fn names_place(world: &World, fault: Fault, problem: &Finding) -> bool {
+fn names_place(sim: &FaultSimulation, fault: Fault, problem: &Finding) -> bool {
     let is_of_node = matches!(
         fault,
         Fault::Shedding | Fault::NoDescriptors | Fault::BadCertificate | Fault::Malformed
     );
     let has = |part: &str| problem.text().contains(part);
-    match world.place {
+    match sim.place {
         Place::Anywhere if !is_of_node => !has("; only "),
         Place::Anywhere | Place::Node => problem.node == NodeId::parse("n0"),
         Place::Region => has("only at region fra"),
         Place::Path => has("only for POST /checkout"),
-        Place::Pod => has(&world.services[SHOP].pods[0].to_string()),
+        Place::Pod => has(&sim.services[SHOP].pods[0].to_string()),
         Place::Replica => has("only at replica 10.2.0.0 "),
     }
 }
 
 /// The seconds until the first problem named the fault.
 fn find_fault(seed: u64, other_rules: usize) -> Option<u64> {
-    let mut world = World::new(seed);
-    world.add_other_rules(other_rules);
-    let (fault, place, kind) = draw_fault(seed, world.rng.random_range(1..20));
+    let mut sim = FaultSimulation::new(seed);
+    sim.add_other_rules(other_rules);
+    let (fault, place, kind) = draw_fault(seed, sim.rng.random_range(1..20));
     let share: f64 = [0.1, 0.15, 0.3, 1.0][seed as usize % 4];
     let share = match (fault, place) {
         (Fault::Malformed, _) => {
             // The load balancer is in front of all rules.
-            world.rates[BLOG..].fill(0.0);
+            sim.rates[BLOG..].fill(0.0);
             1.0
         }
         (Fault::ServerError, Place::Path) if share == 1.0 => 0.03,
         (_, Place::Path | Place::Pod | Place::Replica) => share.min(0.25),
         _ => share,
     };
-    world.run(240, SHOP..3);
+    sim.run(240, SHOP..3);
     let changed = match fault {
         _ if place == Place::Region => None,
         Fault::Lockout | Fault::NotFound | Fault::RedirectLoop | Fault::EmptyPages => Some(SHOP),
         Fault::Takeover => Some(PROMO),
         _ => None,
     };
-    let commit = changed.map(|_| Revision(world.second));
-    world.commits[changed.unwrap_or(SHOP)].extend(commit.map(|it| it.0));
-    (world.fault, world.place) = (Some((fault, share)), place);
+    let commit = changed.map(|_| Revision(sim.second));
+    sim.commits[changed.unwrap_or(SHOP)].extend(commit.map(|it| it.0));
+    (sim.fault, sim.place) = (Some((fault, share)), place);
     let rule = Some(id(RULES[changed.unwrap_or(SHOP)]));
     let is_about_it =
         |it: &Finding| it.rule == rule || it.rule.is_none() && it.node == NodeId::parse("n0");
     let found = (3..=60).step_by(3).find(|_| {
-        world.run(3, BLOG..3);
-        world.problems().first().is_some_and(|it| {
+        sim.run(3, BLOG..3);
+        sim.problems().first().is_some_and(|it| {
             let has_kind = it.kind.as_str() == kind
                 || fault == Fault::RejectingPod && it.kind.as_str() == "target_rejects";
             has_kind
                 && is_about_it(it)
-                && names_place(&world, fault, it)
+                && names_place(&sim, fault, it)
                 && (commit.is_none() || it.revision == commit)
         })
     });
     let texts =
-        |world: &mut World| Vec::from_iter(world.problems().into_iter().map(|it| it.text()));
+        |sim: &mut FaultSimulation| Vec::from_iter(sim.problems().into_iter().map(|it| it.text()));
     if found.is_none() {
-        println!("seed {seed}: missed {fault:?} of {share} at {place:?}: {:?}", texts(&mut world));
+        println!("seed {seed}: missed {fault:?} of {share} at {place:?}: {:?}", texts(&mut sim));
     }
     if other_rules > 0 {
         return found;
     }
 
-    world.run(30, BLOG..3);
-    world.fault = None;
-    world.run(90, BLOG..3);
+    sim.run(30, BLOG..3);
+    sim.fault = None;
+    sim.run(90, BLOG..3);
     // A scanner that has outlasted the fault continues its incident.
-    let is_scanned = world.scanners.iter().any(|it| it.rule == SHOP);
+    let is_scanned = sim.scanners.iter().any(|it| it.rule == SHOP);
     assert!(
-        is_scanned || !world.problems().iter().any(is_about_it),
+        is_scanned || !sim.problems().iter().any(is_about_it),
         "seed {seed}: {fault:?} is not gone: {:?}",
-        texts(&mut world)
+        texts(&mut sim)
     );
     found
 }
 
 /// A fault that a scanner masks counts as missed.
-fn nine_of_ten_are_found(seeds: impl Iterator<Item = u64> + Clone) {
+fn assert_90_percent_are_found(seeds: impl Iterator<Item = u64> + Clone) {
     let all = seeds.clone().count();
     let mut seconds: Vec<u64> = seeds.filter_map(|seed| find_fault(seed, 0)).collect();
     seconds.sort_unstable();
@@ -140,13 +140,13 @@ fn nine_of_ten_are_found(seeds: impl Iterator<Item = u64> + Clone) {
 /// The hours with an error, as `check` sees them every five seconds.
 fn false_alarms(hours: u64) -> usize {
     let worst = |seed| {
-        let mut world = World::new(seed);
+        let mut sim = FaultSimulation::new(seed);
         let commit = if seed % 2 == 0 { Event::Redirect } else { Event::Delete };
         let events = [Event::Lull, Event::Stop, Event::Move, Event::HandshakeScan, commit];
-        world.events = events.map(|event| (world.rng.random_range(300..3_300), event)).into();
+        sim.events = events.map(|event| (sim.rng.random_range(300..3_300), event)).into();
         let problems = (0..720).flat_map(|_| {
-            world.run(5, SHOP..3);
-            world.problems()
+            sim.run(5, SHOP..3);
+            sim.problems()
         });
         let worst = problems.min_by_key(|it| it.severity)?;
         println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text());
@@ -157,28 +157,28 @@ fn false_alarms(hours: u64) -> usize {
 
 #[test]
 #[ignore = "slow"]
-fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
-    nine_of_ten_are_found((0..50).step_by(sized(6, 1)));
+fn injected_faults_are_diagnosed_within_one_minute() {
+    assert_90_percent_are_found((0..50).step_by(sized(6, 1)));
 }
 
 #[test]
 #[ignore = "slow"]
-fn an_hour_without_a_fault_raises_no_error() {
+fn hour_of_healthy_traffic_raises_no_error() {
     assert_eq!(false_alarms(sized(1, 2)), 0);
 }
 
 #[test]
-fn a_scanner_that_has_left_after_the_visitors_raises_no_error() {
-    let mut world = World::new(1);
-    world.events = vec![(202, Event::Stop)];
-    let client = world.client();
-    world.run(200, SHOP..BLOG);
+fn scanner_on_idle_service_raises_no_error() {
+    let mut sim = FaultSimulation::new(1);
+    sim.events = vec![(202, Event::Stop)];
+    let client = sim.client();
+    sim.run(200, SHOP..BLOG);
 
     // The pause between the scans keeps the incident open after the nodes have forgotten the client.
     let mut is_noticed = false;
     for pause in [30, 80] {
-        let until = world.second + 30;
-        world.scanners.push(Scanner {
+        let until = sim.second + 30;
+        sim.scanners.push(Scanner {
             rule: SHOP,
             symptom: Symptom::Rejected,
             client,
@@ -187,8 +187,8 @@ fn a_scanner_that_has_left_after_the_visitors_raises_no_error() {
         });
 
         for _ in 0..(30 + pause) / 5 {
-            world.run(5, SHOP..BLOG);
-            for problem in world.problems() {
+            sim.run(5, SHOP..BLOG);
+            for problem in sim.problems() {
                 assert_ne!(problem.severity, Severity::Error, "{}", problem.text());
                 is_noticed |= problem.kind == ProblemKind::RejectionsRose;
             }
@@ -199,31 +199,25 @@ fn a_scanner_that_has_left_after_the_visitors_raises_no_error() {
 
 /// The worst severity while the visitors are gone, and two clients get 404s.
 fn severity_of_rejected(clients: [Ipv4Addr; 2]) -> Option<Severity> {
-    let mut world = World::new(1);
-    world.events = vec![(202, Event::Stop)];
-    world.run(200, SHOP..BLOG);
+    let mut sim = FaultSimulation::new(1);
+    sim.events = vec![(202, Event::Stop)];
+    sim.run(200, SHOP..BLOG);
 
-    let until = world.second + 60;
+    let until = sim.second + 60;
     for (client, rate) in clients.map(u32::from).into_iter().zip([20.0, 1.0]) {
-        world.scanners.push(Scanner {
-            rule: SHOP,
-            symptom: Symptom::Rejected,
-            client,
-            rate,
-            until,
-        });
+        sim.scanners.push(Scanner { rule: SHOP, symptom: Symptom::Rejected, client, rate, until });
     }
 
     let problems = (0..12).flat_map(|_| {
-        world.run(5, SHOP..BLOG);
-        world.problems()
+        sim.run(5, SHOP..BLOG);
+        sim.problems()
     });
     problems.filter(|it| it.kind == ProblemKind::RejectionsRose).map(|it| it.severity).min()
 }
 
 #[test]
 #[ignore = "slow"]
-fn rejections_of_one_network_are_an_error_only_if_it_may_be_a_load_balancer() {
+fn rejections_are_errors_for_load_balancers_but_warnings_for_scanners() {
     let scanners = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(198, 51, 100, 1)];
     assert_eq!(severity_of_rejected(scanners), Some(Severity::Warning));
 
@@ -233,19 +227,19 @@ fn rejections_of_one_network_are_an_error_only_if_it_may_be_a_load_balancer() {
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_of_1000_other_faults_900_are_named_with_kind_and_place() {
-    nine_of_ten_are_found(3_000..4_000);
+fn nightly_90_percent_of_faults_are_correctly_diagnosed() {
+    assert_90_percent_are_found(3_000..4_000);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_at_most_one_of_100_hours_without_a_fault_raises_an_error() {
+fn nightly_false_alarm_rate_is_at_most_one_percent() {
     assert!(false_alarms(400) <= 4);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_as_many_faults_are_named_beside_20000_rules_as_beside_20() {
+fn nightly_fault_detection_scales_to_20000_rules() {
     let [few, many] =
         [20, 20_000].map(|rules| (5_000..5_100).filter_map(|seed| find_fault(seed, rules)).count());
     println!("of 100 faults, {few} are named beside 20 rules, and {many} beside 20,000");

@@ -14,7 +14,7 @@ use tradewind_test_support::{seeded, sized};
 
 use super::claims::draw_fault;
 use super::node::PODS;
-use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, Scanner, World};
+use super::{BLOG, Event, Fault, FaultSimulation, PROMO, Place, RULES, SHOP, Scanner};
 
 #[derive(Clone, Copy, Debug)]
 enum Harmless {
@@ -50,9 +50,9 @@ const HARMLESS: [Harmless; 14] = [
     Harmless::Other(Event::Delete),
 ];
 
-/// A world whose orchestrator evaluates every two seconds, and posts every ten.
-struct Night {
-    world: World,
+/// A simulation whose orchestrator evaluates every two seconds, and posts every ten.
+struct PagingSimulation {
+    sim: FaultSimulation,
     on_call: OnCall,
     posted: Vec<ProblemEntry>,
     /// So many pods fail their health checks.
@@ -60,17 +60,17 @@ struct Night {
     _directory: TempDir,
 }
 
-impl Night {
-    fn new(seed: u64) -> Night {
-        let mut world = World::new(seed);
+impl PagingSimulation {
+    fn new(seed: u64) -> PagingSimulation {
+        let mut sim = FaultSimulation::new(seed);
         // The tide multiplies the rate by 1 to 2.
-        world.rates[SHOP] = 0.05 * sized(400f64, 10_000.0).powf(world.rng.random()) / 1.5;
-        let warm_up = (200.0 / world.rates[SHOP]).clamp(120.0, 900.0) as u64 + seed % 10;
-        world.run(warm_up, BLOG..3);
+        sim.rates[SHOP] = 0.05 * sized(400f64, 10_000.0).powf(sim.rng.random()) / 1.5;
+        let warm_up = (200.0 / sim.rates[SHOP]).clamp(120.0, 900.0) as u64 + seed % 10;
+        sim.run(warm_up, BLOG..3);
 
         let directory = tempfile::tempdir().unwrap();
-        Night {
-            world,
+        PagingSimulation {
+            sim,
             on_call: OnCall::open(directory.path(), None),
             posted: Vec::new(),
             dead_pods: 0,
@@ -80,25 +80,25 @@ impl Night {
 
     /// The rules beyond `RULES` fail all the time.
     fn run(&mut self, seconds: u64) {
-        let world = &mut self.world;
+        let sim = &mut self.sim;
         for _ in 0..seconds {
-            for node in world.nodes.iter_mut().filter(|_| self.dead_pods > 0) {
+            for node in sim.nodes.iter_mut().filter(|_| self.dead_pods > 0) {
                 node.counted(SHOP).states[..self.dead_pods].fill(TargetCondition::Down);
             }
-            (RULES.len()..world.services.len())
-                .for_each(|rule| world.request(rule, Some(Symptom::Failed)));
-            world.step();
+            (RULES.len()..sim.services.len())
+                .for_each(|rule| sim.request(rule, Some(Symptom::Failed)));
+            sim.step();
 
-            let now = world.second * 1_000;
-            if world.second.is_multiple_of(2) {
+            let now = sim.second * 1_000;
+            if sim.second.is_multiple_of(2) {
                 self.on_call.record(
-                    &world.findings(),
-                    &world.traffic,
+                    &sim.findings(),
+                    &sim.traffic,
                     |it| ProblemEntry::of(it, |_| 0),
                     now,
                 );
             }
-            if world.second.is_multiple_of(10) {
+            if sim.second.is_multiple_of(10) {
                 let notifications = self.on_call.due(now);
                 self.posted.extend(notifications.iter().map(|it| it.problem.clone()).filter(
                     |it| {
@@ -112,45 +112,45 @@ impl Night {
     }
 
     fn begin(&mut self, event: Harmless) {
-        let world = &mut self.world;
+        let sim = &mut self.sim;
         match event {
             Harmless::Bot(symptom) => {
-                let client = world.client();
-                let rate = 0.2 * 100f64.powf(world.rng.random());
-                world.scanners.push(Scanner {
+                let client = sim.client();
+                let rate = 0.2 * 100f64.powf(sim.rng.random());
+                sim.scanners.push(Scanner {
                     rule: SHOP,
                     symptom,
                     client,
                     rate,
-                    until: world.second + 240,
+                    until: sim.second + 240,
                 });
             }
             Harmless::Handful => {
-                for _ in 0..world.rng.random_range(1..=5) {
-                    let wait = world.rng.random_range(0..60);
-                    world.end_after(wait, SHOP, Some(Symptom::Failed));
+                for _ in 0..sim.rng.random_range(1..=5) {
+                    let wait = sim.rng.random_range(0..60);
+                    sim.end_after(wait, SHOP, Some(Symptom::Failed));
                 }
             }
             Harmless::Restart => {
-                world.fault = Some((Fault::ServerError, 1.0));
-                let seconds = world.rng.random_range(1..=12);
+                sim.fault = Some((Fault::ServerError, 1.0));
+                let seconds = sim.rng.random_range(1..=12);
                 self.run(seconds);
-                self.world.fault = None;
+                self.sim.fault = None;
             }
             Harmless::DeadPod => {
-                world.fault = Some((Fault::DeadPod, 0.0));
+                sim.fault = Some((Fault::DeadPod, 0.0));
                 self.dead_pods = 1;
             }
             Harmless::Maintenance => {
-                world.maintenance = BTreeSet::from(["*".to_owned()]);
-                world.rates.fill(0.0);
+                sim.maintenance = BTreeSet::from(["*".to_owned()]);
+                sim.rates.fill(0.0);
                 self.dead_pods = PODS;
             }
             Harmless::Failover => {
-                world.node_died = Some(world.second);
-                world.events.push((world.second, Event::Move));
+                sim.node_died = Some(sim.second);
+                sim.events.push((sim.second, Event::Move));
             }
-            Harmless::Other(event) => world.events.push((world.second, event)),
+            Harmless::Other(event) => sim.events.push((sim.second, event)),
         }
     }
 }
@@ -164,14 +164,14 @@ fn is_decidable(event: Harmless) -> bool {
     !matches!(event, Harmless::Failover)
 }
 
-fn wakes_needlessly(seed: u64) -> bool {
-    let mut night = Night::new(seed);
-    let rate = night.world.rates[SHOP];
+fn pages_needlessly(seed: u64) -> bool {
+    let mut paging = PagingSimulation::new(seed);
+    let rate = paging.sim.rates[SHOP];
     let event = draw_harmless(seed);
-    night.begin(event);
-    night.run(300);
+    paging.begin(event);
+    paging.run(300);
 
-    night
+    paging
         .posted
         .first()
         .inspect(|it| println!("seed {seed}: {event:?} at {rate:.2}/s pages: {}", it.text))
@@ -181,10 +181,10 @@ fn wakes_needlessly(seed: u64) -> bool {
 /// Whether a fault is posted within 90 s, and whether it is resolved while it lasts. None if it costs fewer
 /// than ten clients their requests in its first minute.
 fn follow_fault(seed: u64, other_faults: usize) -> Option<(bool, bool)> {
-    let mut night = Night::new(seed);
-    let world = &mut night.world;
-    let (fault, place, _) = draw_fault(seed, world.rng.random_range(1..20));
-    let drawn: f64 = [0.1, 0.3, 1.0, 1.0][world.rng.random_range(0..4)];
+    let mut paging = PagingSimulation::new(seed);
+    let sim = &mut paging.sim;
+    let (fault, place, _) = draw_fault(seed, sim.rng.random_range(1..20));
+    let drawn: f64 = [0.1, 0.3, 1.0, 1.0][sim.rng.random_range(0..4)];
     let share = match (fault, place) {
         (Fault::Slowness, _) => return None,
         // A rule that still serves most of its pages may redirect the others on purpose.
@@ -193,28 +193,28 @@ fn follow_fault(seed: u64, other_faults: usize) -> Option<(bool, bool)> {
         _ => drawn,
     };
     match fault {
-        Fault::Malformed => world.rates[BLOG..].fill(0.0),
-        Fault::ClosedPort => world.node_died = Some(world.second),
-        Fault::Takeover => world.commits[PROMO].push(world.second),
-        Fault::Lockout => world.commits[SHOP].push(world.second),
-        Fault::NotFound if share < 1.0 => world.commits[SHOP].push(world.second),
+        Fault::Malformed => sim.rates[BLOG..].fill(0.0),
+        Fault::ClosedPort => sim.node_died = Some(sim.second),
+        Fault::Takeover => sim.commits[PROMO].push(sim.second),
+        Fault::Lockout => sim.commits[SHOP].push(sim.second),
+        Fault::NotFound if share < 1.0 => sim.commits[SHOP].push(sim.second),
         _ => {}
     }
-    world.fault = Some((fault, share));
-    world.place = place;
+    sim.fault = Some((fault, share));
+    sim.place = place;
 
-    night.run(60);
-    let victims = night.world.victims;
+    paging.run(60);
+    let victims = paging.sim.victims;
     if victims < 10 {
         return None;
     }
-    night.run(30);
-    let is_posted = !night.posted.is_empty();
-    let seen = Vec::from_iter(night.world.problems().iter().map(|it| (it.severity, it.text())));
+    paging.run(30);
+    let is_posted = !paging.posted.is_empty();
+    let seen = Vec::from_iter(paging.sim.problems().iter().map(|it| (it.severity, it.text())));
 
-    night.world.add_other_rules(other_faults);
-    night.run(210);
-    let ends = night.posted.iter().scan(0, |open, it| {
+    paging.sim.add_other_rules(other_faults);
+    paging.run(210);
+    let ends = paging.posted.iter().scan(0, |open, it| {
         *open += if it.ended.is_some() { -1 } else { 1 };
         Some(*open)
     });
@@ -236,7 +236,7 @@ fn seeds(count: u64) -> Range<u64> {
 fn needless_share(count: u64, is_counted: fn(Harmless) -> bool) -> f64 {
     let drawn = Vec::from_iter(seeds(count).filter(|seed| is_counted(draw_harmless(*seed))));
     let count = drawn.len();
-    let needless = drawn.into_iter().filter(|seed| wakes_needlessly(*seed)).count();
+    let needless = drawn.into_iter().filter(|seed| pages_needlessly(*seed)).count();
     println!("{needless} of {count} harmless events page");
     needless as f64 / count as f64
 }
@@ -258,20 +258,20 @@ fn missed_share(count: u64) -> f64 {
 
 #[test]
 #[ignore = "slow"]
-fn faults_wake_somebody_and_harmless_events_do_not() {
+fn faults_page_on_call_but_harmless_events_do_not() {
     let count = sized(3, 14);
     assert!(needless_share(count, is_decidable) <= 0.1 && missed_share(count) <= 0.25);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_of_100_harmless_events_at_most_2_page_apart_from_failovers() {
+fn nightly_harmless_events_other_than_failovers_rarely_page() {
     assert!(needless_share(500, is_decidable) <= 0.02);
     assert!(needless_share(500, |event| !is_decidable(event)) <= 0.75);
 }
 
 #[test]
 #[ignore = "nightly: needs an optimised build"]
-fn nightly_of_100_faults_95_are_posted_within_90_s() {
+fn nightly_95_percent_of_faults_page_within_90_seconds() {
     assert!(missed_share(500) <= 0.05);
 }

@@ -115,7 +115,7 @@ mod tests {
     use crate::kubernetes::api::route::RouteSpec;
 
     #[test]
-    fn a_flaw_stays_with_its_rule_and_the_rest_is_read() {
+    fn invalid_field_does_not_affect_other_route_rules() {
         let rules = json!([
             { "name": "a", "filters": null, "later": null },
             { "name": "b", "jwt": {}, "backendRefs": [{ "name": "web", "weight": "half" }, 7] },
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_of_another_type_is_a_flaw_unless_it_is_absent() {
+    fn spec_of_wrong_type_is_invalid_unless_null() {
         assert_eq!(Checked::<RouteSpec>::read(json!("all")).flaws.len(), 1);
         assert_eq!(Checked::<RouteSpec>::read(Value::Null), Checked::default());
     }

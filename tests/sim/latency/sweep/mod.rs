@@ -5,11 +5,11 @@
 //! workers are scarce. Nothing fails or hangs here, and connections open at once.
 
 mod node;
+mod simulation;
 mod situations;
-mod world;
 
+use self::simulation::{Policy, Simulation};
 use self::situations::Situation;
-use self::world::{Policy, World};
 use super::findings::seeds;
 
 /// The requests per second of each node and rule, with the highest regret that `guarantees.md` allows.
@@ -19,7 +19,7 @@ const PROMISED_REGRETS: [(f64, f64); 6] =
 /// The regret of one situation with this many nodes, over `runs` seeds.
 fn regret_with(situation: &Situation, rate: f64, nodes: usize, runs: usize) -> f64 {
     let [ours, ideal] = [Policy::Latency, Policy::Oracle].map(|policy| {
-        let run = |seed| World::run(situation, policy, rate, nodes, seed);
+        let run = |seed| Simulation::run(situation, policy, rate, nodes, seed);
         let times: Vec<f64> = seeds().take(runs).flat_map(run).collect();
         times.iter().sum::<f64>() / times.len() as f64
     });
@@ -54,7 +54,7 @@ fn nightly_mean_latency_is_close_to_oracle_at_every_rate() {
 }
 
 #[test]
-fn quiet_rule_avoids_slow_target() {
+fn low_traffic_rule_avoids_slow_target() {
     for name in ["1of2-50x", "1of4-5x", "1of16-2x"] {
         for rate in [0.01, 1.0] {
             let regret = regret_with(&situations::named(name), rate, 1, 5);
@@ -66,7 +66,7 @@ fn quiet_rule_avoids_slow_target() {
 
 #[test]
 #[ignore = "slow"]
-fn young_rules_leave_slow_region_together() {
+fn new_rules_leave_slow_region_together() {
     for rate in [0.01, 1.0] {
         let regret = regret_with(&situations::named("30-rules-region"), rate, 1, 5);
 

@@ -45,7 +45,7 @@ pub struct Done {
     pub failed: bool,
 }
 
-enum Happening {
+enum SimEvent {
     Send(usize),
     Connected {
         node: usize,
@@ -61,7 +61,7 @@ enum Happening {
     Ended(Job, RequestOutcome),
 }
 
-pub struct World {
+pub struct Simulation {
     pub now: Moment,
     pub targets: Vec<Target>,
     pub done: Vec<Done>,
@@ -77,7 +77,7 @@ pub struct World {
     attempts: BTreeMap<u64, Running>,
     /// The requests that wait for a worker, by target.
     waiting: Vec<VecDeque<Job>>,
-    queue: BTreeMap<(Moment, u64), Happening>,
+    queue: BTreeMap<(Moment, u64), SimEvent>,
     sequence: u64,
     rng: ChaCha8Rng,
     /// Only for the requests, so that all policies get the same ones.
@@ -88,7 +88,7 @@ fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds.max(0.0) / 1e3)
 }
 
-impl World {
+impl Simulation {
     /// `per_region` nodes and targets in each region of the matrix; `mean_ms` of service.
     pub fn new(
         policy: Policy,
@@ -97,9 +97,9 @@ impl World {
         per_second: f64,
         service: (f64, usize),
         seed: u64,
-    ) -> World {
+    ) -> Simulation {
         let nodes = (0..rtt_ms.len() * per_region.0).map(|index| index / per_region.0).collect();
-        World::with_nodes(policy, rtt_ms, (nodes, per_region.1), per_second, service, seed)
+        Simulation::with_nodes(policy, rtt_ms, (nodes, per_region.1), per_second, service, seed)
     }
 
     /// One node, and two targets at each of these distances.
@@ -109,15 +109,20 @@ impl World {
         per_second: f64,
         service: (f64, usize),
         seed: u64,
-    ) -> World {
+    ) -> Simulation {
         let rtt_ms = vec![distances_ms.to_vec(); distances_ms.len()];
-        World::with_nodes(policy, rtt_ms, (vec![0], 2), per_second, service, seed)
+        Simulation::with_nodes(policy, rtt_ms, (vec![0], 2), per_second, service, seed)
     }
 
     /// One node, and a target with 200 servers in each of three regions: its own, and those at 90
     /// and 170 ms. The rule names the regions.
-    pub fn three_regions(policy: Policy, traffic: Traffic, per_second: f64, seed: u64) -> World {
-        World::regions(policy, &[0.5, 90.0, 170.0], 1, traffic, per_second, seed)
+    pub fn three_regions(
+        policy: Policy,
+        traffic: Traffic,
+        per_second: f64,
+        seed: u64,
+    ) -> Simulation {
+        Simulation::regions(policy, &[0.5, 90.0, 170.0], 1, traffic, per_second, seed)
     }
 
     /// The same with so many targets at each of these distances.
@@ -128,8 +133,8 @@ impl World {
         traffic: Traffic,
         per_second: f64,
         seed: u64,
-    ) -> World {
-        World::regions_with_nodes(policy, distances_ms, (1, pods), traffic, per_second, seed)
+    ) -> Simulation {
+        Simulation::regions_with_nodes(policy, distances_ms, (1, pods), traffic, per_second, seed)
     }
 
     /// The same with several nodes in the first region, each with this rate.
@@ -140,13 +145,14 @@ impl World {
         traffic: Traffic,
         per_second: f64,
         seed: u64,
-    ) -> World {
+    ) -> Simulation {
         let (rtt_ms, nodes) = (vec![distances_ms.to_vec(); distances_ms.len()], vec![0; nodes]);
-        let world = World::with_nodes(policy, rtt_ms, (nodes, pods), per_second, (0.0, 200), seed);
-        for node in &world.nodes {
-            node.guess_distances(world.targets.iter().map(|target| target.region));
+        let sim =
+            Simulation::with_nodes(policy, rtt_ms, (nodes, pods), per_second, (0.0, 200), seed);
+        for node in &sim.nodes {
+            node.guess_distances(sim.targets.iter().map(|target| target.region));
         }
-        World { traffic, ..world }
+        Simulation { traffic, ..sim }
     }
 
     fn with_nodes(
@@ -156,7 +162,7 @@ impl World {
         per_second: f64,
         service: (f64, usize),
         seed: u64,
-    ) -> World {
+    ) -> Simulation {
         let regions = rtt_ms.len();
         let count = regions * targets_per_region;
         let targets =
@@ -166,7 +172,7 @@ impl World {
             .enumerate()
             .map(|(index, region)| Node::new(region, count, index))
             .collect();
-        let mut world = World {
+        let mut sim = Simulation {
             now: Moment::START + Duration::from_secs(1),
             targets,
             done: Vec::new(),
@@ -184,11 +190,11 @@ impl World {
             clients: ChaCha8Rng::seed_from_u64(!seed),
             waiting: vec![VecDeque::new(); count],
         };
-        for node in 0..world.nodes.len() {
-            let first = world.pause();
-            world.at(first, Happening::Send(node));
+        for node in 0..sim.nodes.len() {
+            let first = sim.pause();
+            sim.at(first, SimEvent::Send(node));
         }
-        world
+        sim
     }
 
     /// Another node beside this one, which tells it what it has measured, or does not.
@@ -211,16 +217,16 @@ impl World {
         }
         self.nodes.push(new);
         let first = self.pause();
-        self.at(first, Happening::Send(number));
+        self.at(first, SimEvent::Send(number));
         number
     }
 
     pub fn run(&mut self, seconds: f64) {
         let until = self.now + Duration::from_secs_f64(seconds);
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            let ((at, _), happening) = entry.remove_entry();
+            let ((at, _), event) = entry.remove_entry();
             self.now = at;
-            self.happen(happening);
+            self.happen(event);
         }
         self.now = until;
     }
@@ -255,28 +261,28 @@ impl World {
         Duration::from_secs_f64(intervals / self.per_second)
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Send(node) => {
+    fn happen(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Send(node) => {
                 let next = self.pause();
-                self.at(next, Happening::Send(node));
+                self.at(next, SimEvent::Send(node));
                 let request = self.traffic.draw(&mut self.clients);
                 self.send(node, request, self.now, &[]);
             }
-            Happening::Connected { node, target } => {
+            SimEvent::Connected { node, target } => {
                 let rtt = self.connect_time(node, target);
                 self.nodes[node].cells[target].observe_connect(rtt, self.now);
             }
-            Happening::Compared(job, begun) => self.compared(job, begun),
-            Happening::Uploaded(job) => {
+            SimEvent::Compared(job, begun) => self.compared(job, begun),
+            SimEvent::Uploaded(job) => {
                 let Running { attempt, cell, .. } =
                     self.attempts.get_mut(&job.id).expect("uploads have no timeout");
                 cell.resume(attempt, &self.nodes[job.node].selectors[job.request.rule], self.now);
                 attempt.sent(self.now);
                 self.wait(job, Duration::ZERO, self.traffic.timeout);
             }
-            Happening::Arrive(job) => self.arrive(job),
-            Happening::Head(job) => {
+            SimEvent::Arrive(job) => self.arrive(job),
+            SimEvent::Head(job) => {
                 if let Some(Running { attempt, cell, head }) = self.attempts.get_mut(&job.id) {
                     cell.respond(
                         attempt,
@@ -287,17 +293,17 @@ impl World {
                     *head = Some(self.now);
                 }
             }
-            Happening::Served(job) => {
+            SimEvent::Served(job) => {
                 self.targets[job.target].busy -= 1;
                 if let Some(next) = self.waiting[job.target].pop_front() {
                     self.serve(next);
                 }
                 self.at(
                     self.one_way(job.node, job.target),
-                    Happening::Ended(job, RequestOutcome::Good),
+                    SimEvent::Ended(job, RequestOutcome::Good),
                 );
             }
-            Happening::Ended(job, outcome) => self.end(job, outcome),
+            SimEvent::Ended(job, outcome) => self.end(job, outcome),
         }
     }
 
@@ -328,12 +334,12 @@ impl World {
         let job = Job { id: self.sequence, node, target, request, sent };
         if let Some(upload) = request.upload {
             cell.pause_for_upload(&mut attempt, selector);
-            self.at(upload, Happening::Uploaded(job));
+            self.at(upload, SimEvent::Uploaded(job));
         } else {
             self.wait(job, connecting, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
         }
         if is_compared {
-            self.at(COMPARISON_TIME, Happening::Compared(job, now));
+            self.at(COMPARISON_TIME, SimEvent::Compared(job, now));
         }
         self.attempts.insert(job.id, Running { attempt, cell, head: None });
     }
@@ -363,24 +369,24 @@ impl World {
             targets.push(chosen);
         }
         for target in targets {
-            self.at(self.connect_time(node, target), Happening::Connected { node, target });
+            self.at(self.connect_time(node, target), SimEvent::Connected { node, target });
         }
         if is_new { self.connect_time(node, chosen) } else { Duration::ZERO }
     }
 
     /// The node has sent all of the request, and waits for the response.
     fn wait(&mut self, job: Job, connecting: Duration, timeout: Duration) {
-        self.at(connecting + self.one_way(job.node, job.target), Happening::Arrive(job));
+        self.at(connecting + self.one_way(job.node, job.target), SimEvent::Arrive(job));
         match self.traffic.client_timeout.filter(|client| *client < timeout) {
-            Some(client) => self.at(client, Happening::Ended(job, RequestOutcome::Abandoned)),
-            None => self.at(timeout, Happening::Ended(job, TIMED_OUT)),
+            Some(client) => self.at(client, SimEvent::Ended(job, RequestOutcome::Abandoned)),
+            None => self.at(timeout, SimEvent::Ended(job, TIMED_OUT)),
         }
     }
 
     fn arrive(&mut self, job: Job) {
         let (target, back) = (&self.targets[job.target], self.one_way(job.node, job.target));
         if let Some(error) = target.quick_error(&job.request, &mut self.rng) {
-            return self.at(ms(0.1) + back, Happening::Ended(job, error));
+            return self.at(ms(0.1) + back, SimEvent::Ended(job, error));
         }
         if target.hanging && target.is_faulty_for(&job.request) {
             return;
@@ -391,13 +397,13 @@ impl World {
             self.waiting[job.target].push_back(job);
         }
         if self.traffic.streams {
-            self.at(back, Happening::Head(job));
+            self.at(back, SimEvent::Head(job));
         }
     }
 
     fn serve(&mut self, job: Job) {
         let took = self.targets[job.target].serve(&job.request, self.now, &mut self.rng);
-        self.at(ms(took), Happening::Served(job));
+        self.at(ms(took), SimEvent::Served(job));
     }
 
     /// Ends an attempt, unless it has ended before. `outcome` is that for the client.
@@ -455,9 +461,9 @@ impl World {
         ms(self.rtt_ms[self.nodes[node].region][self.targets[target].region] / 2.0)
     }
 
-    fn at(&mut self, delay: Duration, happening: Happening) {
+    fn at(&mut self, delay: Duration, event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now + delay, self.sequence), happening);
+        self.queue.insert((self.now + delay, self.sequence), event);
     }
 }
 

@@ -22,12 +22,12 @@ use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
-use super::purging::{PurgeHappening, Purging};
+use super::purging::{PurgeEvent, Purging};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const MS: Duration = Duration::from_millis(1);
 
-pub struct World {
+pub struct SimulatedFleet {
     pub now: Moment,
     pub nodes: Vec<Node>,
     pub authority: Authority,
@@ -37,7 +37,7 @@ pub struct World {
     pub counts: Counts,
     pub purging: Purging,
     pub answers: BTreeMap<Ticket, Result<Vec<Written>, WriteRefused>>,
-    pub(super) queue: BTreeMap<(Moment, u64), Happening>,
+    pub(super) queue: BTreeMap<(Moment, u64), SimEvent>,
     sequence: u64,
     tickets: u64,
     pub(super) rng: ChaCha8Rng,
@@ -127,7 +127,7 @@ pub struct Counts {
     pub crashes: u64,
 }
 
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     Input {
         node: usize,
         life: u32,
@@ -183,13 +183,13 @@ pub(super) enum Happening {
         keep: Box<StoredState>,
     },
     Beacon,
-    Purge(PurgeHappening),
+    Purge(PurgeEvent),
 }
 
-impl World {
-    pub fn new(options: Options, seed: u64) -> World {
+impl SimulatedFleet {
+    pub fn new(options: Options, seed: u64) -> SimulatedFleet {
         let authority = Authority::new(1);
-        let mut world = World {
+        let mut sim = SimulatedFleet {
             now: Moment::START + SECOND,
             nodes: Vec::new(),
             authority,
@@ -205,13 +205,13 @@ impl World {
             rng: ChaCha8Rng::seed_from_u64(seed),
             questions: BTreeMap::new(),
         };
-        world.checks.head(world.authority.ledger().head());
+        sim.checks.head(sim.authority.ledger().head());
         for index in 0..options.nodes {
-            let node = world.make_node(index);
-            world.nodes.push(node);
+            let node = sim.make_node(index);
+            sim.nodes.push(node);
         }
-        world.at(SECOND, Happening::Beacon);
-        world
+        sim.at(SECOND, SimEvent::Beacon);
+        sim
     }
 
     fn make_node(&mut self, index: usize) -> Node {
@@ -380,9 +380,9 @@ impl World {
     pub fn run(&mut self, time: Duration) {
         let until = self.now + time;
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            let ((at, _), happening) = entry.remove_entry();
+            let ((at, _), event) = entry.remove_entry();
             self.now = at;
-            self.happen(happening);
+            self.happen(event);
         }
         self.now = until;
     }
@@ -391,7 +391,7 @@ impl World {
     pub fn run_until(
         &mut self,
         most: Duration,
-        claim: impl Fn(&World) -> bool,
+        claim: impl Fn(&SimulatedFleet) -> bool,
     ) -> Option<Duration> {
         let begun = self.now;
         let step = MS * 10;
@@ -432,27 +432,27 @@ impl World {
         tags.all(|tag| Some(tag) == first)
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Input { node, life, input } => {
+    fn happen(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Input { node, life, input } => {
                 if self.nodes[node].life == life {
                     self.give(node, input);
                 }
             }
-            Happening::Tick { node } => {
+            SimEvent::Tick { node } => {
                 if self.nodes[node].tick_at.is_some_and(|at| at <= self.now) {
                     self.nodes[node].tick_at = None;
                     self.give(node, Input::Tick);
                 }
             }
-            Happening::Reply { node, life, from, reply, details, rtt } => {
+            SimEvent::Reply { node, life, from, reply, details, rtt } => {
                 let (receiver, from) = (&mut self.nodes[node], address(from));
                 if let Some(engine) = receiver.engine.as_mut().filter(|_| receiver.life == life) {
                     engine.hear_details(from, reply.head.as_ref(), details, self.now);
                     self.give(node, Input::DigestAnswered { to: from, reply: *reply, rtt });
                 }
             }
-            Happening::Ask { to, question, digest, details } => {
+            SimEvent::Ask { to, question, digest, details } => {
                 if let Some(engine) = &mut self.nodes[to].engine {
                     engine.hear_details(
                         digest.from.address,
@@ -465,28 +465,28 @@ impl World {
                     self.fail(question);
                 }
             }
-            Happening::Pulled { to, question, ticket, what } => {
+            SimEvent::Pulled { to, question, ticket, what } => {
                 self.answer_pull(to, question, ticket, &what);
             }
-            Happening::Neighbours { to, question } => self.answer_neighbours(to, question),
-            Happening::Hello { node, life, ticket, hello } => {
+            SimEvent::Neighbours { to, question } => self.answer_neighbours(to, question),
+            SimEvent::Hello { node, life, ticket, hello } => {
                 self.hello(node, life, ticket, &hello);
             }
-            Happening::HandIn { node, life, overrides } => self.hand_in(node, life, overrides),
-            Happening::Offered { node, life, ledger } => self.offered(node, life, *ledger),
-            Happening::Stored { node, life, ticket, keep } => {
+            SimEvent::HandIn { node, life, overrides } => self.hand_in(node, life, overrides),
+            SimEvent::Offered { node, life, ledger } => self.offered(node, life, *ledger),
+            SimEvent::Stored { node, life, ticket, keep } => {
                 if self.nodes[node].life == life {
                     self.nodes[node].write_disk(*keep);
                     self.give(node, Input::Stored { ticket, done: true });
                 }
             }
-            Happening::Beacon => self.beacon(),
-            Happening::Purge(happening) => self.purge_happens(happening),
+            SimEvent::Beacon => self.beacon(),
+            SimEvent::Purge(event) => self.purge_happens(event),
         }
     }
 
     fn beacon(&mut self) {
-        self.at(SECOND, Happening::Beacon);
+        self.at(SECOND, SimEvent::Beacon);
         if !self.authority.up {
             return;
         }
@@ -596,14 +596,14 @@ impl World {
 
     /// Brings an answer back to whoever asked.
     pub(super) fn answer(&mut self, question: Ticket, from: usize, input: Input) {
-        self.answer_with(question, from, |node, life| Happening::Input { node, life, input });
+        self.answer_with(question, from, |node, life| SimEvent::Input { node, life, input });
     }
 
     pub(super) fn answer_with(
         &mut self,
         question: Ticket,
         from: usize,
-        answer: impl FnOnce(usize, u32) -> Happening,
+        answer: impl FnOnce(usize, u32) -> SimEvent,
     ) {
         let Some((asker, _, life)) = self.questions.get(&question).copied() else { return };
         let reaches = self.reaches(from, asker);
@@ -623,7 +623,7 @@ impl World {
             Some(input) => input,
             None => return,
         };
-        self.at(delay, Happening::Input { node: asker, life, input });
+        self.at(delay, SimEvent::Input { node: asker, life, input });
     }
 
     pub fn give(&mut self, index: usize, input: Input) {
@@ -635,12 +635,12 @@ impl World {
 
     pub(super) fn input_later(&mut self, node: usize, delay: Duration, input: Input) {
         let life = self.nodes[node].life;
-        self.at(delay, Happening::Input { node, life, input });
+        self.at(delay, SimEvent::Input { node, life, input });
     }
 
-    pub(super) fn at(&mut self, delay: Duration, happening: Happening) {
+    pub(super) fn at(&mut self, delay: Duration, event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now + delay, self.sequence), happening);
+        self.queue.insert((self.now + delay, self.sequence), event);
     }
 
     pub(super) fn ticket(&mut self) -> Ticket {

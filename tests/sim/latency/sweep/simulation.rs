@@ -50,7 +50,7 @@ struct Target {
     waiting: VecDeque<usize>,
 }
 
-pub struct World<'a> {
+pub struct Simulation<'a> {
     situation: &'a Situation,
     policy: Policy,
     rate: f64,
@@ -67,7 +67,7 @@ pub struct World<'a> {
     rng: ChaCha8Rng,
 }
 
-impl World<'_> {
+impl Simulation<'_> {
     /// Returns the latency of each measured request, in milliseconds. `rate` is the number of
     /// requests a second for each node and rule.
     pub fn run(
@@ -89,7 +89,7 @@ impl World<'_> {
         let now = Moment::START + Duration::from_secs(1);
         let workers = situation.workers_for(rate * nodes as f64);
         let nodes = nodes + usize::from(situation.fresh.is_some());
-        let mut world = World {
+        let mut sim = Simulation {
             situation,
             policy,
             rate,
@@ -106,14 +106,14 @@ impl World<'_> {
         };
 
         let mut samples = Vec::new();
-        world.after(0.0, Event::Request);
-        while let Some(Reverse((at, event))) = world.events.pop() {
-            world.now = Moment::from_nanos(at);
+        sim.after(0.0, Event::Request);
+        while let Some(Reverse((at, event))) = sim.events.pop() {
+            sim.now = Moment::from_nanos(at);
             match event {
-                Event::Request => world.request(),
-                Event::Arrived(job) => world.arrive(job),
-                Event::Served(job) => world.finish(job),
-                Event::Answered(job) => samples.extend(world.answer(job)),
+                Event::Request => sim.request(),
+                Event::Arrived(job) => sim.arrive(job),
+                Event::Served(job) => sim.finish(job),
+                Event::Answered(job) => samples.extend(sim.answer(job)),
             }
         }
         samples
