@@ -54,7 +54,9 @@ mod tests {
         let long = "x".repeat(300);
         let names =
             ["Shop@docker", "shop-docker", "shop docker", "shop docker", "--", &long, "_a_"];
+
         let ids: Vec<String> = names.iter().map(|name| id("", name, &mut taken)).collect();
+
         assert_eq!(ids[0], "shop-docker");
         assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), names.len(), "{ids:?}");
         assert!(ids.iter().all(|id| RuleId::parse(id).is_some()), "{ids:?}");

@@ -146,6 +146,7 @@ mod tests {
     fn renders_supported_go_templates_and_rejects_others() {
         let data = json!({ "Name": "wiki_home", "Labels": { "a.b": "docs" } });
         let render = |text| render(text, &data, &|name| (name == "D").then(|| "x".to_owned()));
+
         for (text, expected) in [
             ("{{ normalize .Name }}.{{env `D`}}", "wiki-home.x"),
             ("a {{- index .Labels \"a.b\" -}} b", "adocsb"),
@@ -154,6 +155,7 @@ mod tests {
         ] {
             assert_eq!(render(text).unwrap(), expected);
         }
+
         for text in ["{{ if .Name }}a{{ end }}", "{{ .Id }}", "{{ env \"E\" }}", "{{ .Name", "{{}}"]
         {
             assert!(render(text).is_err(), "{text}");

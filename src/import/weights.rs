@@ -197,8 +197,10 @@ mod tests {
             targets.iter().map(one).collect()
         };
         let [a, b] = ["a", "b"].map(str::to_owned);
+
         assert_eq!(shares(vec![set("a", 3, 2), set("b", 1, 1)]), [(a.clone(), 3), (a, 3), (b, 2)]);
         assert_eq!(shares(vec![set("a", 7, 1)]), [(String::new(), 1)]);
+
         let most = shares(vec![set("a", 1_000_000, 3), set("b", 1, 1)]);
         assert!(most.iter().all(|(_, weight)| (1..=1_000_000).contains(weight)), "{most:?}");
     }

@@ -341,6 +341,7 @@ fn commit_that_locks_out_clients_is_reported_until_reverted() {
         sim.run_without_problems(800);
         sim.scanners.clear();
         (0..600).for_each(|_| assert_eq!(sim.step(), []));
+
         let subject = decider(rule, cause);
         let (_, good) = sim.versions[&id(subject)][0].clone();
         sim.commit(subject, outline(subject, u64::MAX).filter(|_| cause != NoRule));

@@ -178,7 +178,9 @@ mod tests {
         let text = "# a=b\nA=app.${DOMAIN}\r\nexport B = \"\\$A \\\"$A\\\"\" # c\nC='$A $$'\n\
                     D=a#b #c\n\nE=\nF: a:$$1$$x\nG=\"one\ntwo\"\n";
         let mut entries = BTreeMap::new();
+
         read_env(text, &variables, &mut entries);
+
         let values: Vec<&String> = entries.values().collect();
         let host = "app.shop.example";
         let quoted = "$A \"app.shop.example\"";

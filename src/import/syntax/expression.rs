@@ -187,8 +187,16 @@ mod tests {
         );
         assert_eq!(template("/x/${2}/$1").as_deref(), Some("/x/{part2}/{part1}"));
         assert_eq!(template("/x/$name"), None);
+    }
+
+    #[test]
+    fn extracts_literal_prefix_from_regex() {
         assert_eq!(literal_start(r"/api/v1\.0/.*"), ("/api/v1.0/".to_owned(), ".*"));
         assert_eq!(literal_start("/ab?c").0, "/a");
+    }
+
+    #[test]
+    fn escapes_regex_metacharacters_in_literal() {
         assert_eq!(literal("/a.b"), r"/a\.b");
     }
 }

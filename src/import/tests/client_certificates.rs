@@ -68,10 +68,17 @@ fn ingress_mtls_annotations_apply_to_whole_host() {
     ] {
         let api = ingress("api", "/api", &[annotations, &[SECRET]].concat());
         let all = routes(&[api, ingress("web", "/", &[]), secret(data.clone())]);
+
         assert_eq!(Vec::from_iter(all.iter().map(state)), [expected; 2], "{annotations:?}");
     }
+}
+
+#[test]
+fn mtls_ingress_without_host_fails_closed() {
+    let usable = json!({ "ca.crt": CA });
     let mut for_all_hosts = ingress("api", "/", &[SECRET]);
     for_all_hosts["spec"]["rules"][0].as_object_mut().unwrap().remove("host");
+
     assert_eq!(state(&routes(&[for_all_hosts, secret(usable)])[0]), "closed");
 }
 
@@ -80,7 +87,9 @@ fn imported_ingresses_strip_forged_client_certificate_headers() {
     let mut other = ingress("web", "/", &[]);
     other["spec"]["rules"][0]["host"] = json!("open.example");
     let removed = |data: &Value| filter(data, "requestHeaders")["remove"].clone();
+
     assert!(removed(&routes(&[other.clone()])[0]).is_null());
+
     let all = routes(&[ingress("api", "/", &[SECRET]), other, secret(json!({ "ca.crt": CA }))]);
     assert_eq!(filter(&all[0], "clientCertificate")["copyFields"]["verified"], "ssl-client-verify");
     assert_eq!(removed(&all[0]), json!(["ssl-client-cert"]));
@@ -107,10 +116,13 @@ fn gateway_validates_client_certificates_on_https_listeners() {
     };
     let [ca, missing] = ["ca", "gone"].map(|name| json!({ "kind": "ConfigMap", "name": name }));
     let valid = json!({ "caCertificateRefs": [ca] });
+
     assert_eq!(state(&import(valid.clone(), &["HTTPS"])), "{}");
     assert_eq!(state(&import(valid.clone(), &["HTTP"])), "open");
+
     let both = import(valid, &["HTTP", "HTTPS"]);
     assert_eq!(both["filters"][0]["when"], json!([{ "scheme": "https" }]), "{both}");
+
     for validation in [
         json!({ "caCertificateRefs": [ca, missing] }),
         json!({ "caCertificateRefs": [ca], "mode": "AllowInsecureFallback" }),
@@ -143,6 +155,7 @@ fn traefik_client_ca_loads_from_file_inline_pem_or_secret() {
         let all = routes(&[traefik(&client_auth, &json!({ "api": router }))]);
         assert_eq!(state(&all[0]), expected, "{client_auth}");
     }
+
     let client_auth = json!({ "clientAuth": { "secretNames": ["ca"] } });
     let option = object("TLSOption", "traefik.io/v1alpha1", "default", ("spec", client_auth));
     let router = json!({ "rule": "Host(`a.example`)", "service": "web", "tls": {} });
@@ -173,8 +186,10 @@ fn conflicting_tls_options_keep_mtls_with_warning() {
         let client_auth =
             json!({ "caFiles": [CA], "clientAuthType": "RequireAndVerifyClientCert" });
         let file = traefik(&client_auth, &routers);
+
         let states = Vec::from_iter(routes(std::slice::from_ref(&file)).iter().map(state));
         assert!(states.contains(&"{}".to_owned()), "{states:?}");
+
         let mut all = Documents::default();
         all.read("all.yaml", &file.to_string(), &|_| None).unwrap();
         let import = all.translate_on(&MemoryHost(&[])).unwrap().translation.finish("");
@@ -191,6 +206,7 @@ fn traefik_ip_rules_use_peer_address_behind_trusted_proxy() {
     );
     file["http"]["middlewares"] =
         json!({ "cdn": { "ipAllowList": { "sourceRange": ["192.0.2.0/25"] } } });
+
     for (trusted, used, unused) in [
         (json!(["192.0.2.0/24"]), "peerAddress", "clientAddress"),
         (json!([]), "clientAddress", "peerAddress"),

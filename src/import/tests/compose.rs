@@ -77,6 +77,7 @@ fn assert_mentions(import: &Import, text: &str) {
 fn compose_override_files_are_merged() {
     let base = compose(&json!({ "app": app(&[APP, PORT]) }));
     let over = compose(&json!({ "app": { "labels": [USE_OFFICE, OFFICE] } }));
+
     for (named, files) in [
         (2, [("compose.yaml", &*base), ("compose.prod.yaml", &*over)]),
         (2, [("compose.prod.yaml", &*over), ("compose.yaml", &*base)]),
@@ -87,6 +88,7 @@ fn compose_override_files_are_merged() {
         assert_routes(&import, &[("app.example", "http://app:8000")]);
         assert_mentions(&import, "192.0.2.0/24");
     }
+
     let unused = import(1, &[("compose.yaml", &base), ("compose.prod.yaml", &over)]);
     assert!(!unused.to_yaml().unwrap().contains("192.0.2.0/24"));
 }
@@ -116,9 +118,11 @@ fn compose_loader_follows_include_extends_and_label_file() {
         ("app/base/web.yaml", "services: { web: { image: web, label_file: ./labels } }"),
         ("app/base/labels", &labels),
     ];
+
     let import = import(1, &files);
     assert_routes(&import, &[("app.example", "http://app:8000")]);
     assert_mentions(&import, "192.0.2.0/24");
+
     let missing = try_import(1, &files[..5]).unwrap_err().to_string();
     assert!(missing.contains("app/base/labels"), "{missing}");
 }
@@ -180,6 +184,7 @@ fn docker_provider_settings_control_which_containers_are_exposed() {
         ("--providers.docker", &[APP, "traefik.frontend.auth.basic=a:b"], &closed),
         ("--providers.docker", &[APP, "traefik.docker.network=web"], &open),
     ];
+
     for (flag, labels, expected) in cases {
         let services = json!({ "proxy": traefik(&[flag]), "app": app(labels) });
         assert_routes(&import_services(&services), expected);
@@ -211,10 +216,13 @@ fn docker_default_rule_template_generates_hostname() {
 fn traefik_config_precedence_is_file_then_flags_then_environment() {
     let open = [("app.example", "http://app:80")];
     let mut services = json!({ "proxy": traefik(&[]), "app": app(&[APP]) });
+
     services["proxy"]["environment"] = json!(["TRAEFIK_PROVIDERS_DOCKER_EXPOSEDBYDEFAULT=false"]);
     assert_routes(&import_services(&services), &[]);
+
     services["proxy"]["command"] = json!("--providers.docker.exposedbydefault true");
     assert_routes(&import_services(&services), &open);
+
     services["proxy"]["volumes"] = json!(["./static.yaml:/etc/traefik/traefik.yml:ro"]);
     let text = compose(&services);
     assert_routes(&import(2, &[("compose.yaml", &text), ("static.yaml", HIDING_FILE)]), &[]);
@@ -233,7 +241,9 @@ fn unimported_traefik_config_file_blocks_all_routes() {
         ("conf/other.json", "{}"),
         ("conf/traefik.yaml", HIDING_FILE),
     ];
+
     assert_routes(&import(3, &files[..4]), &[("app.example", "http://app:80")]);
+
     for (import, unread) in
         [(import(2, &files[..4]), "b.yaml"), (import(3, &files), "traefik.yaml")]
     {

@@ -124,6 +124,7 @@ fn rule(line: &str) -> Value {
 fn imported_routes_pass_gateway_api_conformance_cases() {
     let (mut asked, mut wrong) = (0, Vec::new());
     let text = include_str!("../../../tests/data/import/gateway-api.txt");
+
     for section in text.split("\n[").skip(1) {
         let mut objects: Vec<Value> = Vec::new();
         let mut requests = Vec::new();
@@ -139,6 +140,7 @@ fn imported_routes_pass_gateway_api_conformance_cases() {
                 requests.push(line.split_once(" -> ").unwrap());
             }
         }
+
         let table = table(&objects);
         for (request, expected) in requests {
             asked += 1;
@@ -148,6 +150,7 @@ fn imported_routes_pass_gateway_api_conformance_cases() {
             }
         }
     }
+
     assert!(asked > 100, "{asked} requests");
     assert!(wrong.is_empty(), "{} of {asked}:\n{}", wrong.len(), wrong.join("\n"));
 }

@@ -43,6 +43,7 @@ fn import_is_independent_of_encoding_and_line_endings() {
     for name in FILES {
         let text = std::fs::read_to_string(folder().join(name)).unwrap();
         let expected = import(name, text.clone().into_bytes()).to_yaml().unwrap();
+
         let windows = text.replace('\n', "\r\n");
         let words: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let forms = [
@@ -51,6 +52,7 @@ fn import_is_independent_of_encoding_and_line_endings() {
             [&[0xff, 0xfe][..], &words].concat(),
             text.trim_end().as_bytes().to_vec(),
         ];
+
         for (form, bytes) in forms.into_iter().enumerate() {
             assert_eq!(import(name, bytes).to_yaml().unwrap(), expected, "{name}, form {form}");
         }
@@ -71,6 +73,7 @@ fn rule_ids_do_not_depend_on_file_order() {
         ids.sort();
         ids
     };
+
     let mut names = FILES;
     let expected = ids(&names);
     names.reverse();
@@ -99,14 +102,17 @@ fn unsupported_security_middleware_fails_closed() {
         ("ipAllowList: { sourceRange: [10.0.0.0/8] }", false),
         ("forwardAuth: { address: 'http://login' }", false),
     ];
+
     for (middleware, is_closed) in kinds {
         let text = format!(
             "http:\n  routers: {{ a: {{ rule: 'Host(`a.b`)', service: a, middlewares: [m] }} }}\n  \
              services: {{ a: {{ loadBalancer: {{ servers: [{{ url: 'http://c' }}] }} }} }}\n  \
              middlewares: {{ m: {{ {middleware} }} }}\n"
         );
+
         let import = import("a.yaml", text.into_bytes());
         let shown = import.to_yaml().unwrap();
+
         assert_eq!(shown.contains("deny:"), is_closed, "{middleware}: {shown}");
         let has_notes =
             !middleware.contains("sourceRange: [10") && !middleware.contains("address:");
@@ -131,8 +137,10 @@ fn forward_auth_settings_are_imported_or_reported() {
              services: {{ a: {{ loadBalancer: {{ servers: [{{ url: 'http://c' }}] }} }} }}\n  \
              middlewares: {{ m: {{ forwardAuth: {{ address: 'http://login', {settings} }} }} }}\n"
         );
+
         let import = import("a.yaml", text.into_bytes());
         let shown = import.to_yaml().unwrap();
+
         assert_eq!(shown.contains("copyCookies:"), cookies.is_some(), "{shown}");
         assert_eq!(import.all_notes().count(), usize::from(note.is_some()), "{shown}");
         assert!(cookies.into_iter().chain(note).all(|text| shown.contains(text)), "{shown}");

@@ -77,6 +77,7 @@ fn gateway_route_with_unknown_field_fails_closed() {
             let mut route = route("a", at("https"));
             route["kind"] = json!(kind);
             assert_eq!(states(&translate(&[gateway("edge"), route.clone()], &[])), ["a: whole"]);
+
             route.pointer_mut(pointer).unwrap()[key] = value.clone();
             let all = translate(&[gateway("edge"), route], &[]);
             assert_eq!(states(&all), ["a: closed"], "{kind}: {key}: {value}");
@@ -120,15 +121,18 @@ fn unsupported_listener_setting_blocks_only_attached_routes() {
 fn only_routes_of_selected_gateway_are_imported() {
     let routes = [route("a", json!({ "name": "edge" })), route("b", json!({ "name": "internal" }))];
     let with_gateways = [&routes[..], &[gateway("edge"), gateway("internal")]].concat();
+
     for objects in [&routes[..], &with_gateways] {
         let undecided = translate(objects, &[]);
         assert_eq!(states(&undecided), ["a: closed", "b: closed"]);
         assert_eq!(undecided.missing_choices.len(), 1);
+
         for flag in ["edge", "shop/edge"] {
             let chosen = translate(objects, &[flag]);
             assert_eq!(states(&chosen), ["a: whole"]);
             assert!(chosen.notes.iter().any(|(_, note)| note.what.contains("shop/b")));
         }
+
         let mistyped = translate(objects, &["other/edge"]);
         assert!(mistyped.drafts.is_empty());
         assert!(mistyped.notes.iter().any(|(location, _)| location == "--gateway other/edge"));
@@ -149,6 +153,7 @@ fn gateway_policy_affects_only_routes_it_targets() {
     let elsewhere = json!({ "kind": "HTTPRoute", "name": "b", "namespace": "other" });
     let selector = json!({ "kind": "HTTPRoute", "matchLabels": { "staff": "yes" } });
     let b = named("HTTPRoute", "b");
+
     for (kind, spec, expected) in [
         ("SecurityPolicy", json!({ "targetRef": b, "jwt": {} }), ["whole", "closed"]),
         ("SecurityPolicy", json!({ "targetRef": b, "cors": {} }), ["whole", "changed"]),
@@ -176,6 +181,7 @@ fn gateway_policy_affects_only_routes_it_targets() {
         let mut labelled = route("b", at("https"));
         labelled["metadata"]["labels"] = json!({ "staff": "yes" });
         let objects = [policy, route("a", at("http")), labelled, gateway("edge")];
+
         let expected = [format!("a: {}", expected[0]), format!("b: {}", expected[1])];
         assert_eq!(states(&translate(&objects, &[])), expected, "{kind}: {spec}");
         assert_eq!(states(&translate(&objects[..3], &[])), expected, "no Gateway, {kind}: {spec}");
@@ -198,6 +204,7 @@ fn allowed_routes_selector_matches_namespace_labels() {
         (expression("tier", "Like", "public"), true, &[]),
         (Value::Null, true, &[]),
     ];
+
     for (selector, has_namespace, expected) in cases {
         let mut edge = gateway("edge");
         edge["spec"]["listeners"][0]["allowedRoutes"] =
@@ -207,6 +214,7 @@ fn allowed_routes_selector_matches_namespace_labels() {
             let metadata = json!({ "name": "shop", "labels": { "tier": "public" } });
             objects.push(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata }));
         }
+
         assert_eq!(states(&translate(&objects, &[])), expected, "{selector}");
     }
 }
@@ -221,9 +229,12 @@ fn gateway_cors_filter_allows_only_listed_origins_and_methods() {
         assert_eq!(all.finish("").rules.len(), 1);
         filters
     };
+
     assert_eq!(filters(json!({ "allowMethods": ["PUT"] })), json!([]));
+
     let listed = filters(json!({ "allowOrigins": ["https://b.example"] }));
     assert_eq!(listed[0]["cors"]["methods"], json!(["GET", "HEAD", "POST"]));
+
     let any =
         filters(json!({ "allowOrigins": ["*"], "allowMethods": ["*"], "allowHeaders": ["*"] }));
     assert_eq!(any, json!([{ "cors": { "origins": ["*"] } }]));
@@ -257,8 +268,10 @@ fn oldest_gateway_route_wins_precedence_tie() {
         dated("new", 2025, &[json!([root, post]), alone]),
         dated("old", 2023, &[json!([root]), json!([root])]),
     ];
+
     let mut drafts = translate(&objects, &[]).drafts;
     drafts.sort_by_key(|draft| draft.order.clone().map(|order| order.priority));
+
     let names: Vec<&str> = drafts.iter().rev().map(|draft| draft.name.as_str()).collect();
     let expected =
         ["shop.new.01", "shop.old.01", "shop.old.02", "shop.new.01.part2", "shop.new.02"];

@@ -126,9 +126,15 @@ fn unsupported_annotation_blocks_route_only_if_security_relevant() {
         ("traefik.ingress.kubernetes.io/router.entrypoints", "web,websecure", false, 0),
     ] {
         let draft = one("/", &[(key, value), ("proxy-buffering", "on")]);
+
         assert_eq!((is_closed(&draft), draft.notes.len()), (closes, notes), "{key}: {draft:?}");
     }
+}
+
+#[test]
+fn ingress_with_unknown_spec_field_fails_closed() {
     let unknown = with(ingress("web", "/", &[]), "spec", "authentication", json!({}));
+
     assert!(is_closed(&drafts(&[unknown])[0]));
 }
 
@@ -168,12 +174,15 @@ fn sync_ignores_ingress_classes_of_other_controllers() {
 fn canary_inherits_allow_list_from_main_ingress() {
     let annotations = [("canary", "true"), ("canary-by-header", "x-next"), ("canary-weight", "10")];
     let canary = ingress("next", "/", &annotations);
+
     let all = drafts(&[ingress("web", "/", &[OFFICE]), canary.clone()]);
+
     assert_eq!(all.len(), 3, "always, never, and the weighted rule");
     assert!(all.iter().all(|draft| filter(draft, "access")["allow"].is_array()));
     assert!(priority(&all, "next") > priority(&all, "web"));
     assert_eq!(named(&all, "web").data["targets"][1]["weight"], 10);
     assert!(named(&all, "next").data["targets"].to_string().contains("//next."));
+
     assert!(is_closed(&drafts(&[canary])[0]));
 }
 
@@ -184,18 +193,30 @@ fn nginx_config_map_applies_unless_annotation_overrides_it() {
         "force-ssl-redirect": "true", "worker-processes": "4",
     });
     let own = ingress("own", "/own", &[OFFICE, ("enable-global-auth", "false")]);
+
     let all = drafts(&[config_map(&data), ingress("web", "/", &[]), own]);
+
     let allowed = |name| filter(named(&all, name), "access")["allow"][0]["clientAddress"].clone();
     assert_eq!((allowed("web"), allowed("own")), (json!(["10.0.0.0/8"]), json!([OFFICE.1])));
     assert_eq!(filter(named(&all, "web"), "forwardAuth")["path"], "/check");
     assert!(filter(named(&all, "own"), "forwardAuth").is_null());
     assert!(all.iter().any(|draft| draft.name == "shop.example-https"));
     assert!(!all.iter().any(is_closed));
+}
 
+#[test]
+fn nginx_config_map_snippet_blocks_route_but_unknown_key_does_not() {
     let web = |data| drafts(&[config_map(&data), ingress("web", "/", &[])]).remove(0);
+
     assert!(is_closed(&web(json!({ "server-snippet": "deny all;" }))));
     assert!(!is_closed(&web(json!({ "something-new": "1" }))));
+}
+
+#[test]
+fn nginx_config_map_block_lists_become_deny_rules() {
+    let web = |data| drafts(&[config_map(&data), ingress("web", "/", &[])]).remove(0);
     let blocking = web(json!({ "block-cidrs": "10.0.0.0/8", "block-user-agents": "~*bot,curl" }));
+
     assert_eq!(filter(&blocking, "access")["deny"].as_array().unwrap().len(), 3);
 }
 
@@ -203,6 +224,7 @@ fn nginx_config_map_applies_unless_annotation_overrides_it() {
 fn host_level_annotations_apply_to_all_ingresses_of_host() {
     let mutual = ingress("api", "/api", &[("auth-tls-secret", "default/ca")]);
     assert!(is_closed(named(&drafts(&[mutual, ingress("web", "/", &[])]), "web")));
+
     let aliased = ingress("web", "/", &[("server-alias", "store.example")]);
     let all = drafts(&[aliased, ingress("staff", "/staff", &[OFFICE])]);
     assert_eq!(named(&all, "staff").hosts, ["shop.example", "store.example"]);
@@ -212,9 +234,11 @@ fn host_level_annotations_apply_to_all_ingresses_of_host() {
 fn ingress_redirects_to_https_when_certificate_covers_host() {
     let secured =
         |name: &str| with(ingress("web", "/", &[]), "spec", "tls", json!([{ "hosts": [name] }]));
+
     for (name, rules) in [("*.example", 2), ("Shop.example", 2), ("*.shop.example", 1)] {
         assert_eq!(drafts(&[secured(name)]).len(), rules, "{name}");
     }
+
     let all =
         drafts(&[secured("*.example"), ingress("hook", "/hook", &[("ssl-redirect", "false")])]);
     assert_eq!(all.len(), 2);
@@ -243,13 +267,19 @@ fn ingresses_are_ordered_by_path_length_then_age() {
         with(ingress(name, "/(.*)", &[REGEX]), "metadata", "creationTimestamp", time)
     };
     let staff = ingress("staff", "/staff", &[OFFICE]);
+
     let all = drafts(&[created("new", 2025), created("old", 2020), staff]);
+
     assert!(priority(&all, "staff") > priority(&all, "old"));
     assert!(priority(&all, "old") > priority(&all, "new"));
     assert_eq!(named(&all, "staff").alternatives[1]["path"]["regex"], "(?i)/staff.*");
     assert_eq!(one("/staff", &[OFFICE]).alternatives.len(), 1);
+}
 
+#[test]
+fn unsupported_ingress_regex_blocks_its_literal_prefix() {
     let unsupported = one("/api/(?!admin)", &[REGEX]);
+
     assert!(is_closed(&unsupported));
     assert_eq!(unsupported.alternatives[0]["path"]["regex"], "(?i)/api/.*");
 }
@@ -270,7 +300,9 @@ fn auth_url_annotation_becomes_forward_auth_filter() {
         let signin = ("auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri");
         let web =
             ingress("web", "/", &[("auth-url", url), signin, ("auth-response-headers", "x-a")]);
+
         let all = drafts(&[web, ingress("oauth", "/oauth2", &[])]);
+
         let mut expected = json!({ "rule": rule, "path": path, "copyHeaders": ["x-a"] });
         if path.starts_with("/oauth2") {
             expected["signInUrl"] = json!("https://{host}/oauth2/start?rd={uri}");
@@ -278,6 +310,10 @@ fn auth_url_annotation_becomes_forward_auth_filter() {
         assert_eq!(filter(named(&all, "web"), "forwardAuth"), expected, "{url}");
         assert!(!is_closed(named(&all, "web")), "{url}");
     }
+}
+
+#[test]
+fn auth_url_on_own_host_without_matching_ingress_fails_closed() {
     assert!(is_closed(&one("/", &[("auth-url", "https://$host/oauth2/auth")])));
 }
 
@@ -299,6 +335,7 @@ fn auth_signin_annotation_includes_return_url() {
                 ("auth-signin-redirect-param", parameter),
             ],
         );
+
         assert_eq!(filter(&draft, "forwardAuth")["signInUrl"].as_str(), expected);
         assert_eq!(
             draft.notes.iter().any(|it| it.what.contains("auth-signin")),
@@ -331,7 +368,9 @@ fn ssl_passthrough_to_plaintext_backend_is_reported_unless_ignored() {
         let web =
             ingress("web", "/", &[("ssl-passthrough", "true"), ("backend-protocol", protocol)]);
         let mut all = Translation::new(Choices { ignores_ssl_passthrough, ..Choices::default() });
+
         translate(&cluster(None, &[web]), &mut all);
+
         assert_eq!(all.drafts.iter().any(Draft::forwards_connections), !ignores_ssl_passthrough);
         let serves_https = !named(&all.drafts, "web").alternatives[0].contains_key("scheme");
         assert_eq!(serves_https, ignores_ssl_passthrough);

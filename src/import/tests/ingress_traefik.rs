@@ -50,13 +50,16 @@ fn ingress_route_keeps_middlewares_or_fails_closed() {
             "data": { "users": STANDARD.encode(format!("{USER}\n")) },
         }),
     ];
+
     let (text, is_closed) = import(&objects);
     assert!(!is_closed, "{text}");
     for part in [USER, "192.0.2.0/24", "http://web.default.svc.cluster.local:80"] {
         assert!(text.contains(part), "{part}: {text}");
     }
+
     objects.pop();
     assert!(import(&objects).1, "the Secret is missing");
+
     let elsewhere = json!([{ "name": "office", "namespace": "other" }]);
     assert!(import(&[route(&web(), &elsewhere), office()]).1);
 }
@@ -92,9 +95,11 @@ fn traefik_ingress_annotations_are_translated_or_fail_closed() {
         ingress("web", "/", &[(&format!("traefik.ingress.kubernetes.io/{name}"), value)])
     };
     let guarded = annotated("router.middlewares", "default-office@kubernetescrd");
+
     let (text, is_closed) = import(&[guarded.clone(), office()]);
     assert!(!is_closed && text.contains("192.0.2.0/24"), "{text}");
     assert!(text.contains("id: default.web.ingress.01\n"), "{text}");
+
     assert!(import(&[guarded]).1);
     assert!(import(&[annotated("whitelist-source-range", "10.0.0.0/8")]).1);
     assert!(!import(&[annotated("router.entrypoints", "websecure")]).1);

@@ -118,7 +118,9 @@ fn backend_tls_policy_never_falls_back_to_plaintext() {
          { hostname: web.internal, caCertificateRefs: [{ kind: ConfigMap, name: ca }] } }",
     );
     let draft = |objects: &[Value]| choose(&cluster(None, objects), &[]).drafts.remove(0);
+
     assert_eq!(draft(&objects).data["respond"]["status"], 500);
+
     objects.push(
         json!({ "kind": "ConfigMap", "metadata": { "name": "ca" }, "data": { "ca.crt": CA } }),
     );

@@ -47,12 +47,14 @@ fn mirror_target_annotation_sets_host_and_path() {
             "nginx.ingress.kubernetes.io/mirror-target": target,
             "nginx.ingress.kubernetes.io/mirror-request-body": "off",
         });
+
         let found = mirrors(&json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "Ingress",
             "metadata": { "name": "web", "annotations": annotations },
             "spec": { "defaultBackend": { "service": { "name": "web", "port": { "number": 80 } } } },
         }));
+
         assert_eq!(
             found.first().map(|it| &it["rule"]["filters"][0]["rewrite"]),
             rewrite.as_ref(),
@@ -67,6 +69,7 @@ fn traefik_mirror_without_service_or_percentage_is_skipped() {
     let service = |url| json!({ "loadBalancer": { "servers": [{ "url": url }] } });
     let all =
         json!([{ "name": "b", "percent": 10 }, { "name": "a" }, { "name": "c", "percent": 5 }]);
+
     let found = mirrors(&json!({ "http": {
         "routers": { "web": { "rule": "Host(`a.example`)", "service": "both" } },
         "services": {
@@ -75,6 +78,7 @@ fn traefik_mirror_without_service_or_percentage_is_skipped() {
             "b": service("http://b:81"),
         },
     } }));
+
     let [only] = &found[..] else { panic!("{found:?}") };
     assert_eq!([&only["percent"], &only["maxBody"]], ["10%", "2KiB"]);
     assert_eq!(only["rule"]["targets"], json!([{ "url": "http://b:81" }]));

@@ -98,15 +98,18 @@ fn imported_rules_preserve_first_match_order() {
             requests.extend(paths.map(|path| format!("{start}://{host}{path}")));
         }
     }
+
     for _ in 0..100 {
         let mut drafts: Vec<Draft> = (0..5).map(|position| random_draft(-position, rng)).collect();
         let alone: Vec<_> =
             drafts.iter().map(|it| table(finish(std::slice::from_ref(it)))).collect();
         drafts.shuffle(rng);
+
         let import = finish(&drafts);
         assert!(import.summary.is_whole(), "{:?}", import.all_notes().collect::<Vec<_>>());
         let rules = import.to_yaml().unwrap();
         let together = table(import);
+
         for request in &requests {
             let expected = alone.iter().find_map(|table| taken_by(table, request));
             assert_eq!(taken_by(&together, request), expected, "{request}\n{drafts:?}\n{rules}");
@@ -206,11 +209,13 @@ fn invalid_route_denies_only_its_own_requests() {
     no_target.data.clear();
     no_target.note(Note::unknown("plugin"));
     let look_ahead = admin(json!({ "regex": "/admin/(?!public).*" }));
+
     for closed in [bad_target, no_target, look_ahead, admin(json!({ "prefix": "/admin" }))] {
         let import = finish(&[closed, draft("site", 0, &["a.test"], &[])]);
         assert_eq!(import.summary, Summary { whole: 1, closed: 1, ..Summary::default() });
         let rules = import.to_yaml().unwrap();
         assert_eq!(rules.matches("deny:").count(), 1, "{rules}");
+
         let table = table(import);
         assert_eq!(taken_by(&table, "GET http://a.test/admin/x").as_deref(), Some("admin"));
         assert_eq!(taken_by(&table, "GET http://a.test/shop").as_deref(), Some("site"));

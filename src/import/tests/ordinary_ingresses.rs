@@ -20,6 +20,7 @@ fn secret(data: &Value) -> Value {
 fn nginx_defaults_apply_only_to_nginx_ingress_class() {
     let web = of_type(ingress("web", "/sitemap", &[]), "ImplementationSpecific");
     let of_class = |class: &str| with(web.clone(), "spec", "ingressClassName", json!(class));
+
     for (data, hsts) in [
         (json!({}), json!("max-age=31536000; includeSubDomains")),
         (json!({ "hsts-max-age": "60", "hsts-include-subdomains": "false" }), json!("max-age=60")),
@@ -30,6 +31,7 @@ fn nginx_defaults_apply_only_to_nginx_ingress_class() {
         assert_eq!(filter(&draft, "clientHeaders"), json!({}));
         assert_eq!(draft.alternatives[1]["path"]["regex"], "/sitemap.*");
     }
+
     let other = drafts(&[of_class("edge")]).remove(0);
     assert!(other.filters.0.is_empty() && other.alternatives.len() == 1, "{other:?}");
 }
@@ -38,8 +40,10 @@ fn nginx_defaults_apply_only_to_nginx_ingress_class() {
 fn backend_certificates_are_verified_unless_annotation_disables_it() {
     let https = ("backend-protocol", "HTTPS");
     assert!(filter(&one("/", &[https]), "targetTls").is_null());
+
     let unverified = one("/", &[https, ("proxy-ssl-verify", "off")]);
     assert_eq!(filter(&unverified, "targetTls"), json!({ "insecureSkipVerify": true }));
+
     let annotations = [
         https,
         ("proxy-ssl-verify", "on"),
@@ -60,6 +64,7 @@ fn only_exact_acme_challenge_path_bypasses_auth() {
         [("server-snippet", "deny all;"), ("permanent-redirect", "https://a.example")];
     let mut wildcard = ingress("all", "/", &[("force-ssl-redirect", "true")]);
     wildcard["spec"]["rules"][0]["host"] = json!("*.example");
+
     for (path, kind, is_exempt) in [
         (token, "Exact", true),
         (token, "ImplementationSpecific", true),
@@ -73,6 +78,7 @@ fn only_exact_acme_challenge_path_bypasses_auth() {
             wildcard.clone(),
             of_type(ingress("solver", path, &annotations), kind),
         ]);
+
         let solver = named(&all, "solver");
         assert_eq!(is_closed(solver), !is_exempt, "{path} {kind}");
         if is_exempt {

@@ -65,13 +65,20 @@ fn ssl_passthrough_ingress_keeps_its_allow_list() {
         ("ingress.kubernetes.io/ssl-passthrough", "true"),
         ("whitelist-source-range", "10.0.0.0/8"),
     ];
+
     let (rules, notes) = import(&[ingress("argocd", "/", &annotations)]);
+
     assert_eq!((rules.len(), &*notes), (1, ""), "{rules:?}");
     assert!(passed(&rules)[0].contains(" https://") && has(&rules[0], "access"), "{rules:?}");
+}
+
+#[test]
+fn ingresses_on_passthrough_host_still_serve_plain_http() {
     let (rules, _) = import(&[
         created(2021, ingress("argocd", "/", &[PASS])),
         created(2022, ingress("docs", "/docs", &[])),
     ]);
+
     let plain = rules.iter().filter(|it| it["match"]["any"][0]["scheme"] == "http");
     assert_eq!((passed(&rules).len(), plain.count()), (1, 2), "{rules:?}");
 }
@@ -115,6 +122,7 @@ fn oldest_tls_route_wins_hostname_conflict() {
             [route("new", 2025, &["a.example", "b.example"]), route("old", 2021, &["a.example"])];
         passed(&import(&[&routes[..], &[gateway]].concat()).0)
     };
+
     assert_eq!(
         passed_with("TLS", "Passthrough"),
         [
@@ -122,10 +130,8 @@ fn oldest_tls_route_wins_hostname_conflict() {
             "[b.example] https://new.default.svc.cluster.local:9093"
         ]
     );
-    assert!(
-        passed_with("TLS", "Terminate").is_empty()
-            && passed_with("HTTPS", "Passthrough").is_empty()
-    );
+    assert!(passed_with("TLS", "Terminate").is_empty());
+    assert!(passed_with("HTTPS", "Passthrough").is_empty());
 }
 
 #[test]
@@ -143,6 +149,7 @@ fn traefik_tcp_router_requires_explicit_sni_and_passthrough() {
         json!({ "passthrough": true }),
         json!({ "ipAllowList": { "sourceRange": ["10.0.0.0/8"] } }),
     );
+
     let (rules, notes) =
         file("HostSNI(`a.example`) && ClientIP(`10.1.0.0/16`)", pass.clone(), office.clone());
     assert_eq!(
@@ -156,6 +163,7 @@ fn traefik_tcp_router_requires_explicit_sni_and_passthrough() {
             .all(|it| filters.contains(it)),
         "{filters}"
     );
+
     for (rule, tls) in [
         ("HostSNI(`*`)", &pass),
         ("HostSNI(`a.example`)", &json!({})),
@@ -167,6 +175,7 @@ fn traefik_tcp_router_requires_explicit_sni_and_passthrough() {
             "{rule}: {notes}"
         );
     }
+
     let (rules, _) = file("HostSNI(`a.example`)", pass, json!({ "inFlightConn": { "amount": 5 } }));
     assert!(rules.len() == 1 && passed(&rules).is_empty(), "{rules:?}");
 }
@@ -185,7 +194,7 @@ fn traefik_tcp_transport_enables_proxy_protocol() {
 }
 
 #[test]
-fn imports_tcp_routers_from_docker_labels_and_crds() {
+fn imports_tcp_router_from_docker_labels() {
     let labels = json!({
         "traefik.http.routers.db.rule": "Host(`admin.example`)",
         "traefik.http.services.db.loadbalancer.server.port": "8080",
@@ -193,16 +202,23 @@ fn imports_tcp_routers_from_docker_labels_and_crds() {
         "traefik.tcp.routers.db.tls.passthrough": "true",
         "traefik.tcp.services.db.loadbalancer.server.port": "5432",
     });
+
     let (rules, notes) =
         import(&[json!({ "services": { "db": { "image": "db", "labels": labels } } })]);
+
     assert_eq!(
         (rules.len(), passed(&rules), &*notes),
         (2, vec!["[db.example] https://db:5432".to_owned()], "")
     );
+}
+
+#[test]
+fn imports_tcp_router_from_ingress_route_tcp() {
     let route =
         json!({ "match": "HostSNI(`db.example`)", "services": [{ "name": "db", "port": 5432 }] });
     let spec = json!({ "routes": [route], "tls": { "passthrough": true } });
     let object = json!({ "apiVersion": "traefik.io/v1alpha1", "kind": "IngressRouteTCP", "metadata": { "name": "db" }, "spec": spec });
+
     assert_eq!(
         passed(&import(&[object]).0),
         ["[db.example] https://db.default.svc.cluster.local:5432"]
@@ -244,6 +260,7 @@ fn older_https_route_takes_precedence_over_passthrough() {
         });
         object(kind, listener, 2022, spec)
     };
+
     for passing in [route("TLSRoute", "tls"), created(2022, ingress("db", "/", &[PASS]))] {
         for (site, year, expected) in [
             (route("HTTPRoute", "https"), 2021, false),

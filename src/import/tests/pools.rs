@@ -87,7 +87,9 @@ fn route_using_pool_is_unchanged_when_pods_change() {
     let target = json!({ "url": "http://10.1.0.1:8080", "region": "fra", "via": "region" });
     let name = json!({ "name": "prod/default/shop/80" });
     assert_eq!(before["pool.default.shop.80"], json!({ "pool": name, "targets": [target] }));
+
     assert_eq!(rules(&shop(pooled(), &[], &[2, 3]))[ROUTE], before[ROUTE]);
+
     let without_pods = rules(&shop(pooled(), &[], &[]));
     assert_eq!(without_pods[ROUTE], before[ROUTE]);
     assert_eq!(without_pods["pool.default.shop.80"], json!({ "pool": name }));
@@ -121,11 +123,17 @@ fn sync_creates_one_pool_per_service_and_scheme() {
 #[test]
 fn sync_without_pools_puts_targets_directly_in_route() {
     let located = rules(&shop(placed(None, Some("fra")), &[], &[1]));
+
     assert_eq!(located.len(), 1);
     assert_eq!(located[ROUTE]["targets"][0]["via"], "region");
     assert!(located[ROUTE]["home"].is_null());
+}
+
+#[test]
+fn service_without_endpoints_gets_placeholder_target() {
     for region in [None, Some("fra")] {
         let import = shop(placed(None, region), &[(REGIONS, "own-first")], &[]);
+
         let route = &rules(&import)[ROUTE];
         let target = json!({ "url": "http://no-endpoints.invalid:80", "weight": 0 });
         assert_eq!(route["targets"], json!([target]));
@@ -140,7 +148,9 @@ fn canary_ingress_becomes_second_weighted_pool() {
     let settings = [("canary", "true"), ("canary-weight", "5"), ("canary-by-header", "x-next")];
     let ingresses = [main, ingress("next", "/", &settings)];
     let services = [service("shop", &[1, 2], &[]), service("next", &[], &[])];
+
     let rules = rules(&synced(pooled(), &ingresses, &services));
+
     let expected = json!([
         { "pool": "prod/default/next/80", "weight": 5 },
         { "pool": "prod/default/shop/80", "weight": 95 },
@@ -197,13 +207,19 @@ fn regions_annotation_is_applied_or_fails_closed() {
         (REGIONS, "onw", Some("fra"), Value::Null, true),
         ("tradewind.dev/region", "own", Some("fra"), Value::Null, true),
     ];
+
     for (key, value, region, steps, is_closed) in cases {
         let route = &rules(&shop(placed(Some("prod"), region), &[(key, value)], &[1]))[ROUTE];
         assert_eq!(route["balance"]["regions"][0]["use"], steps, "{key}: {value}");
         assert_eq!(route["filters"][0]["access"].is_object(), is_closed, "{key}: {value}");
     }
+}
+
+#[test]
+fn regions_annotation_has_safe_fallback_for_older_nodes() {
     for (value, is_closed) in [("own-first", false), ("own", true)] {
         let import = shop(placed(None, Some("fra")), &[(REGIONS, value)], &[1]);
+
         let older = &import.rules[0].substitute.as_ref().unwrap().rule;
         let older = rule_data_to_json(&older.data).unwrap();
         assert!(older["balance"].is_null(), "{older}");
@@ -243,7 +259,9 @@ fn containers_of_same_service_share_one_pool() {
         documents.add_containers(vec![container], Vec::new());
         rules(&documents.translate().finish(""))
     };
+
     let (one, other) = (of("10.1.0.1"), of("10.1.0.2"));
+
     assert_eq!(one["web"]["targets"], json!([{ "pool": "prod/shop" }]));
     assert_eq!(one["web"], other["web"]);
     assert_eq!(other["pool.shop"]["targets"][0]["url"], "http://10.1.0.2:8080");

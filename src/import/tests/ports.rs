@@ -72,11 +72,13 @@ fn listeners(mapped: &[(u16, &str)]) -> Choices {
 fn routers_of_mapped_entry_point_bind_to_its_port() {
     let (rules, file) =
         import(TRAEFIK, entry_points(&[("lan", "in"), ("lans", "in"), ("ssh", "ssh")]));
+
     let expected = "admin.at-in all all.at-in broken.at-in entry-point-lan.at-in entry-point-web \
                     login-auth.at-in shop tcp-git.at-ssh tcp-mqtt.at-in tcp-vault";
     assert_eq!(ids(&rules), expected, "{file}");
     assert_eq!(rules["entry-point-web"]["match"]["ports"], json!(["default"]));
     assert_eq!(rules["entry-point-lan.at-in"]["filters"][0]["redirect"]["port"], 8443);
+
     for (id, settings) in [
         ("tcp-git.at-ssh", ["10.0.0.0/8", "proxyProtocol"]),
         ("tcp-mqtt.at-in", ["terminateTls", "clientCertificate"]),
@@ -88,6 +90,7 @@ fn routers_of_mapped_entry_point_bind_to_its_port() {
         );
         assert_eq!(rules[id]["targets"][0]["url"], "tcp://box:22");
     }
+
     assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
     assert!(file.contains("tcp/rest of all.yaml: it is left out"), "{file}");
 }
@@ -120,6 +123,7 @@ kind: IngressRouteTCP
 metadata: { name: git }
 spec: { entryPoints: [ssh], routes: [{ match: "HostSNI(`*`)", services: [{ name: git, port: 22 }] }] }
 "#;
+
     for text in [compose, object] {
         let (rules, file) = import(text, entry_points(&[("ssh", "ssh")]));
         let filters = Vec::from_iter(rules.values().map(|it| &it["filters"]));
@@ -157,8 +161,10 @@ fn mapping_gateway_listener_leaves_other_rules_unchanged() {
     let (public, file) = import(&text, Choices::default());
     assert!(file.contains("only if --map-listener"), "{file}");
     assert_eq!(ids(&public), "default.plain.01 default.shop.01");
+
     let (mut rules, file) =
         import(&text, listeners(&[(8443, "in"), (8883, "mqtt"), (22, "ssh"), (23, "x")]));
+
     for (id, filters, scheme) in [
         ("default.admin.01.at-in", Value::Null, "http:"),
         ("default.git.tcp.01.at-ssh", json!([{ "tcp": {} }]), "tcp:"),
@@ -188,17 +194,22 @@ fn ambiguous_gateway_selection_blocks_only_default_ports() {
     let mut second = objects.last().unwrap().clone();
     second["metadata"]["name"] = json!("office");
     objects.push(second);
+
     let (rules, file) = import(&json!(objects).to_string(), listeners(&[(8443, "in")]));
-    let closed = ["default.shop.01", "default.admin.01.at-in"].map(|id| has(&rules[id], "access"));
-    assert_eq!(closed, [true, false], "{file}");
+
+    assert!(has(&rules["default.shop.01"], "access"), "{file}");
+    assert!(!has(&rules["default.admin.01.at-in"], "access"), "{file}");
 }
 
 #[test]
 fn router_without_entry_points_also_serves_mapped_http_ports() {
     let text = &TRAEFIK[TRAEFIK.find("tls: { options").unwrap()..];
     let (rules, file) = import(text, entry_points(&[("lans", "in"), ("ssh", "ssh")]));
-    let found = ["all", "all.at-in", "all.at-ssh", "shop.at-in"].map(|id| rules.contains_key(id));
-    assert_eq!(found, [true, true, false, false], "{file}");
+
+    assert!(rules.contains_key("all"), "{file}");
+    assert!(rules.contains_key("all.at-in"), "{file}");
+    assert!(!rules.contains_key("all.at-ssh"), "{file}");
+    assert!(!rules.contains_key("shop.at-in"), "{file}");
     assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
 }
 

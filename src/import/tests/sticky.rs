@@ -56,6 +56,7 @@ fn traefik_sticky_cookie_settings_are_imported_or_reported() {
         (json!({ "name": "at", "maxAge": 86_401 }), json!({ "maxAge": "24h" }), 1),
         (json!({ "name": "at", "domain": "example", "path": "/a;b" }), json!({}), 2),
     ];
+
     for (cookie, mut expected, notes) in cases {
         let sticky = json!({ "cookie": cookie });
         let balancer =
@@ -82,12 +83,18 @@ fn nested_failover_services_become_priority_levels() {
             { "url": url(third), "priority": 2 },
         ])
     };
+
     assert_eq!(priorities("a", "spare"), levels(["a", "b", "c"]));
     assert_eq!(priorities("spare", "a"), levels(["b", "c", "a"]));
+
     let shared = json!({ "weighted": { "services": [{ "name": "a" }, { "name": "spare" }] } });
     assert_eq!(only(&traefik(&shared)).1, 1, "the fallback also waits for `a`");
+}
 
+#[test]
+fn failover_uses_first_policy_on_older_nodes() {
     let older = substitute(&traefik(&json!({ "failover": { "service": "a", "fallback": "b" } })));
+
     assert_eq!(older["balance"]["policy"], "first");
     assert_eq!(older["targets"][1], json!({ "url": url("b"), "weight": 1, "group": "b" }));
 }
@@ -99,10 +106,13 @@ fn services_on_same_host_get_separate_affinity_cookies() {
         assert_eq!(notes, 0);
         rule["balance"]["sticky"].clone()
     };
+
     let (shop, blog) = (sticky("shop", &[AFFINITY]), sticky("blog", &[AFFINITY]));
     assert!(shop["cookie"] != blog["cookie"] && shop["path"].is_null(), "{shop} {blog}");
+
     let name = ("session-cookie-name", "route");
     assert_eq!(sticky("shop", &[AFFINITY, name]), json!({ "cookie": "route", "path": "/shop" }));
+
     let all = [
         AFFINITY,
         name,
@@ -113,6 +123,7 @@ fn services_on_same_host_get_separate_affinity_cookies() {
     ];
     let expected = json!({ "cookie": "route", "maxAge": "10m", "sameSite": "strict" });
     assert_eq!(sticky("shop", &all), expected);
+
     assert!(sticky("shop", &[name]).is_null(), "a name alone makes no affinity");
 }
 
@@ -127,12 +138,16 @@ fn session_persistence_becomes_sticky_cookie_or_header_hash() {
         })));
         (rule["balance"].clone(), notes)
     };
+
     assert!(balance(json!({})).0["sticky"]["cookie"].as_str().unwrap().starts_with("tw-"));
+
     let idle = json!({ "type": "Cookie", "sessionName": "at", "idleTimeout": "1h30m" });
     assert_eq!(balance(idle), (json!({ "sticky": { "cookie": "at", "maxAge": "1h30m" } }), 0));
+
     let cookie = json!({ "name": "at", "lifetimeType": "Permanent" });
     let permanent = json!({ "cookie": cookie, "absoluteTimeout": "1h" });
     assert_eq!(balance(permanent), (json!({ "sticky": { "cookie": "at", "maxAge": "1h" } }), 1));
+
     let header = balance(json!({ "type": "Header", "sessionName": "x-at" })).0;
     assert_eq!(header["hash"], json!({ "header": "x-at" }));
 }

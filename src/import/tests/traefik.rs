@@ -170,16 +170,21 @@ fn extra_entry_point_stays_private_until_selected() {
     };
     let internal = || json!({ "address": ":8081" });
     let named = || json!({ "entryPoints": ["web-internal"] });
+
     let doubtful = import(&[], internal(), named());
     assert_eq!(doubtful.both(), ["closed", "closed"]);
     assert_eq!(doubtful.import.missing_choices.len(), 1);
+
     let left_out = import(&["web", "wbe"], internal(), named());
     assert_eq!(left_out.both(), ["404", "404"]);
     assert!(left_out.import.missing_choices.is_empty() && left_out.says("no entry point of this"));
+
     assert_eq!(import(&["web-internal"], internal(), named()).both(), ["one", "404"]);
+
     let everywhere = import(&[], internal(), json!({}));
     assert_eq!(everywhere.both(), ["one", "one"]);
     assert!(everywhere.import.missing_choices.is_empty());
+
     let default = json!({ "address": ":8081", "asDefault": true });
     assert_eq!(import(&[], default, json!({})).both(), ["closed", "closed"]);
 }
@@ -218,12 +223,15 @@ fn entry_point_redirect_wins_unless_priority_is_set() {
             json!({ "address": ":80", "http": { "redirections": { "entryPoint": settings } } });
         Traefik::new(ports(json!({ "web": web }))).router("a", json!({})).import()
     };
+
     let first = import(json!({ "to": "websecure" }));
     assert_eq!(first.both(), ["404", "one"]);
     assert!(first.import.to_yaml().unwrap().contains("site: {}"));
+
     let last = import(json!({ "to": "websecure", "priority": 1 }));
     assert_eq!(last.both(), ["one", "one"]);
     assert_eq!(last.get("http://b.example/"), "redirect");
+
     assert_eq!(import(json!({ "to": "websecure", "priority": 99 })).both(), ["redirect", "one"]);
 }
 
@@ -243,7 +251,9 @@ fn unsupported_tls_options_block_only_https() {
         let secure = json!({ "address": ":443", "http": { "tls": { "options": named } } });
         let traefik = Traefik::new(ports(json!({ "websecure": secure })));
         let traefik = traefik.add("file", json!({ "tls": { "options": options } }));
+
         let imported = traefik.router("a", json!({})).import();
+
         assert_eq!(imported.both(), ["one", expected], "{options}");
         assert_eq!(imported.is_whole(), expected == "one", "{options}");
     }
@@ -273,6 +283,7 @@ fn untranslatable_router_denies_only_its_own_requests() {
         let settings = merged(service("http://two")["loadBalancer"].clone(), further);
         json!({ "services": { "s": { "loadBalancer": settings } } })
     };
+
     for (router, http) in [
         (json!({ "somethingNew": false }), json!({})),
         (json!({ "priority": "high" }), json!({})),
@@ -299,7 +310,9 @@ fn untranslatable_router_denies_only_its_own_requests() {
     ] {
         let traefik = usual().add("file", json!({ "http": http })).router("site", json!({}));
         let settings = merged(json!({ "rule": admin }), router.clone());
+
         let imported = traefik.router("admin", settings).import();
+
         assert_eq!(imported.get("https://a.example/admin"), "closed", "{router} {http}");
         assert_eq!(imported.both(), ["one", "one"], "{router} {http}");
     }
@@ -338,9 +351,11 @@ fn replicas_merge_but_conflicting_routers_are_blocked() {
         json!({ "http": { "routers": routers, "services": { "a": service(url) } } })
     };
     let first = || usual().add("docker", labels(HOST, "http://two"));
+
     let replicas = first().add("docker", labels(HOST, "http://one")).import();
     let text = replicas.import.to_yaml().unwrap();
     assert!(replicas.is_whole() && text.contains("//one") && text.contains("//two"), "{text}");
+
     let rivals = first().add("docker", labels("Host(`b.example`)", "http://one")).import();
     assert_eq!(rivals.get("http://a.example/"), "closed");
     assert_eq!(rivals.get("http://b.example/"), "closed");
@@ -364,7 +379,9 @@ fn authenticated_router_keeps_its_traefik_precedence() {
             "middlewares": ["password"],
         });
         let traefik = usual().router("app", json!({ "rule": format!("{HOST} && {public}") }));
+
         let imported = traefik.router("staff", staff).import();
+
         assert_eq!(imported.get(&format!("http://a.example{path}")), expected, "{guarded}");
         assert!(imported.is_whole(), "{guarded}");
     }

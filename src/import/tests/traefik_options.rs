@@ -49,8 +49,13 @@ fn traefik_health_check_options_are_imported_or_reported() {
     ] {
         assert_eq!(check_of(file(&service(&check))), expected, "{check}");
     }
+}
+
+#[test]
+fn grpc_health_check_is_dropped_without_http2() {
     let mut without_http2 = service(&json!({ "mode": "grpc" }));
     without_http2["loadBalancer"]["servers"][0]["url"] = json!("http://web");
+
     assert_eq!(check_of(file(&without_http2)), Value::Null);
 }
 

@@ -398,6 +398,7 @@ mod tests {
     #[test]
     fn converts_traefik_matchers_to_match_conditions() {
         let any = json!([{}]);
+
         for (rule, expected) in [
             ("Host(`A.example`) || Host(`b.example`)", json!([[["a.example", "b.example"], any]])),
             ("Host(`a.example`, `b.example`)", json!([[["a.example", "b.example"], any]])),

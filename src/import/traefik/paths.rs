@@ -317,6 +317,7 @@ mod tests {
             json!([{ "path": { "prefix": "/api" }, "not": [{ "path": { "exact": "/api" } }] }]);
         let add = PathEdit::Add("/v2".to_owned());
         let item = "/api/(?<part1>[0-9]+)/(?<part2>.*)";
+
         for (path, edits, expected) in [
             (api(), vec![strip("/api")], json!([within, [one, { "prefix": "/" }]])),
             (

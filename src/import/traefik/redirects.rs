@@ -316,6 +316,10 @@ mod tests {
         ] {
             assert_eq!(shown(regex, replacement), expected, "{regex}");
         }
+    }
+
+    #[test]
+    fn redirect_regex_without_host_is_rejected() {
         assert!(shown("/a", "/b").as_str().is_some_and(|why| why.contains("host and path")));
     }
 }

@@ -27,6 +27,7 @@ fn fleet(nodes: usize, usual: u64) -> SimulatedFleet {
 #[ignore = "slow"]
 fn commits_reach_200_nodes_within_120_ms() {
     let mut sim = fleet(200, 1);
+
     let mut last = sim.put("a", "1");
     for number in 0..20 {
         sim.run(MS * 50);
@@ -36,6 +37,7 @@ fn commits_reach_200_nodes_within_120_ms() {
         }
     }
     let took = sim.run_until(SECOND * 2, |sim| sim.all_at(last));
+
     assert!(took.is_some(), "not everybody arrived");
     assert!(took.unwrap() < MS * 120, "the stream takes a one-way trip: {took:?}");
     let live = sim.alive().filter(|(_, engine)| engine.status(sim.now).feed == FeedState::Live);
@@ -93,14 +95,17 @@ fn override_superseded_by_commit_is_recorded_as_conflict() {
     }
     sim.break_streams();
     sim.run(SECOND * 12);
+
     sim.write_at(3, vec![override_write("first", "hand")]);
     sim.put("first", "ledger");
     sim.run(SECOND * 5);
+
     sim.faults.no_stream.clear();
     sim.faults.cuts.clear();
     let healed = sim.run_until(SECOND * 30, |sim| sim.all_equal());
     assert!(healed.is_some());
     sim.run(SECOND * 10);
+
     assert!(sim.all_have("first", 2));
     let id = RuleId::parse("first").unwrap();
     assert_eq!(sim.authority.conflicts, vec![id]);
@@ -271,6 +276,7 @@ fn fleet_converges_within_ten_seconds_after_partition_heals() {
         }
     }
     sim.break_streams();
+
     for number in 0..10 {
         sim.put(&format!("p{number}"), "x");
         sim.run(SECOND);
@@ -280,6 +286,7 @@ fn fleet_converges_within_ten_seconds_after_partition_heals() {
         .filter(|(i, _)| *i < 20)
         .filter(|(_, e)| e.status(sim.now).accepted < Some(sim.authority.ledger().position()));
     assert_eq!(behind.count(), 20, "the cut-off half is behind");
+
     sim.faults.cuts.clear();
     let position = sim.authority.ledger().position();
     let took = sim.run_until(SECOND * 20, |sim| sim.all_at(position));
@@ -293,17 +300,20 @@ fn orchestrator_recovers_rules_from_fleet_after_disk_loss() {
         sim.put(&format!("r{number}"), "x");
     }
     sim.run(SECOND * 3);
+
     sim.set_authority(false);
     sim.run(SECOND);
     let most =
         sim.alive().filter_map(|(_, e)| e.rule_set().ledger.clone()).max_by_key(|l| l.position());
     let before = most.clone().unwrap().live_count();
+
     let genesis = Authority::new(1).ledger().clone();
     sim.authority.restore(genesis, Some(Fence::LostStore));
     let wall = sim.wall();
     sim.authority.recover(&[most.unwrap()], wall).unwrap();
     sim.published();
     sim.set_authority(true);
+
     let position = sim.put("after", "1");
     assert_eq!(position.epoch.0, 2);
     let took = sim.run_until(SECOND * 30, |sim| sim.all_at(position));
@@ -320,16 +330,19 @@ fn tampered_peer_responses_are_never_applied() {
     }
     sim.break_streams();
     sim.run(SECOND * 3);
+
     sim.faults.flips = 0.5;
     let mut last = sim.authority.ledger().position();
     for number in 0..20 {
         last = sim.put(&format!("p{number}"), "good");
         sim.run(MS * 700);
     }
+
     let poisoned = sim.alive().any(|(_, e)| super::checks::poisoned(e.rule_set()));
     assert!(!poisoned);
     assert!(sim.counts.flipped > 5, "answers were altered: {:?}", sim.counts);
     assert!(sim.counts.refused > 0);
+
     sim.faults.flips = 0.0;
     let took = sim.run_until(SECOND * 120, |sim| sim.all_at(last));
     assert!(took.is_some(), "honest answers get through in the end");
@@ -341,6 +354,7 @@ fn overrides_propagate_in_fleet_without_orchestrator() {
     let mut sim = SimulatedFleet::new(options, seed(9));
     sim.start_all();
     sim.run(SECOND * 5);
+
     for number in 0..10 {
         sim.write_at(number * 2, vec![override_write(&format!("r{number}"), "x")]);
     }
@@ -349,6 +363,7 @@ fn overrides_propagate_in_fleet_without_orchestrator() {
     assert!(took.is_some_and(|took| took < SECOND * 2), "took {took:?}");
     let took = sim.run_until(SECOND * 20, |sim| sim.all_equal());
     assert!(took.is_some());
+
     let calm: Duration = SECOND * 30;
     let before = sim.counts.clone();
     sim.run(calm);

@@ -58,10 +58,12 @@ fn override_from_renamed_node_spreads_and_is_adopted() {
     sim.nodes[3].config.node = NodeId::parse("renamed").unwrap();
     sim.start(3);
     sim.run(SECOND);
+
     let ticket = sim.write_at(3, vec![override_write("a", "renamed")]);
     let spread = sim.run_until(SECOND * 10, |sim| sim.all_have("a", 2));
     assert!(sim.answers[&ticket].is_ok(), "{:?}", sim.answers[&ticket]);
     assert!(spread.is_some(), "the write stays at its node");
+
     sim.set_authority(true);
     assert!(sim.run_until(SECOND * 30, is_adopted).is_some());
     assert_eq!(adopted(&sim, "a"), (2, "renamed".to_string()));
@@ -92,6 +94,7 @@ fn nodes_keep_serving_old_rules_after_cluster_key_loss() {
     assert!(sim.run_until(SECOND * 5, |sim| all_serve(sim, "a", "5")).is_some());
     // Until the disks have the last edit.
     sim.run(SECOND);
+
     sim.set_authority(false);
     sim.authority = Authority::new(2);
     sim.authority.up = false;
@@ -102,10 +105,12 @@ fn nodes_keep_serving_old_rules_after_cluster_key_loss() {
     }
     sim.run(SECOND * 3);
     assert!(all_serve(&sim, "a", "5"), "without an orchestrator");
+
     sim.checks.head(sim.authority.ledger().head());
     sim.set_authority(true);
     sim.run(SECOND * 10);
     assert!(all_serve(&sim, "a", "5"), "with an orchestrator that has no rules");
+
     start_again(&mut sim, 2);
     sim.run(SECOND * 2);
     assert!(all_serve(&sim, "a", "5"), "after another start");
@@ -114,6 +119,7 @@ fn nodes_keep_serving_old_rules_after_cluster_key_loss() {
     let short = sim.put("a", "new");
     assert!(sim.run_until(SECOND * 10, |sim| sim.all_at(short)).is_some());
     assert!(all_serve(&sim, "a", "new"));
+
     sim.run(SECOND * 5);
     sim.set_authority(false);
     (0..6).for_each(|node| start_again(&mut sim, node));
@@ -194,9 +200,11 @@ fn nodes_without_seeds_discover_neighbours_through_orchestrator() {
 fn nodes_remember_neighbours_after_restart_without_seeds() {
     let mut sim = fleet(6, 64);
     sim.run(SECOND * 15);
+
     sim.set_authority(false);
     (0..6).for_each(|node| sim.crash(node));
     sim.nodes.iter_mut().for_each(|node| node.config.seeds.clear());
+
     // The first one is alone for a while.
     sim.start(0);
     sim.run(SECOND * 60);
@@ -204,6 +212,7 @@ fn nodes_remember_neighbours_after_restart_without_seeds() {
     let are_connected =
         |sim: &SimulatedFleet| sim.alive().all(|(_, engine)| !engine.neighbours().is_empty());
     assert!(sim.run_until(SECOND * 60, are_connected).is_some());
+
     let ticket = sim.write_at(0, vec![override_write("a", "by hand")]);
     assert!(sim.run_until(SECOND * 10, |sim| sim.all_have("a", 2)).is_some());
     assert!(sim.answers[&ticket].is_ok(), "{:?}", sim.answers[&ticket]);

@@ -103,7 +103,7 @@ fn nightly_restored_backups_converge_across_many_seeds() {
     }
 }
 
-/// Five nodes at different revisions; the store is lost, and only some are there at the recovery.
+/// Five nodes at different revisions; the store is lost, and only some are reachable during the recovery.
 #[test]
 #[ignore = "slow"]
 fn recovery_from_any_subset_of_nodes_loses_no_rules() {
@@ -118,6 +118,7 @@ fn recovery_from_any_subset_of_nodes_loses_no_rules() {
             sim.crash(node);
         }
         let before = live(sim.authority.ledger());
+
         let genesis = Authority::new(1).ledger().clone();
         restore(&mut sim, genesis, Some(Fence::LostStore));
         let is_there = |node: &usize| there & 1 << node != 0;
@@ -127,17 +128,20 @@ fn recovery_from_any_subset_of_nodes_loses_no_rules() {
         sim.authority.recover(&ledgers, wall).unwrap();
         sim.set_authority(true);
         sim.published();
+
         for node in (0..5).filter(is_there) {
             sim.start(node);
         }
         sim.run(SECOND * 10);
         sim.put("meanwhile", "x");
         sim.run(SECOND);
+
         for node in (0..5).filter(|node| !is_there(node)) {
             sim.start(node);
             sim.run(MS * 700);
         }
         healed(&mut sim);
+
         let after = live(sim.authority.ledger());
         for (id, body) in &before {
             assert_eq!(after.get(id), Some(body), "nodes {there:05b}: {id}");
@@ -158,6 +162,7 @@ fn network_partitions_heal_in_any_order_without_losing_rules() {
                 sim.faults.cuts.insert((a, b));
             }
         }
+
         let mut order = [0, 1, 2];
         order.shuffle(&mut rng);
         // Each part loses the orchestrator at another revision.
@@ -169,6 +174,7 @@ fn network_partitions_heal_in_any_order_without_losing_rules() {
             sim.break_streams();
         }
         let before = live(sim.authority.ledger());
+
         order.shuffle(&mut rng);
         let first = (0..9).find(|node| part(*node) == order[0]).unwrap();
         let held = sim.nodes[first].engine.as_ref().unwrap().rule_set().ledger.clone();
@@ -178,8 +184,9 @@ fn network_partitions_heal_in_any_order_without_losing_rules() {
         sim.authority.recover(&[held.unwrap()], wall).unwrap();
         sim.published();
         sim.set_authority(true);
+
         for healed in order {
-            // Peers may hear of the new history before the orchestrator hears of theirs.
+            // Peers may learn the new history before the orchestrator learns theirs.
             let peers_first = rng.random_bool(0.5);
             for step in 0..2 {
                 if peers_first == (step == 0) {
@@ -191,6 +198,7 @@ fn network_partitions_heal_in_any_order_without_losing_rules() {
             }
         }
         healed(&mut sim);
+
         let after = live(sim.authority.ledger());
         for (id, body) in &before {
             assert_eq!(after.get(id), Some(body), "{id}");

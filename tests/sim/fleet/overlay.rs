@@ -54,7 +54,9 @@ fn nightly_overlay_splits_without_distant_neighbours() {
 fn distant_neighbours_keep_large_fleet_connected() {
     let nodes = sized(75, 200);
     let sim = settled(nodes, 5, 2, 21);
+
     assert_eq!(island_of_first(&sim), nodes);
+
     let mut near_local = 0u32;
     let mut near_all = 0u32;
     for (index, engine) in sim.alive() {
@@ -68,6 +70,7 @@ fn distant_neighbours_keep_large_fleet_connected() {
         let far = neighbours.iter().filter(|n| n.kind == NeighbourKind::Far);
         assert!(far.count() >= 1, "n{index} has far neighbours");
     }
+
     assert!(near_all as usize >= nodes * 4, "near neighbours were found: {near_all}");
     let share = f64::from(near_local) / f64::from(near_all);
     assert!(share > 0.9, "near ones are in the same city: {share:.2}");

@@ -158,19 +158,23 @@ fn lagging_node_receives_authentication_before_dependent_overrides() {
     sim.start_all();
     sim.run(SECOND * 4);
     sim.crash(1);
+
     for round in 0..10 {
         sim.set_authority(true);
         let site = format!("site-{round}");
         sim.put(&site, &format!("site h{round} 0"));
         assert!(sim.run_until(SECOND * 30, |sim| sim.all_have(&site, 1)).is_some());
+
         sim.set_authority(false);
         let rule = format!("rule-{round}");
         sim.write_at(0, vec![override_write(&rule, &format!("private h{round} 0"))]);
         sim.run(SECOND);
+
         sim.start(1);
         assert!(sim.run_until(SECOND * 60, |sim| sim.all_have(&rule, 1)).is_some());
         sim.crash(1);
     }
+
     assert_eq!(sim.checks.observed, [""; 0]);
 }
 

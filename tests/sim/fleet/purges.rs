@@ -128,6 +128,7 @@ fn reconnected_node_clears_cache_only_if_missed_purges_expired() {
     for (megabytes, expected) in [(1, 0), (17, 1)] {
         let mut sim = started(Options { nodes: 3, ..Options::default() }, seed(4));
         sim.request(0, 0);
+
         isolate(&mut sim, 0);
         sim.purge_page(0);
         for _ in 0..megabytes * 4 {
@@ -136,9 +137,11 @@ fn reconnected_node_clears_cache_only_if_missed_purges_expired() {
         }
         sim.run(SECOND);
         assert!(sim.purging.caches[&0].positions.is_empty(), "the node was cut off");
+
         heal(&mut sim);
         assert!(converges(&mut sim, SECOND * 60));
         sim.request(0, 0);
+
         let purging = &sim.purging;
         assert_eq!((purging.emptied, purging.origin.hits), (expected, 0), "{megabytes} MiB");
         assert!(purging.logs.bytes() <= RETAINED_BYTES);
@@ -168,12 +171,14 @@ fn purges_propagate_in_mixed_version_fleet() {
     sim.purging.older = (0..40).filter(|index| index % 10 != 0).collect();
     sim.start_all();
     sim.run(SECOND * 60);
+
     for index in [0, 10, 20, 30] {
         let neighbours = sim.nodes[index].engine.as_ref().unwrap().neighbours();
         let carriers =
             neighbours.iter().filter(|one| index_of(one.card.address).is_multiple_of(10));
         assert!(carriers.count() >= 2, "node {index}");
     }
+
     sim.set_authority(false);
     sim.purge_page_at(0, 0);
     let issued = sim.purging.caches[&0].positions.clone();
@@ -186,18 +191,25 @@ fn node_detects_isolation_after_ten_seconds_without_contact() {
     let alone = |sim: &SimulatedFleet| -> Vec<usize> {
         (0..6).filter(|index| sim.purging.caches[index].is_alone).collect()
     };
+
     isolate(&mut sim, 2);
     sim.set_authority(false);
     assert_eq!(sim.run_until(SECOND * 9, |sim| !alone(sim).is_empty()), None);
     sim.run(SECOND * 5);
     assert_eq!(sim.run_until(SECOND * 30, |sim| alone(sim) != [2]), None);
+
     heal(&mut sim);
     sim.set_authority(true);
     assert!(sim.run_until(SECOND * 10, |sim| alone(sim).is_empty()).is_some());
+}
 
+#[test]
+fn single_node_fleet_is_never_considered_isolated() {
     let single = Options { nodes: 1, orchestrators: 0, seeds_per_node: 0, ..Options::default() };
     let mut sim = started(single, seed(7));
+
     sim.run(SECOND * 30);
+
     assert!(!sim.purging.caches[&0].is_alone, "no purge can be issued elsewhere");
 }
 

@@ -105,12 +105,14 @@ fn traffic_stays_local_after_all_regions_stall() {
             let mut sim =
                 Simulation::regions(Policy::Latency, &[0.5, 25.0], 3, traffic, per_second, seed);
             sim.run(120.0);
+
             // The simulation begins at second 1, so the pause begins now.
             let pause = Pauses { every_ms: 1e9, lasting_ms, offset_ms: 1e9 - 121_000.0 };
             sim.targets.iter_mut().for_each(|pod| pod.pauses = Some(pause));
             sim.run(lasting_ms / 1e3 + 0.5);
             sim.region_share(0, 60.0)
         };
+
         let what = format!("{per_second}/s, {lasting_ms} ms");
         findings.require(&what, seeds().map(run), 0.95..1.01);
     }
@@ -128,11 +130,13 @@ fn low_traffic_nodes_do_not_overload_slightly_faster_target() {
                 Simulation::new(policy, vec![vec![0.5]], (100, pods), per_node, (0.0, 2), seed);
             sim.traffic = Traffic { timeout: Duration::from_secs(600), ..Traffic::of(PAGES) };
             sim.targets[0].slowness = 1.0 / 1.5;
+
             sim.run(30.0 / per_node);
             sim.done.clear();
             sim.run(100.0 / per_node);
             percentile(&sim.done, 99)
         };
+
         let ratio = |seed| p99(Policy::Latency, seed) / p99(Policy::LeastRequests, seed);
         findings.require(&format!("{pods} pods at {load}"), seeds().take(4).map(ratio), 0.0..1.05);
     }

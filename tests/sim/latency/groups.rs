@@ -43,10 +43,12 @@ fn low_traffic_rules_avoid_slow_region_until_it_recovers() {
             sim.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 400.0);
             near_share(&mut sim, 30.0);
             let during = near_share(&mut sim, 600.0);
+
             sim.targets[..2].iter_mut().for_each(|pod| pod.added_ms = 0.0);
             near_share(&mut sim, 200.0);
             (during, near_share(&mut sim, 200.0))
         };
+
         let all: Vec<_> = seeds().map(run).collect();
         let what = format!("{count} rules, {per_second}/s");
         findings.require(&format!("{what}, during"), all.iter().map(|it| it.0), 0.0..0.2);

@@ -33,16 +33,20 @@ fn simulation(seed: u64) -> Simulation {
 fn hung_region_loses_most_traffic_within_three_seconds() {
     let mut wrong = Vec::new();
     let mut shares = Vec::new();
+
     for seed in seeds(4, 1_000) {
         let mut sim = simulation(seed);
         sim.run(40.0);
         let before = sim.region_share(0, 10.0);
+
         sim.targets.iter_mut().for_each(|pod| pod.hanging = pod.region == 0);
         sim.run(3.0);
         let during = [5.0, 15.0].map(|seconds| sim.region_share(0, seconds));
+
         sim.targets.iter_mut().for_each(|pod| pod.hanging = false);
         sim.run(15.0);
         shares.push([before, during[0], sim.region_share(0, 10.0)]);
+
         assert!(during[1] <= 0.1, "seed {seed}: {during:?} stay");
         if during[0] > 0.1 {
             let Simulation { per_second, traffic, targets, .. } = sim;
@@ -52,6 +56,7 @@ fn hung_region_loses_most_traffic_within_three_seconds() {
             ));
         }
     }
+
     let mean = |at: usize| shares.iter().map(|one| one[at]).sum::<f64>() / shares.len() as f64;
     let [before, during, after] = [0, 1, 2].map(mean);
     println!("the region has {before:.3} before, {during:.3} during and {after:.3} after the hang");

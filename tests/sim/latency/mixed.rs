@@ -161,17 +161,20 @@ fn overloaded_region_spills_over_only_part_of_its_traffic() {
         ("reports, 200 workers", reports, 200, 1_800.0, 10.0, 400.0),
         ("long calls, 200 workers", calls, 200, 35.0, 240.0, 17_000.0),
     ];
+
     let mut findings = Findings::default();
     for (name, traffic, servers, rate, seconds, most_ms) in cases {
         let run = |seed| {
             let mut sim = idle(Policy::Latency, &traffic, rate / 5.0, seed);
             sim.targets[0].servers = servers;
             sim.run(seconds);
+
             sim.per_second = rate;
             sim.run(seconds / 2.0);
             sim.done.clear();
             (sim.share(0, seconds), mean_and_p99(&sim.done).0)
         };
+
         let all: Vec<(f64, f64)> = seeds().map(run).collect();
         findings.require(&format!("{name}, share"), all.iter().map(|one| one.0), 0.1..0.75);
         findings.require(&format!("{name}, mean"), all.iter().map(|one| one.1), 0.0..most_ms);
@@ -196,15 +199,18 @@ fn client_timeouts_steer_traffic_away_from_hung_target() {
         let run = |seed| {
             let mut sim = sparse(traffic, seed);
             sim.run(before);
+
             sim.targets[0].hanging = true;
             sim.share(0, 20.0);
             let in_a_row = sim.chosen.iter().take_while(|target| **target == 0).count();
             let later = sim.share(0, 1_800.0);
             let farthest = sim.chosen.iter().filter(|target| **target == 2).count();
+
             sim.targets[0].hanging = false;
             sim.run(180.0);
             [in_a_row as f64, later, farthest as f64 / 900.0, sim.share(0, 120.0)]
         };
+
         let all: Vec<[f64; 4]> = seeds().map(run).collect();
         let ranges = [1.0..most_in_a_row, 0.0..0.05, 0.0..0.02, 0.9..1.01];
         let figures = ["in a row", "later", "farthest", "recovered"].iter().zip(ranges);
@@ -239,6 +245,7 @@ fn traffic_avoids_local_target_that_is_often_slow() {
             sim.share(0, 120.0)
         };
         findings.require(&format!("{name}, always"), seeds().map(always), 0.0..0.2);
+
         let often = |seed| {
             let mut sim = idle(Policy::Latency, traffic, 20.0, seed);
             sim.run(60.0);
@@ -292,9 +299,10 @@ fn target_hanging_for_one_rule_still_serves_other_rule() {
     {
         let client_timeout = gives_up.map(Duration::from_secs);
         let traffic = Traffic { client_timeout, ..traffic.clone() };
+
         let run = |seed| {
             let mut sim = idle(Policy::Latency, &traffic, 20.0, seed);
-            // Of the API's requests that succeed in 60 s, and of the pages, those of the near target.
+            // The near target's share of the API requests and of the pages, over 60 s.
             let near = |sim: &mut Simulation| {
                 sim.done.clear();
                 sim.run(60.0);
@@ -304,17 +312,21 @@ fn target_hanging_for_one_rule_still_serves_other_rule() {
                     near as f64 / done.count() as f64
                 })
             };
+
             sim.run(60.0);
+
             sim.targets[0].faulty_rule = Some(1);
             sim.targets[0].hanging = hangs;
             sim.targets[0].slowness = 20.0;
             sim.run(10.0);
             let [api, pages] = near(&mut sim);
+
             sim.targets[0].hanging = false;
             sim.targets[0].slowness = 1.0;
             sim.run(15.0);
             [api, pages, near(&mut sim)[0]]
         };
+
         let runs: Vec<[f64; 3]> = seeds().map(run).collect();
         let figures = |at: usize| runs.iter().map(move |run| run[at]);
         findings.require(&format!("{name}, API"), figures(0), 0.0..0.1);

@@ -38,16 +38,19 @@ fn traffic_stays_local_during_rolling_deployment() {
             sim.targets[4..8].iter_mut().for_each(|pod| (pod.absent, pod.warm_up) = (true, 60));
             sim.run(60.0);
             sim.chosen.clear();
+
             for old in 0..4 {
                 (sim.targets[old].absent, sim.targets[old + 4].absent) = (true, false);
                 sim.run(step);
             }
             sim.run(15.0);
+
             let near = sim.chosen.iter().filter(|pod| **pod < 8).count();
             let near = near as f64 / sim.chosen.len() as f64;
             let later = sim.region_share(0, 45.0);
             (near.min(later), (4..8).map(|pod| sim.share(pod, 10.0)).fold(1.0, f64::min))
         };
+
         let all: Vec<_> = seeds().map(run).collect();
         findings.require(&format!("{per_second}/s, region"), all.iter().map(|it| it.0), 0.85..1.01);
         findings.require(&format!("{per_second}/s, pod"), all.iter().map(|it| it.1), 0.125..0.3);
@@ -61,6 +64,7 @@ fn slow_requests_divert_little_traffic_from_healthy_region() {
     let mut findings = Findings::default();
     let about = |mean| Service::LogNormal { mean, sigma: 0.3 };
     let traffic = Traffic { others: Some((0.1, about(1_500.0))), ..Traffic::of(about(50.0)) };
+
     for (per_second, slowness, most) in [
         (0.1, 1.0, 0.015),
         (1.0, 1.0, 0.015),
@@ -76,6 +80,7 @@ fn slow_requests_divert_little_traffic_from_healthy_region() {
             sim.run(60.0 + 1_000.0 / per_second);
             sim.region_share(1, 4_000.0 / per_second)
         };
+
         let what = format!("{per_second}/s, one pod {slowness} times as slow");
         findings.require(&what, seeds().map(run), 0.0..most);
     }
@@ -98,6 +103,7 @@ fn traffic_stays_local_if_other_regions_are_no_better() {
         ("one pod fails", 0..1, |pod| pod.failing = true),
         ("one pod fails often", 0..1, |pod| pod.quick_errors = Some((0.4, SERVER_ERROR))),
     ];
+
     for (name, pods, change) in cases {
         let run = |seed| {
             let mut sim = settled(seed);
@@ -119,12 +125,14 @@ fn traffic_returns_to_all_pods_after_region_recovers() {
         ("failing", |pod| pod.failing = true),
         ("failing often", |pod| pod.quick_errors = Some((0.4, SERVER_ERROR))),
     ];
+
     for ((name, change), regions) in cases.iter().flat_map(|case| [(case, 1), (case, 2)]) {
         let run = |seed| {
             let mut sim = settled(seed);
             sim.targets[..4 * regions].iter_mut().for_each(change);
             sim.run(10.0);
             let healthy = sim.region_share(regions, 30.0);
+
             for pod in &mut sim.targets {
                 (pod.slowness, pod.hanging, pod.failing, pod.quick_errors) =
                     (1.0, false, false, None);
@@ -132,6 +140,7 @@ fn traffic_returns_to_all_pods_after_region_recovers() {
             sim.run(20.0);
             (healthy, (0..4).map(|pod| sim.share(pod, 5.0)).fold(1.0, f64::min))
         };
+
         let (all, what): (Vec<_>, _) = (seeds().map(run).collect(), format!("{regions} {name}"));
         findings.require(&format!("{what}, next region"), all.iter().map(|it| it.0), 0.75..1.01);
         findings.require(&format!("{what}, pod afterwards"), all.iter().map(|it| it.1), 0.1..0.3);
@@ -180,6 +189,7 @@ fn overloaded_region_does_not_spill_into_region_rejecting_requests() {
             let refusals = Some((1.0, RequestOutcome::Refused));
             sim.targets[4..8].iter_mut().for_each(|pod| pod.quick_errors = refusals);
             let before = sim.region_share(0, 60.0);
+
             // One and a half times the capacity of the region.
             sim.per_second = 48.0;
             sim.run(15.0);
@@ -188,10 +198,12 @@ fn overloaded_region_does_not_spill_into_region_rejecting_requests() {
             let failed = sim.done.iter().filter(|one| one.failed).count();
             let failed = failed as f64 / sim.done.len() as f64;
             let p99 = percentile(&sim.done, 99);
+
             sim.per_second = 10.0;
             sim.run(30.0);
             [before, during, failed, p99, sim.region_share(0, 60.0)]
         };
+
         let all: Vec<_> = seeds().map(run).collect();
         let ranges = [0.95..1.01, 0.2..0.7, 0.0..0.02, 0.0..2_000.0, 0.9..1.01];
         let figures = ["before", "during", "failed", "p99", "after"].iter().zip(ranges);
@@ -224,12 +236,14 @@ fn p99_stays_near_least_connections_during_global_surge() {
                 );
                 sim.traffic.timeout = Duration::from_secs(60);
                 sim.run(quiet_seconds);
+
                 sim.per_second = 0.9 * capacity;
                 sim.run(mean / 4.0);
                 sim.done.clear();
                 sim.run(mean / 10.0);
                 percentile(&sim.done, 99)
             };
+
             let ratios = seeds().map(|it| p99(Policy::Latency, it) / p99(Policy::LeastConn, it));
             findings.require(&format!("{mean} ms after {quiet_seconds} s"), ratios, 0.0..1.6);
         }
@@ -247,10 +261,12 @@ fn exploration_finds_newly_fastest_region_despite_backoff() {
         sim.targets[2..].iter_mut().for_each(|pod| pod.added_ms = 2_000.0);
         sim.run(600.0);
         let requests = sim.region_share(1, 1_800.0) * sim.chosen.len() as f64;
+
         sim.targets[2..].iter_mut().for_each(|pod| (pod.added_ms, pod.slowness) = (0.0, 0.2));
         sim.run(720.0);
         (requests, sim.region_share(1, 120.0))
     };
+
     let all: Vec<_> = seeds().map(run).collect();
     findings.require("requests in half an hour", all.iter().map(|it| it.0), 1.5..9.5);
     findings.require("share as the fastest", all.iter().map(|it| it.1), 0.8..1.01);

@@ -148,6 +148,7 @@ fn default_policy_matches_least_requests_on_most_random_workloads() {
             worse.push(format!("seed {seed}: {ours:.3?} beside {least:.3?}, {workload:.2?}"));
         }
     }
+
     ratios.sort_by(f64::total_cmp);
     let quantiles = [5, 50, 95].map(|percent| ratios[ratios.len() * percent / 100]);
     println!("{}\nratios of p99 at 5, 50 and 95 %: {quantiles:.2?}", worse.join("\n"));
@@ -178,12 +179,15 @@ fn pod_rejecting_requests_gets_less_traffic_until_it_recovers() {
         let run = |seed| {
             let mut sim = eight_pods(&traffic, 40.0, seed);
             (1..8).for_each(|pod| sim.open_tunnels(pod, tunnels));
+
             sim.targets[0].quick_errors = Some((1.0, RequestOutcome::Refused));
             let during = sim.share(0, 60.0);
+
             sim.targets[0].quick_errors = None;
             sim.run(40.0);
             (during, sim.share(0, 30.0))
         };
+
         let all: Vec<_> = seeds().map(run).collect();
         findings.require(&format!("{name}, during"), all.iter().map(|it| it.0), 0.005..0.0625);
         findings.require(&format!("{name}, after"), all.iter().map(|it| it.1), 0.0625..0.4);
@@ -196,6 +200,7 @@ fn hung_pod_is_avoided_even_when_clients_time_out() {
     let mut findings = Findings::default();
     let impatient = Traffic { client_timeout: Some(Duration::from_secs(1)), ..Traffic::of(PAGES) };
     let two_rules = Traffic { others: Some((0.5, PAGES)), own_rule: true, ..impatient.clone() };
+
     for (traffic, faulty_rule) in [(impatient, None), (two_rules, Some(1))] {
         let run = |seed| {
             let mut sim = eight_pods(&traffic, 4.0, seed);
@@ -205,10 +210,12 @@ fn hung_pod_is_avoided_even_when_clients_time_out() {
             sim.done.retain(|one| one.rule == faulty_rule.unwrap_or(0));
             let failed = sim.done.iter().filter(|one| one.failed).count();
             let failed = failed as f64 / sim.done.len() as f64;
+
             sim.targets[0].hanging = false;
             sim.run(30.0);
             (failed, sim.share(0, 200.0))
         };
+
         let all: Vec<_> = seeds().map(run).collect();
         findings.require(
             &format!("{faulty_rule:?}, failed"),
@@ -256,9 +263,11 @@ fn fast_requests_do_not_queue_behind_abandoned_slow_request() {
                 client_timeout: Some(Duration::from_millis(timeout_ms)),
                 ..Traffic::of(PAGES)
             };
+
             sim.run(5_000.0 / per_second);
             sim.done.iter().filter(|one| one.failed).count() as f64 / sim.done.len() as f64
         };
+
         findings.require(
             &format!("{workers} workers, {report_ms} ms"),
             seeds().map(run),

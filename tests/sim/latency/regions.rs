@@ -228,6 +228,7 @@ fn default_policy_matches_least_connections_with_less_cross_region_traffic() {
             worse.push(format!("seed {seed}: {ours:.3?} beside {least:.3?}, {workload:.2?}"));
         }
     }
+
     let [ours, least] = left.map(|sum| sum / count as f64);
     let summary = format!("worse in {} of {count}; {ours:.3} leave beside {least:.3}", worse.len());
     println!("{}\n{summary}", worse.join("\n"));

@@ -70,6 +70,7 @@ fn latency_policy_beats_peak_ewma_and_matches_full_scan() {
         sim.run(sized(4.0, 20.0));
         mean_and_p99(&sim.done)
     };
+
     let ours = run(Policy::Latency);
     let peak = run(Policy::PeakEwma);
     let scan = run(Policy::LeastTime);
@@ -77,6 +78,7 @@ fn latency_policy_beats_peak_ewma_and_matches_full_scan() {
     println!(
         "mean, p99 in ms: latency {ours:.1?} peak-EWMA {peak:.1?} scan {scan:.1?} turn {turn:.1?}"
     );
+
     assert!(ours.0 <= 0.26 * peak.0, "mean {:.1} beside {:.1}", ours.0, peak.0);
     assert!(ours.1 <= 0.4 * peak.1, "p99 {:.1} beside {:.1}", ours.1, peak.1);
     assert!(ours.0 <= 1.05 * scan.0, "mean {:.1} beside a full scan's {:.1}", ours.0, scan.0);
@@ -103,6 +105,7 @@ fn fast_failing_target_does_not_attract_traffic() {
 fn target_regains_traffic_share_after_tenfold_slowdown() {
     let mut sim = demo(Policy::Latency, 6);
     sim.run(10.0);
+
     sim.targets[2].slowness = 10.0;
     sim.run(2.0);
     sim.done.clear();
@@ -110,6 +113,7 @@ fn target_regains_traffic_share_after_tenfold_slowdown() {
     let local = |node: usize| (3..6).contains(&node);
     let slowed = share(&sim.done, 2, local);
     assert!(slowed < 0.25, "{slowed:.3} still go to a target ten times as slow");
+
     sim.targets[2].slowness = 1.0;
     sim.run(8.0);
     sim.done.clear();

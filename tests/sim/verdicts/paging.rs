@@ -260,7 +260,9 @@ fn missed_share(count: u64) -> f64 {
 #[ignore = "slow"]
 fn faults_page_on_call_but_harmless_events_do_not() {
     let count = sized(3, 14);
-    assert!(needless_share(count, is_decidable) <= 0.1 && missed_share(count) <= 0.25);
+
+    assert!(needless_share(count, is_decidable) <= 0.1);
+    assert!(missed_share(count) <= 0.25);
 }
 
 #[test]

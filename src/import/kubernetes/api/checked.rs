@@ -120,12 +120,15 @@ mod tests {
             { "name": "a", "filters": null, "later": null },
             { "name": "b", "jwt": {}, "backendRefs": [{ "name": "web", "weight": "half" }, 7] },
         ]);
+
         let spec = Checked::<RouteSpec>::read(json!({ "hostnames": "a.test", "rules": rules }));
+
         let flaws = |flaws: &[FieldFlaw]| {
             Vec::from_iter(flaws.iter().map(|it| json!([it.path, it.is_unknown])))
         };
         assert_eq!(flaws(&spec.flaws), [json!([".hostnames", false])]);
         assert_eq!(spec.hostnames, ["a.test"]);
+
         let [first, second] = spec.rules.as_deref().unwrap() else { panic!("{spec:?}") };
         assert_eq!(first.flaws, []);
         let expected = [(".backendRefs.weight", false), (".backendRefs", false), (".jwt", true)];
