@@ -23,7 +23,7 @@ use tradewind_model::rule::Rule;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::downstream::tls::{Stream, Wardrobe};
+use crate::tests::downstream::tls::{Stream, TestCertificates};
 use crate::tests::downstream::{http2, http3};
 use crate::tests::test_proxy::{
     Http3Setup, Origin, PATIENCE, Setup, TestProxy, field, forward, ok, read_all, read_until,
@@ -44,7 +44,7 @@ struct ClientIdentity(Vec<CertificateDer<'static>>, KeyPair);
 struct MtlsProxy {
     proxy: TestProxy,
     origin: Origin,
-    wardrobe: Wardrobe,
+    tls_files: TestCertificates,
 }
 
 fn authority_params(name: &str) -> CertificateParams {
@@ -89,13 +89,13 @@ impl MtlsProxy {
     }
 
     fn start(filters: &Value, origin: Origin) -> MtlsProxy {
-        let wardrobe = Wardrobe::new();
-        let certificates = Some(wardrobe.certificates.clone());
+        let tls_files = TestCertificates::new();
+        let certificates = Some(tls_files.certificates.clone());
         let http3 = Some(Http3Setup { threads: 1, before: None });
         let setup = Setup { certificates, http3, ..Setup::default() };
         let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
         proxy.put("api", site(filters));
-        MtlsProxy { proxy, origin, wardrobe }
+        MtlsProxy { proxy, origin, tls_files }
     }
 
     /// A client with a session cache of its own.
@@ -108,7 +108,7 @@ impl MtlsProxy {
         versions: &[&'static rustls::SupportedProtocolVersion],
         identity: Option<&ClientIdentity>,
     ) -> Arc<ClientConfig> {
-        let mut config = self.wardrobe.client_of(versions);
+        let mut config = self.tls_files.client_of(versions);
         if let Some(ClientIdentity(chain, key)) = identity {
             let key = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into()));
             let certified = CertifiedKey::new(chain.clone(), key.unwrap());
@@ -326,7 +326,7 @@ fn mtls_host_rejects_connection_without_certificate_request() {
 
     with_runtime(async {
         let at = mtls.proxy.handle.addresses()[0];
-        let quic = http3::Client::try_connect(&mtls.wardrobe, at, API).await.unwrap();
+        let quic = http3::Client::try_connect(&mtls.tls_files, at, API).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{API}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
         assert_eq!(response.headers()["alt-svc"], "clear");

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth, protected, variable};
 use crate::tests::messages::tunnels::shouting;
 use crate::tests::test_proxy::{Origin, TestProxy, field, read_until, status};
-use crate::tests::upstream::targets::Origin2;
+use crate::tests::upstream::targets::Http2Origin;
 
 const BOB: &str = "cookie: session=bob\r\n";
 const FORGED: &str = "Remote-User: root\r\nRemote_User: root\r\nremote.user: root\r\n\
@@ -99,7 +99,7 @@ fn user_header_is_stripped_from_trailers() {
         respond.send_response(response, true).unwrap();
     }
 
-    let (http1, http2) = (Origin::start(echo_chunks), Origin2::start(echo_trailers));
+    let (http1, http2) = (Origin::start(echo_chunks), Http2Origin::start(echo_trailers));
     let filters = [except_public(basic_auth(json!({ "userHeader": "remote-user" })))];
 
     for url in [format!("http://{}", http1.address), format!("h2c://{}", http2.address)] {

@@ -14,7 +14,7 @@ use crate::tests::downstream::http2::connect;
 use crate::tests::test_proxy::{
     Origin, TestProxy, closed_port, eventually, field, ok, read_until, status, vast, with_runtime,
 };
-use crate::tests::upstream::targets::{Origin2, call};
+use crate::tests::upstream::targets::{Http2Origin, call};
 
 const FIRST: &str = "balance: { policy: first }";
 
@@ -142,7 +142,7 @@ fn grpc_error_in_trailers_ejects_target() {
         to.send_response(Response::new(()), false).unwrap().send_trailers(trailers).unwrap();
     }
     for (code, expected) in [("0", 0), ("5", 0), ("14", 1)] {
-        let origin = Origin2::start(ends_with_path);
+        let origin = Http2Origin::start(ends_with_path);
         let proxy = origin.proxy();
         with_runtime(async {
             let sender = connect(&proxy, &h2::client::Builder::new()).await;

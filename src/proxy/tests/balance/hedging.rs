@@ -13,14 +13,14 @@ use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::relays::parents::Node;
 use crate::tests::relays::requests::{address, first, relay};
 use crate::tests::test_proxy::{TestProxy, with_runtime};
-use crate::tests::upstream::targets::{Origin2, fine};
+use crate::tests::upstream::targets::{Http2Origin, fine};
 
 /// A hedged rule with two such targets, and their count of `/late`, whose first attempt never ends.
 fn hedged(target: &Value) -> (Value, Arc<AtomicUsize>) {
     let attempts = Arc::<AtomicUsize>::default();
     let targets = [target.clone(), target.clone()].map(|mut target| {
         let attempts = attempts.clone();
-        let origin = Origin2::start(move |number, request, respond| {
+        let origin = Http2Origin::start(move |number, request, respond| {
             let hangs = request.uri().path() == "/late" && attempts.fetch_add(1, Relaxed) == 0;
             async move {
                 if hangs {

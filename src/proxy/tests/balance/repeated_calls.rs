@@ -15,7 +15,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use crate::tests::downstream::http2::{connect, whole};
 use crate::tests::relays::requests::{address, first, post, relay};
 use crate::tests::test_proxy::{Origin, TestProxy, closed_port, echo, status, with_runtime};
-use crate::tests::upstream::targets::{Origin2, call};
+use crate::tests::upstream::targets::{Http2Origin, call};
 
 /// Tries the targets in their order.
 fn rule(urls: [String; 2], target: &Value, retry: &Value) -> Rule {
@@ -97,7 +97,7 @@ fn outcome(proxy: &TestProxy, path: &str) -> String {
 }
 
 fn of_calls(target: &Value, retry: &Value) -> Rule {
-    let origins = [Origin2::start(failing), Origin2::start(echoing)];
+    let origins = [Http2Origin::start(failing), Http2Origin::start(echoing)];
     let mut rule = rule(origins.map(|it| format!("h2c://{}", it.address)), target, retry);
     rule.health.outlier.consecutive = 1_000;
     rule
@@ -181,7 +181,7 @@ fn response_head(proxy: &TestProxy, path: &str, fields: &[(&'static str, &str)])
 
 /// A rule that repeats the calls of this target at one that is `reporting`.
 fn reporting_after(failing: SocketAddr, target: &Value) -> Rule {
-    let urls = [failing, Origin2::start(reporting).address].map(|it| format!("h2c://{it}"));
+    let urls = [failing, Http2Origin::start(reporting).address].map(|it| format!("h2c://{it}"));
     let mut rule = rule(urls, target, &json!({ "grpcStatuses": ["UNAVAILABLE"] }));
     rule.health.outlier.consecutive = 1_000;
     rule
@@ -189,7 +189,7 @@ fn reporting_after(failing: SocketAddr, target: &Value) -> Rule {
 
 #[test]
 fn grpc_retry_honours_pushback_and_deadline() {
-    let origin = Origin2::start(failing).address;
+    let origin = Http2Origin::start(failing).address;
     let relayed = reporting_after(origin, &json!({ "region": "sin", "via": "region" }));
     let relay = relay(relayed.clone(), &Arc::default());
     for proxy in
@@ -209,7 +209,7 @@ fn grpc_retry_honours_pushback_and_deadline() {
 
 #[test]
 fn grpc_retry_reports_number_of_previous_attempts() {
-    let proxy = TestProxy::start(reporting_after(Origin2::start(failing).address, &json!({})));
+    let proxy = TestProxy::start(reporting_after(Http2Origin::start(failing).address, &json!({})));
     for (path, fields, expected) in
         [("/unavailable", &[][..], "1"), ("/reset", &[], "1"), ("/503", &[(PREVIOUS, "2")], "3")]
     {

@@ -16,7 +16,7 @@ use crate::tests::messages::tunnels::extended;
 use crate::tests::test_proxy::{
     Origin, PATIENCE, TestProxy, forward, forward_by, ok, with_runtime as run,
 };
-use crate::tests::upstream::targets::{Origin2, call};
+use crate::tests::upstream::targets::{Http2Origin, call};
 
 /// Of the only target: its errors, and the least that it ever took.
 fn target_stats(proxy: &TestProxy) -> (f64, f64) {
@@ -52,7 +52,7 @@ fn call_with_timeout(path: &str, timeout: &str) -> Request<()> {
 
 #[test]
 fn short_grpc_deadline_does_not_penalise_target() {
-    let origin = Origin2::start(respond_after_delay);
+    let origin = Http2Origin::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -71,7 +71,7 @@ fn short_grpc_deadline_does_not_penalise_target() {
 
 #[test]
 fn grpc_deadline_while_connecting_does_not_penalise_target() {
-    let origin = Origin2::start(respond_after_delay);
+    let origin = Http2Origin::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -86,7 +86,7 @@ fn grpc_deadline_while_connecting_does_not_penalise_target() {
 
 #[test]
 fn request_timeout_does_not_apply_to_grpc_calls() {
-    let origin = Origin2::start(|at, request, respond| async move {
+    let origin = Http2Origin::start(|at, request, respond| async move {
         // The delay is under test: the stream is silent for longer than the request timeout.
         tokio::time::sleep(Duration::from_millis(600)).await;
         respond_after_delay(at, request, respond).await;
@@ -108,7 +108,7 @@ fn request_timeout_does_not_apply_to_grpc_calls() {
 
 #[test]
 fn grpc_connect_timeout_returns_unavailable_unless_deadline_expired() {
-    let origin = Origin2::start(respond_after_delay);
+    let origin = Http2Origin::start(respond_after_delay);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.connect = Duration::from_millis(50);
     rule.retry.attempts = 1;
@@ -125,7 +125,7 @@ fn grpc_connect_timeout_returns_unavailable_unless_deadline_expired() {
 
 #[test]
 fn grpc_deadline_applies_to_call_with_body() {
-    let origin = Origin2::start(respond_after_delay);
+    let origin = Http2Origin::start(respond_after_delay);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -149,7 +149,7 @@ fn grpc_server_error_with_http_200_penalises_target() {
             respond.send_response(response.header("grpc-status", status).body(()).unwrap(), true);
     }
 
-    let origin = Origin2::start(failing);
+    let origin = Http2Origin::start(failing);
     let proxy = origin.proxy();
 
     run(async {
@@ -193,7 +193,7 @@ fn ignoring_websocket_upgrade_does_not_penalise_target() {
 
 #[test]
 fn empty_path_becomes_slash_for_http2_target() {
-    let origin = Origin2::start(respond_after_delay);
+    let origin = Http2Origin::start(respond_after_delay);
     let proxy = origin.proxy();
     let answer = proxy.raw("GET http://a?x=1 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert_eq!(crate::tests::test_proxy::status(&answer), 200, "{answer}");
@@ -204,7 +204,7 @@ fn empty_path_becomes_slash_for_http2_target() {
 
 #[test]
 fn grpc_status_is_counted_once_from_headers_or_trailers() {
-    let origin = Origin2::start(
+    let origin = Http2Origin::start(
         |_, request: Request<RecvStream>, mut respond: SendResponse<Bytes>| async move {
             let (place, code) = request.uri().path()[1..].split_once('/').unwrap();
             let status = Response::builder().header("grpc-status", code).body(()).unwrap();

@@ -11,7 +11,7 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Origin, TestProxy, eventually, forward, forward_by, ok, read_all, read_until, silent, status,
 };
-use crate::tests::upstream::targets::Origin2;
+use crate::tests::upstream::targets::Http2Origin;
 
 const SHORT: Duration = Duration::from_millis(150);
 
@@ -196,7 +196,7 @@ fn upload_time_is_excluded_from_target_latency() {
 
 #[test]
 fn target_request_is_pending_only_after_upload_completes() {
-    let over_http2 = Origin2::start(|_, request, respond| async move {
+    let over_http2 = Http2Origin::start(|_, request, respond| async move {
         std::future::pending::<()>().await;
         drop((request, respond));
     });

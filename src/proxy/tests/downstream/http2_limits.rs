@@ -19,7 +19,7 @@ use crate::tests::test_proxy::{
     Origin, PATIENCE, Setup, TestProxy, eventually, forward, ok, read_until, silent,
     with_runtime as run,
 };
-use crate::tests::upstream::targets::Origin2;
+use crate::tests::upstream::targets::Http2Origin;
 use crate::upstream::dial::Distance;
 
 const SHORT: Duration = Duration::from_millis(200);
@@ -395,7 +395,7 @@ fn http2_stream_limit_is_configurable() {
 #[test]
 fn immediately_reset_http2_request_is_not_forwarded() {
     let (arrived, streams) = std::sync::mpsc::channel();
-    let origin = Origin2::start(move |_, _, mut respond| {
+    let origin = Http2Origin::start(move |_, _, mut respond| {
         arrived.send(respond.stream_id().as_u32()).unwrap();
         let _ = respond.send_response(http::Response::new(()), true);
         async {}

@@ -13,7 +13,7 @@ use h3::error::StreamError;
 use http::{HeaderMap, Request, Response, StatusCode};
 use quinn::crypto::rustls::QuicClientConfig;
 
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, field, forward, ok, read_until,
@@ -31,33 +31,33 @@ pub(crate) struct Client {
 }
 
 /// A proxy that serves HTTP/3 with so many threads.
-pub(crate) fn proxy(origin: &Origin, wardrobe: &Wardrobe, threads: usize) -> TestProxy {
-    bed_within(origin, wardrobe, threads, Bounds::default())
+pub(crate) fn proxy(origin: &Origin, tls_files: &TestCertificates, threads: usize) -> TestProxy {
+    proxy_with_limits(origin, tls_files, threads, Bounds::default())
 }
 
-pub(crate) fn bed_within(
+pub(crate) fn proxy_with_limits(
     origin: &Origin,
-    wardrobe: &Wardrobe,
+    tls_files: &TestCertificates,
     threads: usize,
     bounds: Bounds,
 ) -> TestProxy {
-    let certificates = Some(wardrobe.certificates.clone());
+    let certificates = Some(tls_files.certificates.clone());
     let http3 = Some(Http3Setup { threads, before: None });
     let setup = Setup { certificates, http3, bounds, ..Setup::default() };
     TestProxy::set_up(forward(&[origin.address]), setup)
 }
 
 impl Client {
-    pub(crate) async fn connect(wardrobe: &Wardrobe, to: SocketAddr) -> Client {
-        Client::try_connect(wardrobe, to, "shop.example").await.expect("a connection")
+    pub(crate) async fn connect(tls_files: &TestCertificates, to: SocketAddr) -> Client {
+        Client::try_connect(tls_files, to, "shop.example").await.expect("a connection")
     }
 
     pub(crate) async fn try_connect(
-        wardrobe: &Wardrobe,
+        tls_files: &TestCertificates,
         to: SocketAddr,
         name: &str,
     ) -> Result<Client, quinn::ConnectionError> {
-        let tls = QuicClientConfig::try_from(wardrobe.client(&["h3"])).unwrap();
+        let tls = QuicClientConfig::try_from(tls_files.client(&["h3"])).unwrap();
         let endpoint = quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let mut config = quinn::ClientConfig::new(Arc::new(tls));
         // Browsers do the same while they wait. After a move it lets a server find the client again that
@@ -116,11 +116,11 @@ pub(crate) fn noise(length: usize) -> Vec<u8> {
 
 #[test]
 fn http3_request_is_translated_for_http1_target() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
 
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         for _ in 0..3 {
             let mut request = get("https://shop.example/x?y=z");
             for crumb in ["a=1", "b=2"] {
@@ -149,10 +149,10 @@ fn http3_request_is_translated_for_http1_target() {
 #[test]
 #[ignore = "slow"]
 fn http3_carries_large_bodies_in_both_directions() {
-    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(echo), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         for length in [1, 1_000, 70_000, 20_000_000] {
             let body = noise(length);
             let request = Request::post("https://shop.example/").header("content-length", length);
@@ -173,11 +173,11 @@ fn http3_forwards_streamed_bodies_and_trailers() {
         stream.write_all(format!("{head}{body}").as_bytes()).is_ok()
     }
 
-    let (origin, wardrobe) = (Origin::start(chunked), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(chunked), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
 
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let mut request = Request::post("https://shop.example/").body(()).unwrap();
         request.headers_mut().insert("te", "trailers".parse().unwrap());
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
@@ -209,11 +209,11 @@ fn http3_supports_bidirectional_streaming() {
         false
     }
 
-    let (origin, wardrobe) = (Origin::start(duplex), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(duplex), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
 
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let request = Request::post("https://shop.example/").body(()).unwrap();
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         for number in 0..20 {
@@ -233,14 +233,14 @@ fn http3_supports_bidirectional_streaming() {
 
 #[test]
 fn new_http3_connections_get_renewed_certificate() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     let address = proxy.handle.addresses()[0];
     run(async {
-        let client = Client::connect(&wardrobe, address).await;
-        wardrobe.renew();
+        let client = Client::connect(&tls_files, address).await;
+        tls_files.renew();
         assert_eq!(client.get().await, 200, "an open connection goes on");
-        let error = Client::try_connect(&wardrobe, address, "shop.example").await.err();
+        let error = Client::try_connect(&tls_files, address, "shop.example").await.err();
         let error = error.expect("the new certificate, which this client does not trust");
         assert!(error.to_string().contains("certificate"), "{error}");
     });

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http::Request;
 use quinn::{ApplicationClose, ConnectionError, VarInt};
 
-use super::http3::{Client, bed_within, get, proxy};
-use super::tls::Wardrobe;
+use super::http3::{Client, get, proxy, proxy_with_limits};
+use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Origin, PATIENCE, echo, eventually, ok, silent, vast, with_runtime as run,
@@ -25,10 +25,10 @@ async fn code(client: &Client) -> VarInt {
 
 #[test]
 fn oversized_http3_headers_return_431() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let mut stream = client.connection.open_bi().await.unwrap();
         let mut frame = vec![1];
         varint::write(64 << 20, &mut frame);
@@ -44,10 +44,10 @@ fn oversized_http3_headers_return_431() {
 
 #[test]
 fn http3_initial_stream_window_is_four_mebibytes() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let (mut to, _from) = client.connection.open_bi().await.unwrap();
         // A single write takes as much as the stream's window allows.
         assert_eq!(to.write(&vec![0; 8 << 20]).await.unwrap(), 4 << 20);
@@ -56,14 +56,14 @@ fn http3_initial_stream_window_is_four_mebibytes() {
 
 #[test]
 fn http3_protocol_violation_closes_connection() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
         let request = [&b"\x00\x01x"[..], b"\x04\x00", b"\x01\x02\x80\x00"];
         let expected =
             [codes::FRAME_UNEXPECTED, codes::FRAME_UNEXPECTED, codes::DECOMPRESSION_FAILED];
         for (bytes, expected) in request.into_iter().zip(expected) {
-            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+            let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
             let (mut to, _from) = client.connection.open_bi().await.unwrap();
             to.write_all(bytes).await.unwrap();
             assert_eq!(code(&client).await, expected, "{bytes:?}");
@@ -71,7 +71,7 @@ fn http3_protocol_violation_closes_connection() {
 
         // A second control stream is invalid, and only servers may open push streams.
         for first in [0, 1] {
-            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+            let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
             let mut to = client.connection.open_uni().await.unwrap();
             to.write_all(&[first]).await.unwrap();
             assert_eq!(code(&client).await, codes::STREAM_CREATION_ERROR, "{first}");
@@ -81,11 +81,11 @@ fn http3_protocol_violation_closes_connection() {
 
 #[test]
 fn cancelling_http3_requests_keeps_connection_open() {
-    let (origin, wardrobe) = (Origin::start(silent), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(silent), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     let in_flight = || proxy.metrics.in_flight.get();
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         for _ in 0..250 {
             let mut sender = client.sender.clone();
             let mut stream = sender.send_request(get("https://shop.example/")).await.unwrap();
@@ -101,10 +101,10 @@ fn cancelling_http3_requests_keeps_connection_open() {
 
 #[test]
 fn truncated_http3_upload_is_not_forwarded() {
-    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(echo), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let request = Request::post("https://shop.example/").header("content-length", 9);
         let mut stream =
             client.sender.clone().send_request(request.body(()).unwrap()).await.unwrap();
@@ -124,10 +124,10 @@ fn truncated_response_resets_only_its_http3_stream() {
         stream.write_all(chunked).unwrap();
         false
     }
-    let (origin, wardrobe) = (Origin::start(short), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 1);
+    let (origin, tls_files) = (Origin::start(short), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 1);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         assert!(client.ask(get("https://shop.example/"), b"").await.is_err());
         assert!(client.connection.close_reason().is_none(), "only the stream");
     });
@@ -135,14 +135,14 @@ fn truncated_response_resets_only_its_http3_stream() {
 
 #[test]
 fn stalled_http3_download_ends_without_closing_connection() {
-    let (origin, wardrobe) = (Origin::start(vast), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(vast), TestCertificates::new());
     let bounds = Bounds { stalled: Duration::from_millis(300), ..Bounds::default() };
-    let mut proxy = bed_within(&origin, &wardrobe, 1, bounds);
+    let mut proxy = proxy_with_limits(&origin, &tls_files, 1, bounds);
     let mut rule = crate::tests::test_proxy::forward(&[origin.address]);
     rule.timeouts.idle = Duration::from_secs(2);
     proxy.put("one", rule);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let mut stream =
             client.sender.clone().send_request(get("https://shop.example/")).await.unwrap();
         stream.finish().await.unwrap();
@@ -158,11 +158,11 @@ fn http3_connection_times_out_only_when_idle() {
         std::thread::sleep(Duration::from_millis(1_500));
         ok("", stream)
     }
-    let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(slow), TestCertificates::new());
     let bounds = Bounds { head: Duration::from_millis(300), ..Bounds::default() };
-    let proxy = bed_within(&origin, &wardrobe, 1, bounds);
+    let proxy = proxy_with_limits(&origin, &tls_files, 1, bounds);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         assert_eq!(client.get().await, 200, "though it takes longer than an idle connection may");
         let begun = Instant::now();
         assert_eq!(code(&client).await, codes::NO_ERROR);

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tradewind_platform::net::sockets::InheritedSockets;
 
 use super::http3::{Client, get, noise, proxy};
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::tests::test_proxy::{
     Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, eventually, forward, ok,
     with_runtime as run,
@@ -25,10 +25,10 @@ fn any() -> SocketAddr {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn http3_connection_survives_client_address_change() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 4);
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 4);
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         for _ in 0..25 {
             client.endpoint.rebind(UdpSocket::bind(any()).unwrap()).unwrap();
             assert_eq!(client.get().await, 200);
@@ -69,11 +69,11 @@ async fn lossy(to: SocketAddr, loses: u32) -> io::Result<SocketAddr> {
 
 #[test]
 fn http3_bodies_arrive_intact_despite_packet_loss() {
-    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 2);
+    let (origin, tls_files) = (Origin::start(echo), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 2);
     run(async {
         let network = lossy(proxy.handle.addresses()[0], 30).await.unwrap();
-        let client = Client::connect(&wardrobe, network).await;
+        let client = Client::connect(&tls_files, network).await;
         for length in [10, 100_000, 1_000_000] {
             let body = noise(length);
             let request = Request::post("https://shop.example/").header("content-length", length);
@@ -91,13 +91,13 @@ fn drain_completes_running_http3_requests() {
         ok("", stream)
     }
 
-    let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
-    let proxy = proxy(&origin, &wardrobe, 2);
+    let (origin, tls_files) = (Origin::start(slow), TestCertificates::new());
+    let proxy = proxy(&origin, &tls_files, 2);
 
     run(async {
         let (busy, idle) = (
-            Client::connect(&wardrobe, proxy.handle.addresses()[0]).await,
-            Client::connect(&wardrobe, proxy.handle.addresses()[0]).await,
+            Client::connect(&tls_files, proxy.handle.addresses()[0]).await,
+            Client::connect(&tls_files, proxy.handle.addresses()[0]).await,
         );
         let asked = tokio::spawn(async move { busy.get().await });
         origin.next();
@@ -111,12 +111,12 @@ fn drain_completes_running_http3_requests() {
 }
 
 /// A proxy that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
-fn successor(old: &TestProxy, origin: &Origin, wardrobe: &Wardrobe) -> TestProxy {
+fn successor(old: &TestProxy, origin: &Origin, tls_files: &TestCertificates) -> TestProxy {
     let sockets = old.handle.sockets().iter().map(|socket| socket.try_clone().unwrap());
     let mut inherited = InheritedSockets::new(sockets.collect());
     inherited.datagrams = old.handle.http3().unwrap().pass_on().unwrap();
     let before = Some((old.handle.addresses()[0], inherited));
-    let certificates = Some(wardrobe.certificates.clone());
+    let certificates = Some(tls_files.certificates.clone());
     let http3 = Some(Http3Setup { threads: 3, before });
     TestProxy::set_up(forward(&[origin.address]), Setup { certificates, http3, ..Setup::default() })
 }
@@ -129,18 +129,18 @@ fn hot_restart_under_load_drops_no_http3_requests() {
         ok("", stream)
     }
 
-    let (origin, wardrobe) = (Origin::start(slow), Arc::new(Wardrobe::new()));
-    let mut running = proxy(&origin, &wardrobe, 2);
+    let (origin, tls_files) = (Origin::start(slow), Arc::new(TestCertificates::new()));
+    let mut running = proxy(&origin, &tls_files, 2);
     let address = running.handle.addresses()[0];
 
     run(async {
         let done = CancellationToken::new();
         let clients = (0..8).map(|_| {
-            let (done, wardrobe) = (done.clone(), wardrobe.clone());
+            let (done, tls_files) = (done.clone(), tls_files.clone());
             tokio::spawn(async move {
                 let (mut answered, mut connections) = (0, 0);
                 while !done.is_cancelled() {
-                    let client = Client::connect(&wardrobe, address).await;
+                    let client = Client::connect(&tls_files, address).await;
                     connections += 1;
                     // Send requests until the proxy announces its shutdown, then reconnect.
                     while !done.is_cancelled() {
@@ -159,7 +159,7 @@ fn hot_restart_under_load_drops_no_http3_requests() {
 
         for _ in 0..3 {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            let next = successor(&running, &origin, &wardrobe);
+            let next = successor(&running, &origin, &tls_files);
             std::mem::replace(&mut running, next).drain(PATIENCE).await;
         }
 

@@ -18,7 +18,7 @@ use crate::exchange::shedding::Shedding;
 use crate::tests::test_proxy::{
     Origin, Setup, TestProxy, eventually, forward, forward_by, ok, status, vast, with_runtime,
 };
-use crate::tests::upstream::targets::Origin2;
+use crate::tests::upstream::targets::Http2Origin;
 use crate::transport::cuts::Cut;
 use crate::transport::http2_frames::{END_HEADERS, END_STREAM, GOAWAY, HEADERS, RESET, SETTINGS};
 use crate::transport::stalls::Stalls;
@@ -112,7 +112,7 @@ fn paused_download_survives_until_its_memory_is_needed() {
 
 #[test]
 fn memory_pressure_ends_paused_downloads_but_spares_quiet_streams() {
-    let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
+    let origin = Http2Origin::start(async |_, request: Request<_>, mut respond| {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         if request.uri().path() != "/events" {
             body.send_data(vec![0; 1 << 20].into(), false).unwrap();
@@ -157,18 +157,19 @@ fn small_frames_for_paused_client_are_coalesced_in_order() {
         (0..20_000).map(|number| format!("{number:>0$}", if number == 9_000 { 5_000 } else { 1 }))
     };
 
-    let origin = Origin2::start(move |connection, request: Request<_>, mut respond| async move {
-        assert_eq!(connection, 0, "the connection is never replaced");
-        let mut body = respond.send_response(Response::new(()), false).unwrap();
-        for (number, message) in messages().enumerate() {
-            body.send_data(message.into(), false).unwrap();
-            if number % 50 == 0 {
-                body.send_data(Bytes::new(), false).unwrap();
+    let origin =
+        Http2Origin::start(move |connection, request: Request<_>, mut respond| async move {
+            assert_eq!(connection, 0, "the connection is never replaced");
+            let mut body = respond.send_response(Response::new(()), false).unwrap();
+            for (number, message) in messages().enumerate() {
+                body.send_data(message.into(), false).unwrap();
+                if number % 50 == 0 {
+                    body.send_data(Bytes::new(), false).unwrap();
+                }
             }
-        }
-        let path = request.uri().path().parse().unwrap();
-        body.send_trailers(HeaderMap::from_iter([("x-path".parse().unwrap(), path)])).unwrap();
-    });
+            let path = request.uri().path().parse().unwrap();
+            body.send_trailers(HeaderMap::from_iter([("x-path".parse().unwrap(), path)])).unwrap();
+        });
     let proxy = origin.proxy();
 
     with_runtime(async {
@@ -195,7 +196,7 @@ fn small_frames_for_paused_client_are_coalesced_in_order() {
 
 #[test]
 fn trailing_whitespace_in_response_header_is_trimmed() {
-    let origin = Origin2::start(async |_, _, mut respond| {
+    let origin = Http2Origin::start(async |_, _, mut respond| {
         let response = Response::builder().header("grpc-message", "no such user: ").body(());
         respond.send_response(response.unwrap(), true).unwrap();
     });
@@ -205,7 +206,7 @@ fn trailing_whitespace_in_response_header_is_trimmed() {
 
 #[test]
 fn truncated_grpc_response_ends_with_unavailable_status() {
-    let origin = Origin2::start(async |_, request: Request<h2::RecvStream>, mut respond| {
+    let origin = Http2Origin::start(async |_, request: Request<h2::RecvStream>, mut respond| {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         let mut upload = request.into_body();
         upload.data().await;

@@ -13,7 +13,7 @@ use tradewind_platform::telemetry::request_record::{PASSED_TLS, RecordedOutcome,
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use super::{http2, http3};
 use crate::exchange::bounds::Bounds;
 use crate::tests::relays::health::start_prober;
@@ -33,7 +33,7 @@ struct PassthroughNode {
     proxy: TestProxy,
     origin: Origin,
     target: TcpListener,
-    wardrobe: Wardrobe,
+    tls_files: TestCertificates,
 }
 
 pub(crate) fn rule(data: &Value) -> Rule {
@@ -50,19 +50,19 @@ fn passing(target: SocketAddr) -> Value {
 
 impl PassthroughNode {
     fn start(change: impl FnOnce(&mut Value, &mut Setup)) -> PassthroughNode {
-        let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+        let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
         let target = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut data = passing(target.local_addr().unwrap());
-        let certificates = Some(wardrobe.certificates.clone());
+        let certificates = Some(tls_files.certificates.clone());
         let mut setup = Setup { certificates, ..Setup::default() };
         change(&mut data, &mut setup);
         let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
         proxy.put("db", rule(&data));
-        PassthroughNode { proxy, origin, target, wardrobe }
+        PassthroughNode { proxy, origin, target, tls_files }
     }
 
     fn connection(&self, name: &str) -> ClientConnection {
-        ClientConnection::new(self.wardrobe.client(&[]), name.to_owned().try_into().unwrap())
+        ClientConnection::new(self.tls_files.client(&[]), name.to_owned().try_into().unwrap())
             .unwrap()
     }
 
@@ -243,7 +243,7 @@ fn https_request_for_passthrough_host_returns_421() {
 
     with_runtime(async {
         let at = node.proxy.handle.addresses()[0];
-        let quic = http3::Client::try_connect(&node.wardrobe, at, DB).await.unwrap();
+        let quic = http3::Client::try_connect(&node.tls_files, at, DB).await.unwrap();
         let (response, ..) = quic.ask(http2::get(&format!("https://{DB}/")), b"").await.unwrap();
         assert_eq!(response.status(), 421);
     });
@@ -543,7 +543,7 @@ fn passthrough_only_port_closes_unknown_sni_without_alert() {
     };
     assert!(answers(&node), "a rule for requests may take it");
     let setup =
-        Setup { certificates: Some(node.wardrobe.certificates.clone()), ..Setup::default() };
+        Setup { certificates: Some(node.tls_files.certificates.clone()), ..Setup::default() };
     node.proxy = TestProxy::set_up(rule(&passing(closed_port())), setup);
     assert!(!answers(&node));
 }

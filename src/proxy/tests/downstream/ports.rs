@@ -18,7 +18,7 @@ use tradewind_test_support::seeds;
 
 use super::http3;
 use super::passthrough::rule;
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::routes::protection::RejectedVersion;
 use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
@@ -71,16 +71,16 @@ fn ask(mut stream: impl Read + Write, target: &str, host: &str) -> String {
     read_until(&mut stream, "\r\n\r\n").unwrap()
 }
 
-fn secured(wardrobe: &Wardrobe, name: &str, stream: TcpStream) -> impl Read + Write {
+fn secured(tls_files: &TestCertificates, name: &str, stream: TcpStream) -> impl Read + Write {
     let connection =
-        ClientConnection::new(wardrobe.client(&[]), name.to_owned().try_into().unwrap());
+        ClientConnection::new(tls_files.client(&[]), name.to_owned().try_into().unwrap());
     StreamOwned::new(connection.unwrap(), stream)
 }
 
 /// Asks in a random way, and returns the head of the response.
 fn ask_somehow(
     proxy: &TestProxy,
-    wardrobe: &Wardrobe,
+    tls_files: &TestCertificates,
     port: &str,
     host: &str,
     rng: &mut ChaCha8Rng,
@@ -94,7 +94,7 @@ fn ask_somehow(
     if port == "default" && !is_usual {
         return with_runtime(async {
             let quic =
-                http3::Client::try_connect(wardrobe, address(proxy), server_name).await.unwrap();
+                http3::Client::try_connect(tls_files, address(proxy), server_name).await.unwrap();
             let (response, ..) =
                 quic.ask(http3::get(&format!("https://{spelling}/")), b"").await.unwrap();
             let rule = response.headers().get("x-rule").map_or("", |it| it.to_str().unwrap());
@@ -107,7 +107,7 @@ fn ask_somehow(
         (format!("https://{spelling}/"), *server_name)
     };
     if is_usual {
-        ask(secured(wardrobe, server_name, proxy.client_at(port)), &target, host)
+        ask(secured(tls_files, server_name, proxy.client_at(port)), &target, host)
     } else {
         ask(proxy.client_at(port), &target, host)
     }
@@ -116,12 +116,12 @@ fn ask_somehow(
 #[test]
 #[ignore = "slow"]
 fn requests_match_only_rules_and_sites_of_their_port() {
-    let (origin, wardrobe) = (Origin::start(name_rule), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(name_rule), TestCertificates::new());
     let nothing = || rule(&json!({ "site": {} }));
     let mut sin = relay(nothing(), &Arc::default());
     let setup = Setup {
         ports: &["internal=127.0.0.1:0", "partner=127.0.0.1:0"],
-        certificates: Some(wardrobe.certificates.clone()),
+        certificates: Some(tls_files.certificates.clone()),
         http3: Some(Http3Setup { threads: 1, before: None }),
         relaying: knowing(&[address(&sin)], &Arc::default()),
         ..Setup::default()
@@ -160,7 +160,7 @@ fn requests_match_only_rules_and_sites_of_their_port() {
         );
 
         for (port, host) in PORTS.into_iter().flat_map(|port| HOSTS.map(|host| (port, host))) {
-            let head = ask_somehow(&proxy, &wardrobe, port, host, rng);
+            let head = ask_somehow(&proxy, &tls_files, port, host, rng);
             let case = format!("seed {seed}: {host} at {port}, {rules:?}, {site:?}: {head}");
             if site.applies(port, host, true) {
                 assert_eq!(status(&head), 403, "{case}");
@@ -235,10 +235,10 @@ fn rejected_rule_blocks_only_its_old_and_new_ports() {
 
 #[test]
 fn named_port_can_be_restricted_to_one_protocol() {
-    let wardrobe = Wardrobe::new();
+    let tls_files = TestCertificates::new();
     let setup = Setup {
         ports: &["plain=127.0.0.1:0/http", "secure=127.0.0.1:0/tls"],
-        certificates: Some(wardrobe.certificates.clone()),
+        certificates: Some(tls_files.certificates.clone()),
         redirect_port: Some(443),
         ..Setup::default()
     };
@@ -251,7 +251,7 @@ fn named_port_can_be_restricted_to_one_protocol() {
     assert_eq!(proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
 
     assert_eq!(
-        status(&ask(secured(&wardrobe, HOSTS[0], proxy.client_at("secure")), "/", HOSTS[0])),
+        status(&ask(secured(&tls_files, HOSTS[0], proxy.client_at("secure")), "/", HOSTS[0])),
         200
     );
 

@@ -7,7 +7,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use tradewind_model::network::Network;
 
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Origin, Setup, TestProxy, field, forward, ok, read_all, read_until, status,
@@ -132,14 +132,14 @@ fn proxy_header_from_untrusted_peer_is_rejected() {
 #[test]
 fn proxy_header_is_read_before_tls_handshake() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let certificates = Some(wardrobe.certificates.clone());
+    let tls_files = TestCertificates::new();
+    let certificates = Some(tls_files.certificates.clone());
     let setup = Setup { certificates, ..behind_a_balancer() };
     let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
     let mut plain = proxy.client();
     plain.write_all(LINE).unwrap();
     let name = ServerName::try_from("shop.example").unwrap();
-    let connection = ClientConnection::new(wardrobe.client(&[]), name).unwrap();
+    let connection = ClientConnection::new(tls_files.client(&[]), name).unwrap();
     let mut stream = StreamOwned::new(connection, plain);
     stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
     assert!(read_until(&mut stream, "\r\n\r\nok").is_some());

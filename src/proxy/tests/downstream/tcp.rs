@@ -15,7 +15,7 @@ use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use super::passthrough::{SSL_REQUEST, reset, rule};
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::tests::relays::health::checks;
 use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
@@ -28,13 +28,14 @@ const BROKER: &str = "mqtt.shop.example";
 struct Node {
     proxy: TestProxy,
     target: TcpListener,
-    wardrobe: Wardrobe,
+    tls_files: TestCertificates,
     relay: Option<TestProxy>,
 }
 
 impl Node {
     fn start(is_relayed: bool, change: impl FnOnce(&mut Value, &mut Setup)) -> Node {
-        let (target, wardrobe) = (TcpListener::bind("127.0.0.1:0").unwrap(), Wardrobe::new());
+        let (target, tls_files) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), TestCertificates::new());
         // The timeout for reads also ends the wait for a connection.
         socket2::SockRef::from(&target).set_read_timeout(Some(PATIENCE)).unwrap();
         let mut data = json!({
@@ -43,7 +44,7 @@ impl Node {
             "balance": { "policy": "first" },
             "targets": [{ "url": format!("tcp://{}", target.local_addr().unwrap()) }],
         });
-        let certificates = Some(wardrobe.certificates.clone());
+        let certificates = Some(tls_files.certificates.clone());
         let mut setup = Setup { ports: &["ssh=127.0.0.1:0"], certificates, ..Setup::default() };
         change(&mut data, &mut setup);
         let mut sin = None;
@@ -55,7 +56,7 @@ impl Node {
             let proxy = sin.insert(relay(rule(&data), &Arc::default()));
             setup.relaying = knowing(&[address(proxy)], &Arc::default());
         }
-        Node { proxy: TestProxy::set_up(rule(&data), setup), target, wardrobe, relay: sin }
+        Node { proxy: TestProxy::set_up(rule(&data), setup), target, tls_files, relay: sin }
     }
 
     fn accept(&self) -> TcpStream {
@@ -79,7 +80,7 @@ impl Node {
         alpn: &[&str],
     ) -> StreamOwned<ClientConnection, TcpStream> {
         let connection =
-            ClientConnection::new(self.wardrobe.client(alpn), name.to_owned().try_into().unwrap());
+            ClientConnection::new(self.tls_files.client(alpn), name.to_owned().try_into().unwrap());
         StreamOwned::new(connection.unwrap(), self.proxy.client_at(port))
     }
 
@@ -313,7 +314,7 @@ fn tcp_port_requires_client_certificate_with_or_without_sni() {
             json!([{ "tcp": { "terminateTls": true } }, { "clientCertificate": { "ca": ca } }]);
     });
     for enable_sni in [true, false] {
-        let mut config = node.wardrobe.client(&[]);
+        let mut config = node.tls_files.client(&[]);
         Arc::make_mut(&mut config).enable_sni = enable_sni;
         let mut connection =
             ClientConnection::new(config, "first.example".try_into().unwrap()).unwrap();

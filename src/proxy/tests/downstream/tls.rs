@@ -46,14 +46,14 @@ pub(crate) fn write(
 }
 
 /// Three certificates in a directory, in the order of their files.
-pub(crate) struct Wardrobe {
+pub(crate) struct TestCertificates {
     directory: TempDir,
     shown: [CertificateDer<'static>; 3],
     pub(crate) certificates: Arc<Certificates>,
 }
 
-impl Wardrobe {
-    pub(crate) fn new() -> Wardrobe {
+impl TestCertificates {
+    pub(crate) fn new() -> TestCertificates {
         let directory = tempfile::tempdir().unwrap();
         let at = directory.path();
         let shown = [
@@ -62,7 +62,7 @@ impl Wardrobe {
             write(at, "2-blog.pem", &["blog.example"], false),
         ];
         let certificates = Certificates::read(vec![at.to_path_buf()]).unwrap();
-        Wardrobe { directory, shown, certificates: Arc::new(certificates) }
+        TestCertificates { directory, shown, certificates: Arc::new(certificates) }
     }
 
     fn proxy(&self, origin: &Origin) -> TestProxy {
@@ -136,11 +136,11 @@ fn shown(stream: &Stream) -> CertificateDer<'static> {
 #[test]
 fn https_request_is_forwarded_with_https_scheme() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
     for alpn in [&[][..], &["http/1.1"], &["http/1.1", "h2"]] {
         // The server's preference applies, so a client that offers h2 gets it.
-        let mut stream = connect(&proxy, wardrobe.client(alpn), "shop.example");
+        let mut stream = connect(&proxy, tls_files.client(alpn), "shop.example");
         if alpn.contains(&"h2") {
             assert_eq!(stream.conn.alpn_protocol(), Some(&b"h2"[..]));
             continue;
@@ -160,10 +160,10 @@ fn alt_svc_advertises_only_http3_of_proxy() {
         write!(stream, "HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").is_ok()
     }
     let origin = Origin::start(announcing);
-    let wardrobe = Wardrobe::new();
-    let with = super::http3::proxy(&origin, &wardrobe, 1);
-    for (proxy, offered) in [(&with, true), (&wardrobe.proxy(&origin), false)] {
-        let mut stream = connect(proxy, wardrobe.client(&[]), "shop.example");
+    let tls_files = TestCertificates::new();
+    let with = super::http3::proxy(&origin, &tls_files, 1);
+    for (proxy, offered) in [(&with, true), (&tls_files.proxy(&origin), false)] {
+        let mut stream = connect(proxy, tls_files.client(&[]), "shop.example");
         for (host, port) in [("shop.example", 443), ("shop.example:8443", 8443)] {
             let head = exchange(&mut stream, host);
             let said = format!("h3=\":{port}\"; ma=3600");
@@ -176,12 +176,12 @@ fn alt_svc_advertises_only_http3_of_proxy() {
 #[test]
 fn negotiates_http2_with_client_via_alpn() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
     with_runtime(async {
         let stream = tokio::net::TcpStream::connect(proxy.handle.addresses()[0]).await.unwrap();
         let name = ServerName::try_from("shop.example").unwrap();
-        let connector = tokio_rustls::TlsConnector::from(wardrobe.client(&["h2", "http/1.1"]));
+        let connector = tokio_rustls::TlsConnector::from(tls_files.client(&["h2", "http/1.1"]));
         let stream = connector.connect(name, stream).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
         let (sender, connection) = h2::client::handshake(stream).await.unwrap();
@@ -198,10 +198,10 @@ fn negotiates_http2_with_client_via_alpn() {
 #[test]
 fn http2_over_tls_is_rejected_without_alpn() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
     for alpn in [&[][..], &["http/1.1"]] {
-        let mut stream = connect(&proxy, wardrobe.client(alpn), "shop.example");
+        let mut stream = connect(&proxy, tls_files.client(alpn), "shop.example");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
         assert_eq!(read_all(&mut stream), "", "RFC 9113 3.3");
     }
@@ -211,18 +211,18 @@ fn http2_over_tls_is_rejected_without_alpn() {
 #[test]
 fn sni_selects_certificate() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
     for (name, index) in
         [("first.example", 0), ("shop.example", 1), ("a.SHOP.example", 1), ("blog.example", 2)]
     {
-        let stream = connect(&proxy, wardrobe.client(&[]), name);
-        assert_eq!(shown(&stream), wardrobe.shown[index], "{name}");
+        let stream = connect(&proxy, tls_files.client(&[]), name);
+        assert_eq!(shown(&stream), tls_files.shown[index], "{name}");
     }
     // For other names, the client rejects the certificate that it gets.
     for name in ["other.example", "a.b.shop.example", "127.0.0.1"] {
         let name = ServerName::try_from(name.to_string()).unwrap();
-        let connection = ClientConnection::new(wardrobe.client(&[]), name.clone()).unwrap();
+        let connection = ClientConnection::new(tls_files.client(&[]), name.clone()).unwrap();
         let mut stream = StreamOwned::new(connection, proxy.client());
         let refused = stream.conn.complete_io(&mut stream.sock).unwrap_err();
         assert!(refused.to_string().contains("not valid for name"), "{name:?}: {refused}");
@@ -232,10 +232,10 @@ fn sni_selects_certificate() {
 #[test]
 fn request_for_host_of_other_certificate_returns_421() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
 
-    let mut shop = connect(&proxy, wardrobe.client(&[]), "shop.example");
+    let mut shop = connect(&proxy, tls_files.client(&[]), "shop.example");
     for (host, code) in [
         ("shop.example", 200),
         ("A.Shop.Example:443", 200),
@@ -252,7 +252,7 @@ fn request_for_host_of_other_certificate_returns_421() {
     assert!(origin.is_left_alone());
 
     // Without SNI, a client gets the first certificate and may request hosts that no other covers.
-    let mut config = Arc::unwrap_or_clone(wardrobe.client(&[]));
+    let mut config = Arc::unwrap_or_clone(tls_files.client(&[]));
     config.enable_sni = false;
     let mut nameless = connect(&proxy, Arc::new(config), "first.example");
     for (host, code) in [("first.example", 200), ("elsewhere.example", 200), ("blog.example", 421)]
@@ -264,13 +264,13 @@ fn request_for_host_of_other_certificate_returns_421() {
 #[test]
 fn trusted_proxy_may_request_any_host_on_one_connection() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
+    let tls_files = TestCertificates::new();
     for (network, code) in [("127.0.0.0/8", 200), ("192.0.2.0/24", 421)] {
         let trusted_proxies = vec![Network::parse(network).unwrap()];
-        let certificates = Some(wardrobe.certificates.clone());
+        let certificates = Some(tls_files.certificates.clone());
         let setup = Setup { trusted_proxies, certificates, ..Setup::default() };
         let proxy = TestProxy::set_up(forward(&[origin.address]), setup);
-        let mut shop = connect(&proxy, wardrobe.client(&[]), "shop.example");
+        let mut shop = connect(&proxy, tls_files.client(&[]), "shop.example");
         assert_eq!(status(&exchange(&mut shop, "shop.example")), 200);
         assert_eq!(status(&exchange(&mut shop, "blog.example")), code, "{network}");
     }
@@ -279,56 +279,56 @@ fn trusted_proxy_may_request_any_host_on_one_connection() {
 #[test]
 fn certificates_reload_without_dropping_connections() {
     let origin = Origin::start(ok);
-    let mut wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
-    let mut before = connect(&proxy, wardrobe.client(&[]), "shop.example");
+    let mut tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
+    let mut before = connect(&proxy, tls_files.client(&[]), "shop.example");
 
-    let directory = wardrobe.directory.path();
-    assert!(!wardrobe.certificates.reload().unwrap(), "nothing has changed");
+    let directory = tls_files.directory.path();
+    assert!(!tls_files.certificates.reload().unwrap(), "nothing has changed");
 
     // A partial renewal: the chain is new, but the key is not.
     let old = std::fs::read(directory.join("1-shop.key")).unwrap();
     let new = write(directory, "1-shop.crt", &["shop.example"], true);
     let key = std::fs::read(directory.join("1-shop.key")).unwrap();
     std::fs::write(directory.join("1-shop.key"), old).unwrap();
-    let refused = wardrobe.certificates.reload().unwrap_err().to_string();
+    let refused = tls_files.certificates.reload().unwrap_err().to_string();
     assert!(refused.contains("1-shop.crt"), "{refused}");
-    let still = connect(&proxy, wardrobe.client(&[]), "shop.example");
-    assert_eq!(shown(&still), wardrobe.shown[1], "the last good ones stay");
+    let still = connect(&proxy, tls_files.client(&[]), "shop.example");
+    assert_eq!(shown(&still), tls_files.shown[1], "the last good ones stay");
 
-    wardrobe.shown[2] = write(directory, "2-blog.pem", &["blog.example"], false);
-    assert!(wardrobe.certificates.reload().is_err());
-    let blog = connect(&proxy, wardrobe.client(&[]), "blog.example");
-    assert_eq!(shown(&blog), wardrobe.shown[2], "others are renewed meanwhile");
+    tls_files.shown[2] = write(directory, "2-blog.pem", &["blog.example"], false);
+    assert!(tls_files.certificates.reload().is_err());
+    let blog = connect(&proxy, tls_files.client(&[]), "blog.example");
+    assert_eq!(shown(&blog), tls_files.shown[2], "others are renewed meanwhile");
 
     // Complete the renewal.
     std::fs::write(directory.join("1-shop.key"), key).unwrap();
-    assert!(wardrobe.certificates.reload().unwrap());
-    wardrobe.shown[1] = new;
-    let mut after = connect(&proxy, wardrobe.client(&[]), "shop.example");
-    assert_eq!(shown(&after), wardrobe.shown[1]);
+    assert!(tls_files.certificates.reload().unwrap());
+    tls_files.shown[1] = new;
+    let mut after = connect(&proxy, tls_files.client(&[]), "shop.example");
+    assert_eq!(shown(&after), tls_files.shown[1]);
     assert_eq!(status(&exchange(&mut after, "shop.example")), 200);
     assert_eq!(status(&exchange(&mut before, "a.shop.example")), 200, "as it was shown");
 
     std::fs::remove_dir_all(directory).unwrap();
     for _ in 0..2 {
-        assert!(wardrobe.certificates.reload().is_err());
+        assert!(tls_files.certificates.reload().is_err());
     }
-    assert_eq!(shown(&connect(&proxy, wardrobe.client(&[]), "blog.example")), wardrobe.shown[2]);
+    assert_eq!(shown(&connect(&proxy, tls_files.client(&[]), "blog.example")), tls_files.shown[2]);
     assert_eq!(status(&exchange(&mut after, "shop.example")), 200);
 }
 
 #[test]
 fn failed_tls_handshakes_are_closed_and_counted() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
+    let tls_files = TestCertificates::new();
     let bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
-    let proxy = wardrobe.proxy_within(&origin, bounds);
+    let proxy = tls_files.proxy_within(&origin, bounds);
 
     let mut silent = proxy.client();
     let mut slow = proxy.client();
     slow.write_all(&[22, 3, 1, 1, 0]).unwrap();
-    let stranger = connect(&proxy, wardrobe.client(&["h2"]), "shop.example");
+    let stranger = connect(&proxy, tls_files.client(&["h2"]), "shop.example");
     assert!(read_all(&mut silent).is_empty());
     assert!(!read_all(&mut slow).contains("HTTP"));
 
@@ -338,7 +338,7 @@ fn failed_tls_handshakes_are_closed_and_counted() {
 
     stranger.sock.shutdown(std::net::Shutdown::Both).unwrap();
     let name = ServerName::try_from("shop.example").unwrap();
-    let connection = ClientConnection::new(wardrobe.client(&["spdy/3"]), name).unwrap();
+    let connection = ClientConnection::new(tls_files.client(&["spdy/3"]), name).unwrap();
     let mut odd = StreamOwned::new(connection, proxy.client());
     assert!(odd.conn.complete_io(&mut odd.sock).is_err(), "RFC 7301 3.2: nothing in common");
 
@@ -360,10 +360,10 @@ fn websocket_works_over_tls() {
     }
 
     let origin = Origin::start(agree);
-    let wardrobe = Wardrobe::new();
-    let proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let proxy = tls_files.proxy(&origin);
 
-    let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
+    let mut stream = connect(&proxy, tls_files.client(&["http/1.1"]), "shop.example");
     let ask = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: upgrade\r\n\
                upgrade: websocket\r\n\r\nyou ";
     stream.write_all(ask.as_bytes()).unwrap();
@@ -377,13 +377,13 @@ fn websocket_works_over_tls() {
 #[test]
 fn redirect_preserves_https_scheme() {
     let origin = Origin::start(ok);
-    let wardrobe = Wardrobe::new();
-    let mut proxy = wardrobe.proxy(&origin);
+    let tls_files = TestCertificates::new();
+    let mut proxy = tls_files.proxy(&origin);
     let mut rule = forward(&[origin.address]);
     let path = Some(PathRewrite::Whole("/there".to_string()));
     rule.action = Action::Redirect(Redirect { path, ..redirect() });
     assert!(proxy.put("one", rule).is_empty());
-    let mut stream = connect(&proxy, wardrobe.client(&[]), "shop.example");
+    let mut stream = connect(&proxy, tls_files.client(&[]), "shop.example");
     let answer = exchange(&mut stream, "shop.example:8443");
     assert_eq!(field(&answer, "location"), Some("https://shop.example:8443/there"));
 }
@@ -483,10 +483,10 @@ fn reports_expiry_time_of_each_certificate() {
 
 #[test]
 fn idle_timeout_sends_tls_close_notify() {
-    let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
+    let (tls_files, origin) = (TestCertificates::new(), Origin::start(ok));
     let bounds = Bounds { head: Duration::from_millis(200), ..Bounds::default() };
-    let proxy = wardrobe.proxy_within(&origin, bounds);
-    let mut client = connect(&proxy, wardrobe.client(&[]), "blog.example");
+    let proxy = tls_files.proxy_within(&origin, bounds);
+    let mut client = connect(&proxy, tls_files.client(&[]), "blog.example");
     client
         .write_all(b"POST / HTTP/1.1\r\nhost: blog.example\r\ncontent-length: 4\r\n\r\nbody")
         .unwrap();
@@ -497,10 +497,10 @@ fn idle_timeout_sends_tls_close_notify() {
 
 #[test]
 fn idle_tls_connection_is_reusable_after_freeing_its_buffers() {
-    let (wardrobe, origin) = (Wardrobe::new(), Origin::start(ok));
+    let (tls_files, origin) = (TestCertificates::new(), Origin::start(ok));
     let bounds = Bounds { rest: Duration::from_millis(50), ..Bounds::default() };
-    let proxy = wardrobe.proxy_within(&origin, bounds);
-    let mut stream = connect(&proxy, wardrobe.client(&["http/1.1"]), "shop.example");
+    let proxy = tls_files.proxy_within(&origin, bounds);
+    let mut stream = connect(&proxy, tls_files.client(&["http/1.1"]), "shop.example");
     for _ in 0..2 {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
         assert!(read_until(&mut stream, "\r\n\r\nok").is_some());

@@ -14,7 +14,7 @@ use tradewind_model::rule::{Action, Respond, Rule};
 
 use super::http2::{ask, connect, get, whole};
 use super::http3::{self, Client};
-use super::tls::Wardrobe;
+use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Origin, PATIENCE, TestProxy, closed_port, forward, ok, with_runtime as run,
@@ -71,12 +71,12 @@ async fn send(stream: &mut SendStream<Bytes>, mut left: usize) -> bool {
 
 #[test]
 fn http3_client_can_finish_upload_before_reading_early_response() {
-    let (origin, wardrobe) = (Origin::start(refuse), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(refuse), TestCertificates::new());
     for (rule, status) in early_responses(&origin) {
-        let mut proxy = http3::proxy(&origin, &wardrobe, 1);
+        let mut proxy = http3::proxy(&origin, &tls_files, 1);
         proxy.put("one", rule);
         run(async {
-            let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+            let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
             let asked = client.ask(post("https", Some(LARGE)), &vec![0; LARGE]).await;
             assert_eq!(asked.expect("the stream is not stopped").0.status(), status);
         });
@@ -85,12 +85,12 @@ fn http3_client_can_finish_upload_before_reading_early_response() {
 
 #[test]
 fn endless_http3_upload_is_stopped_after_early_response() {
-    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(ok), TestCertificates::new());
     let bounds = Bounds { lingering: Duration::from_millis(10), ..Bounds::default() };
-    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, bounds);
+    let mut proxy = http3::proxy_with_limits(&origin, &tls_files, 1, bounds);
     proxy.put("one", responding(401));
     run(async {
-        let client = Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let request = post("https", Some(1 << 30));
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
         let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use tokio::time::timeout;
 
-use crate::tests::downstream::tls::Wardrobe;
+use crate::tests::downstream::tls::TestCertificates;
 use crate::tests::downstream::{http2, http3};
 use crate::tests::test_proxy::{Origin, PATIENCE, TestProxy, forward, status, with_runtime as run};
 
@@ -48,10 +48,10 @@ fn early_hints_do_not_leak_across_reused_connection() {
 #[test]
 fn http3_client_receives_all_early_hints() {
     let origin = Origin::start(hinting);
-    let wardrobe = Wardrobe::new();
-    let proxy = http3::proxy(&origin, &wardrobe, 1);
+    let tls_files = TestCertificates::new();
+    let proxy = http3::proxy(&origin, &tls_files, 1);
     run(async {
-        let mut client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let mut client = http3::Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         for path in ["/anna", "/slow"] {
             let request = http3::get(&format!("https://shop.example{path}"));
             let mut stream = client.sender.send_request(request).await.unwrap();

@@ -10,7 +10,7 @@ use rustls::ClientConnection;
 use tradewind_model::network::Network;
 
 use super::requests::{address, first, node, only_from_sin, post, relay};
-use crate::tests::downstream::tls::Wardrobe;
+use crate::tests::downstream::tls::TestCertificates;
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, echo, eventually, status};
 
 /// A TCP load balancer that closes its first `dead` connections, as if their nodes were gone, and passes
@@ -61,12 +61,12 @@ fn retries_load_balanced_relay_address_on_new_connections() {
 
 #[test]
 fn proxy_header_is_optional_for_nodes_but_required_for_clients() {
-    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
+    let (origin, tls_files) = (Origin::start(echo), TestCertificates::new());
     let rule = only_from_sin(&[origin.address]);
     let mut relaying = node("sin", &Arc::default());
     relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
     let proxy_protocol_peers = vec![Network::parse("127.0.0.0/8").unwrap()];
-    let certificates = Some(wardrobe.certificates.clone());
+    let certificates = Some(tls_files.certificates.clone());
     let setup = Setup { relaying, proxy_protocol_peers, certificates, ..Setup::default() };
     let relay = TestProxy::set_up(rule.clone(), setup);
 
@@ -76,7 +76,7 @@ fn proxy_header_is_optional_for_nodes_but_required_for_clients() {
     }
 
     let before = relay.metrics.missing_proxy_headers.load(Relaxed);
-    let client = ClientConnection::new(wardrobe.client(&[]), "shop.example".try_into().unwrap());
+    let client = ClientConnection::new(tls_files.client(&[]), "shop.example".try_into().unwrap());
     assert!(client.unwrap().complete_io(&mut relay.client()).is_err());
     eventually("the client is counted", || {
         relay.metrics.missing_proxy_headers.load(Relaxed) > before

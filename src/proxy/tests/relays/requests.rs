@@ -24,7 +24,7 @@ use crate::tests::test_proxy::{
     Origin, Setup, TestProxy, closed_port, echo, eventually, field, forward, ok, read_until,
     silent, status, vast, with_runtime,
 };
-use crate::tests::upstream::targets::{Origin2, converse, talk};
+use crate::tests::upstream::targets::{Http2Origin, converse, talk};
 use crate::transport::node_identity::{NodeIdentity, NodePeer};
 use crate::upstream::relays::{RelayTable, Relaying};
 
@@ -399,7 +399,7 @@ fn websocket_works_through_relay() {
 
 #[test]
 fn bidirectional_grpc_call_works_through_relay() {
-    let origin = Origin2::start(converse);
+    let origin = Http2Origin::start(converse);
     let mut rule = only_from_sin(&[origin.address]);
     if let Action::Forward(targets) = &mut rule.action {
         targets[0].address.scheme = Scheme::H2c;

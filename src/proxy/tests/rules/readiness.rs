@@ -18,7 +18,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use crate::exchange::bounds::Bounds;
 use crate::routes::readiness::ReadinessWatch;
 use crate::routes::table::RouteChange;
-use crate::tests::downstream::tls::Wardrobe;
+use crate::tests::downstream::tls::TestCertificates;
 use crate::tests::downstream::{http2, http3};
 use crate::tests::test_proxy::{
     Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, ok, read_all,
@@ -141,10 +141,10 @@ fn node_stays_ready_while_shedding_load() {
 
 #[test]
 fn readiness_probe_never_gets_421() {
-    let wardrobe = Wardrobe::new();
-    let certificates = Some(wardrobe.certificates.clone());
+    let tls_files = TestCertificates::new();
+    let certificates = Some(tls_files.certificates.clone());
     let proxy = TestProxy::set_up(ready(&[]), Setup { certificates, ..Setup::default() });
-    let mut config = (*wardrobe.client(&[])).clone();
+    let mut config = (*tls_files.client(&[])).clone();
     config.enable_sni = false;
     for (path, expected) in [("/ready", 200), ("/other", 421)] {
         let name = "first.example".try_into().unwrap();
@@ -317,11 +317,11 @@ fn drain_sends_http2_goaway_and_finishes_open_stream() {
 
 #[test]
 fn drain_sends_http3_goaway_and_finishes_open_stream() {
-    let (origin, wardrobe) = (Origin::start(streaming::<1>), Wardrobe::new());
-    let mut proxy = http3::bed_within(&origin, &wardrobe, 1, immediate_drain());
+    let (origin, tls_files) = (Origin::start(streaming::<1>), TestCertificates::new());
+    let mut proxy = http3::proxy_with_limits(&origin, &tls_files, 1, immediate_drain());
 
     with_runtime(async {
-        let client = http3::Client::connect(&wardrobe, proxy.handle.addresses()[0]).await;
+        let client = http3::Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let stream = client.ask(http3::get("https://shop.example/stream"), b"");
 
         let drain = async {

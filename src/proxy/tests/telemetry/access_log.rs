@@ -18,7 +18,7 @@ use crate::tests::test_proxy::{
     Origin, Setup, TestProxy, block_on, closed_port, eventually, forward, forward_by, ok,
     read_until, silent, with_runtime,
 };
-use crate::tests::upstream::targets::Origin2;
+use crate::tests::upstream::targets::Http2Origin;
 
 pub(crate) struct Logged {
     pub(crate) proxy: TestProxy,
@@ -183,7 +183,7 @@ fn trailer_with_leading_space_does_not_fail_response() {
         let trailers = [(HeaderName::from_static("x"), HeaderValue::from_static(" 1"))];
         body.send_trailers(HeaderMap::from_iter(trailers)).unwrap();
     }
-    let origin = Origin2::start(blank);
+    let origin = Http2Origin::start(blank);
     let logged = Logged::start(forward_by(Scheme::H2c, &[origin.address]));
     for _ in 0..3 {
         logged.proxy.get();
@@ -200,7 +200,7 @@ fn malformed_http2_response_fails_only_its_stream() {
         let response = Response::builder().header("te", "trailers").body(()).unwrap();
         let _ = respond.send_response(response, true);
     }
-    let origin = Origin2::start(blank);
+    let origin = Http2Origin::start(blank);
     let logged = Logged::start(forward_by(Scheme::H2c, &[origin.address]));
     for _ in 0..3 {
         logged.proxy.get();
@@ -262,7 +262,7 @@ fn access_log_records_grpc_status() {
         body.send_trailers(HeaderMap::from_iter(trailers)).unwrap();
     }
 
-    let origin = Origin2::start(data_loss);
+    let origin = Http2Origin::start(data_loss);
     for (target, status, error) in
         [(origin.address, 15, None), (closed_port(), 14, Some("connection_refused"))]
     {

@@ -12,7 +12,7 @@ use h2::server::SendResponse;
 use http::{Method, Request};
 use tradewind_model::rule::Scheme;
 
-use super::targets::{Origin2, fine};
+use super::targets::{Http2Origin, fine};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::test_proxy::{
     PATIENCE, TestProxy, eventually, forward_by, status, with_runtime as run,
@@ -75,7 +75,7 @@ fn unresponsive_http2_connection_is_not_reused() {
         fine(at, request, respond).await;
     }
 
-    let origin = Origin2::start(deaf);
+    let origin = Http2Origin::start(deaf);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.per_try = SHORT;
     let proxy = TestProxy::start(rule);

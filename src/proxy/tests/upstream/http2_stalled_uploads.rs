@@ -12,7 +12,7 @@ use h2::{Reason, RecvStream};
 use http::{Request, Response};
 use tradewind_model::rule::{Rule, Scheme};
 
-use super::targets::Origin2;
+use super::targets::Http2Origin;
 use crate::exchange::bounds::Bounds;
 use crate::tests::downstream::http2::connect;
 use crate::tests::test_proxy::{
@@ -23,9 +23,9 @@ const SHORT: Duration = Duration::from_millis(150);
 
 /// An origin that answers at once, wholly or in part, and lets in no more of a request than the
 /// window it began with; and what became of the requests.
-fn stalling_origin(whole: bool) -> (Origin2, Receiver<Option<Reason>>) {
+fn stalling_origin(whole: bool) -> (Http2Origin, Receiver<Option<Reason>>) {
     let (told, ends) = channel();
-    let origin = Origin2::start(move |_, request, respond| {
+    let origin = Http2Origin::start(move |_, request, respond| {
         let told = told.clone();
         async move {
             let _ = told.send(hold(request, respond, whole).await);
@@ -52,7 +52,7 @@ async fn hold(
     }
 }
 
-fn rule(origin: &Origin2, idle: Duration) -> Rule {
+fn rule(origin: &Http2Origin, idle: Duration) -> Rule {
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.idle = idle;
     rule
@@ -110,7 +110,7 @@ fn stalled_http2_upload_is_cancelled_when_response_times_out() {
 #[test]
 fn one_way_streaming_call_does_not_hit_idle_timeout() {
     const MESSAGES: usize = 12;
-    let origin = Origin2::start(|_, request, mut respond| async move {
+    let origin = Http2Origin::start(|_, request, mut respond| async move {
         let mut sending = respond.send_response(Response::new(()), false).unwrap();
         let mut body = request.into_body();
         if body.data().await.unwrap().unwrap() == "listen" {

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tradewind_model::rule::{Alternative, Rule, Scheme};
 
-use super::targets::{Origin2, fine};
+use super::targets::{Http2Origin, fine};
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
     Origin, PATIENCE, Setup, TestProxy, eventually, forward, forward_by, ok, read_until, status,
@@ -91,14 +91,14 @@ fn busy_target_keeps_all_idle_connections_by_default() {
 #[test]
 fn idle_limit_evicts_only_unused_connections_of_either_protocol() {
     let (release, released) = watch::channel(false);
-    let slow = Origin2::start(move |connection, request, respond| {
+    let slow = Http2Origin::start(move |connection, request, respond| {
         let mut released = released.clone();
         async move {
             released.wait_for(|is_released| *is_released).await.unwrap();
             fine(connection, request, respond).await;
         }
     });
-    let (http2, http1) = (Origin2::start(fine), Origin::start(ok));
+    let (http2, http1) = (Http2Origin::start(fine), Origin::start(ok));
     let mut proxy = proxy(for_method("GET", forward(&[http1.address])), MaxIdle::Fixed(1), 1);
     proxy.put("slow", for_method("DELETE", forward_by(Scheme::H2c, &[slow.address])));
     proxy.put("http2", for_method("OPTIONS", forward_by(Scheme::H2c, &[http2.address])));

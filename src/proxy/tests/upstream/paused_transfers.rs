@@ -14,7 +14,7 @@ use h2::client::{Builder, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{Request, Response};
 
-use super::targets::Origin2;
+use super::targets::Http2Origin;
 use crate::tests::downstream::http2::connect;
 use crate::tests::relays::requests::{first, only_from_sin, relay};
 use crate::tests::test_proxy::{
@@ -78,7 +78,7 @@ fn paused_http2_downloads_use_bounded_memory_without_blocking_others() {
     const PAUSED: usize = 90;
     let sent = Arc::new(AtomicUsize::new(0));
     let counter = sent.clone();
-    let origin = Origin2::start(move |connection, _, mut respond| {
+    let origin = Http2Origin::start(move |connection, _, mut respond| {
         assert_eq!(connection, 0, "all requests share one connection");
         send_endlessly(respond.send_response(Response::new(()), false).unwrap(), counter.clone())
     });

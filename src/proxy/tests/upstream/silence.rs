@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::{Action, Rule, Scheme};
 
-use super::targets::{Origin2, fine};
+use super::targets::{Http2Origin, fine};
 use crate::tests::link::Link;
 use crate::tests::relays::detours::{paths, transit};
 use crate::tests::relays::requests::{address, first, knowing, node, only_from_sin, post, relay};
@@ -33,7 +33,7 @@ fn fail_post(proxy: &TestProxy, link: &Link) {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn failed_request_never_reaches_target_after_link_recovers() {
-    let (http1, http2) = (Origin::start(ok), Origin2::start(fine));
+    let (http1, http2) = (Origin::start(ok), Http2Origin::start(fine));
     for (scheme, origin) in [(Scheme::Http, http1.address), (Scheme::H2c, http2.address)] {
         let link = Link::to(origin);
         let proxy = TestProxy::start(impatient(forward_by(scheme, &[link.address])));
@@ -141,7 +141,7 @@ fn timeout_ejects_target_unless_relay_connection_is_dead() {
 #[test]
 fn cancellation_or_timeout_does_not_affect_other_streams() {
     static NEXT_EVENT: Notify = Notify::const_new();
-    let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
+    let origin = Http2Origin::start(async |_, request: Request<_>, mut respond| {
         if request.method() == Method::GET {
             let mut events = respond.send_response(Default::default(), false).unwrap();
             events.send_data("first".into(), false).unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tradewind_model::rule::Scheme;
 
-use super::targets::Origin2;
+use super::targets::Http2Origin;
 use crate::exchange::shedding::Shedding;
 use crate::tests::messages::tunnels::ASK;
 use crate::tests::test_proxy::{
@@ -42,7 +42,7 @@ fn hanging(head: &str, stream: &mut TcpStream) -> bool {
 #[test]
 fn stalled_upload_is_aborted_under_memory_pressure() {
     let http1 = Origin::start(hanging);
-    let http2 = Origin2::start(async |_, request, respond| {
+    let http2 = Http2Origin::start(async |_, request, respond| {
         let _open = (request, respond);
         std::future::pending().await
     });

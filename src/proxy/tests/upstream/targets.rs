@@ -27,23 +27,23 @@ use crate::tests::test_proxy::{
 pub(crate) type Seen = (usize, Request<()>);
 
 /// An origin that speaks HTTP/2 in clear text.
-pub(crate) struct Origin2 {
+pub(crate) struct Http2Origin {
     pub(crate) address: SocketAddr,
     seen: Receiver<Seen>,
 }
 
-impl Origin2 {
+impl Http2Origin {
     /// `answer` is called for each request, with the number of its connection.
-    pub(crate) fn start<A, F>(answer: A) -> Origin2
+    pub(crate) fn start<A, F>(answer: A) -> Http2Origin
     where
         A: Fn(usize, Request<RecvStream>, SendResponse<Bytes>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        Origin2::limited(100, answer)
+        Http2Origin::limited(100, answer)
     }
 
     /// With so many streams at once.
-    fn limited<A, F>(streams: u32, answer: A) -> Origin2
+    fn limited<A, F>(streams: u32, answer: A) -> Http2Origin
     where
         A: Fn(usize, Request<RecvStream>, SendResponse<Bytes>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -71,7 +71,7 @@ impl Origin2 {
                 }
             });
         });
-        Origin2 { address, seen }
+        Http2Origin { address, seen }
     }
 
     pub(crate) fn proxy(&self) -> TestProxy {
@@ -96,7 +96,7 @@ pub(crate) async fn fine(_: usize, _: Request<RecvStream>, mut respond: SendResp
 
 #[test]
 fn http1_request_is_translated_for_http2_target() {
-    let origin = Origin2::start(fine);
+    let origin = Http2Origin::start(fine);
     let proxy = origin.proxy();
     let answer = proxy.raw(
         "GET /x?y HTTP/1.1\r\nhost: Shop.example:81\r\nconnection: close, te\r\nte: gzip\r\n\
@@ -126,7 +126,7 @@ fn http2_target_receives_fixed_length_and_chunked_bodies() {
         sending.send_data(Bytes::from(body), true).unwrap();
     }
 
-    let origin = Origin2::start(echo);
+    let origin = Http2Origin::start(echo);
     let proxy = origin.proxy();
 
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n";
@@ -143,7 +143,7 @@ fn http2_target_receives_fixed_length_and_chunked_bodies() {
 #[test]
 fn reset_http2_response_is_not_forwarded_as_complete() {
     let came = Arc::new(Notify::new());
-    let origin = Origin2::start({
+    let origin = Http2Origin::start({
         let came = came.clone();
         move |_, _, mut respond: SendResponse<Bytes>| {
             let came = came.clone();
@@ -174,7 +174,7 @@ fn reset_http2_response_is_not_forwarded_as_complete() {
 
 #[test]
 fn early_http2_response_survives_stream_reset() {
-    let origin = Origin2::start(fine);
+    let origin = Http2Origin::start(fine);
     let proxy = origin.proxy();
     // A server that responds without reading the body resets the stream with NO_ERROR.
     let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
@@ -228,7 +228,7 @@ pub(crate) async fn talk(proxy: &TestProxy) -> (String, HeaderMap) {
 
 #[test]
 fn bidirectional_grpc_call_ends_with_status_trailers() {
-    let origin = Origin2::start(converse);
+    let origin = Http2Origin::start(converse);
     let proxy = origin.proxy();
     let (rest, trailers) = run(talk(&proxy));
     assert_eq!((rest.as_str(), &trailers["grpc-status"]), ("", &"0".parse().unwrap()));
@@ -245,7 +245,7 @@ fn proxy_errors_map_to_grpc_statuses() {
         std::future::pending::<()>().await;
     }
 
-    let origin = Origin2::start(silent);
+    let origin = Http2Origin::start(silent);
     let proxy = origin.proxy();
     let refused = TestProxy::start(forward_by(Scheme::H2c, &["127.0.0.1:1".parse().unwrap()]));
 
@@ -273,7 +273,7 @@ fn proxy_errors_map_to_grpc_statuses() {
 
 #[test]
 fn request_burst_shares_one_http2_connection() {
-    let origin = Origin2::start(fine);
+    let origin = Http2Origin::start(fine);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -299,7 +299,7 @@ fn respects_concurrent_stream_limit_of_target() {
         tokio::time::sleep(Duration::from_millis(20)).await;
         fine(at, request, respond).await;
     }
-    let origin = Origin2::limited(2, slow);
+    let origin = Http2Origin::limited(2, slow);
     let proxy = origin.proxy();
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
@@ -319,7 +319,7 @@ fn respects_concurrent_stream_limit_of_target() {
 fn opens_new_connection_when_stream_limit_is_reached() {
     let gate = Arc::new(Semaphore::new(0));
     let held = gate.clone();
-    let origin = Origin2::limited(1, move |at, request, respond| {
+    let origin = Http2Origin::limited(1, move |at, request, respond| {
         let held = held.clone();
         async move {
             if request.uri().path() == "/held" {
@@ -365,7 +365,7 @@ fn retries_refused_stream_but_not_reset_stream() {
         }
     }
 
-    let origin = Origin2::start(moody);
+    let origin = Http2Origin::start(moody);
     let proxy = origin.proxy();
     let ask = |method: &str, path: &str| {
         proxy.raw(&format!(
@@ -429,7 +429,7 @@ fn h2c_request_to_http1_target_returns_502() {
 
 #[test]
 fn upgrade_header_is_not_forwarded_to_http2_target() {
-    let origin = Origin2::start(fine);
+    let origin = Http2Origin::start(fine);
     let proxy = origin.proxy();
     let answer = proxy.raw(
         "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade, close\r\nupgrade: websocket\r\n\r\n",
@@ -447,7 +447,7 @@ fn incomplete_upload_returns_408_without_blaming_target() {
         }
         drop(respond);
     }
-    let origin = Origin2::start(patient);
+    let origin = Http2Origin::start(patient);
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.idle = Duration::from_millis(200);
     let proxy = TestProxy::start(rule);

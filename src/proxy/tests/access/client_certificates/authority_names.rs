@@ -36,7 +36,7 @@ fn handshake_advertises_host_cas_up_to_size_limit() {
     for version in rustls::ALL_VERSIONS {
         let mut mtls = MtlsProxy::requiring(&json!({ "ca": a.pem() }));
         let resolver = Arc::new(RecordingResolver::default());
-        let mut client = mtls.wardrobe.client_of(&[version]);
+        let mut client = mtls.tls_files.client_of(&[version]);
         client.client_auth_cert_resolver = resolver.clone();
         let client = Arc::new(client);
         let mut advertised_after_adding = |host: &str, ca: &str| {
