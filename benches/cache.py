@@ -9,7 +9,6 @@ the rounds. A run fails if the origin gets a request during a measurement.
 
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -17,6 +16,11 @@ import tempfile
 import time
 import urllib.request
 from pathlib import Path
+
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests/system"))
+
+from harness.ports import free_port, is_listening, loopback
+from harness.waiting import poll
 
 ROUNDS = 9
 SECONDS = 2
@@ -27,21 +31,12 @@ TMPFS = None if os.statvfs("/dev/shm").f_flag & os.ST_NOEXEC else "/dev/shm"
 Proxy = tuple["subprocess.Popen[bytes]", int]
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
 def started(command: list[str], port: int) -> "subprocess.Popen[bytes]":
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    for _ in range(600):
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)) == 0:
-                return process
-        time.sleep(0.05)
-    process.terminate()
-    sys.exit(f"{command[0]} does not listen")
+    if not poll(lambda: is_listening(loopback(port)), timeout=30, interval=0.05):
+        process.terminate()
+        sys.exit(f"{command[0]} does not listen")
+    return process
 
 
 def cpu_seconds(pid: int) -> float:

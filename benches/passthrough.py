@@ -17,17 +17,16 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
+
+sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1] / "tests/system"))
+
+from harness.ports import free_port
+from harness.waiting import wait_until
 
 NGINX_STREAM_MODULE = pathlib.Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 HOST = "db.example"
 ROUNDS = 7
 BLOCK, BLOCKS = bytes(1 << 20), 1024
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 def node(port: int, target: int) -> list[str]:
@@ -54,11 +53,12 @@ stream {{
 
 
 def connect(port: int) -> socket.socket:
-    for _ in range(300):
+    def attempt() -> socket.socket | None:
         with contextlib.suppress(ConnectionRefusedError):
             return socket.create_connection(("127.0.0.1", port))
-        time.sleep(0.1)
-    sys.exit("a proxy does not listen")
+        return None
+
+    return wait_until("the proxy listens", attempt, timeout=30, interval=0.1)
 
 
 def cpu_seconds(pid: int) -> float:

@@ -9,7 +9,6 @@ Memory should be constant from then on. A run fails if a purge is refused or the
 """
 
 import json
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,18 +20,17 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests/system"))
+
+from harness.ports import free_ports, loopback
+from harness.processes import wait_until_started
+
 PURGES_PER_SECOND = 100
 URL_BYTES = 12_000
 ROWS = 12
 # A request waits for its batch and the disk, so the rate needs many at once.
 CLIENTS = 64
 HOST = "shop.test"
-
-
-def free_addresses(count: int) -> list[str]:
-    with ExitStack() as stack:
-        probes = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{probe.getsockname()[1]}" for probe in probes]
 
 
 def call(url: str, body: dict[str, Any] | None = None) -> Any:
@@ -46,16 +44,17 @@ def call(url: str, body: dict[str, Any] | None = None) -> Any:
 @contextmanager
 def running(command: list[str], status_url: str) -> Iterator[int]:
     """Runs a process, and yields its id once it answers at the URL."""
+
+    def responds() -> bool:
+        try:
+            call(status_url)
+        except OSError:
+            return False
+        return True
+
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
-            for _ in range(300):
-                try:
-                    call(status_url)
-                    break
-                except OSError:
-                    time.sleep(0.1)
-            else:
-                sys.exit(f"the {command[1]} does not answer at {status_url}")
+            wait_until_started(process, responds, timeout=30)
             yield process.pid
         finally:
             process.kill()
@@ -100,7 +99,7 @@ def measure(api: str, orchestrator: int, node: int, seconds: int) -> None:
 
 
 def main(binary: str, seconds: int) -> None:
-    grpc, http, traffic, peer, target = free_addresses(5)
+    grpc, http, traffic, peer, target = map(loopback, free_ports(5))
     api, follow = f"http://{http}", ["--orchestrator", f"http://{grpc}"]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))

@@ -33,19 +33,23 @@ import threading
 import time
 
 import grpc
-from groups import is_ready, require, wait_for
-from outage import HOST, RELAYS, HttpsFleet
-from parents import TargetServer, command, known_parents
+
+from harness.checks import require
+from harness.fleet import Node
+from harness.https_fleet import HOST, HttpsFleet
+from harness.targets import TargetServer
+from harness.waiting import wait_until
 
 sys.path.append(str(pathlib.Path(__file__).with_name("clients")))
 from fleet_page import Browser
 
-RELAY, DIRECT, DISTANT = RELAYS[0], "fra3", "iad1"
+RELAY, DIRECT, DISTANT = "fra1", "fra3", "iad1"
 MAX_MEMORY_MIB = 256
 SLOW_BYTES_PER_SECOND = 16_000
 # Longer than a client may acknowledge nothing, and shorter than timeouts.idle.
 PAUSE = 150
 TIMEOUT = 60
+PAGE_TIMEOUT = 120
 ARTICLE_BYTES = 20_000
 # More than all buffers between a node and its client hold.
 VIDEO_BYTES = 24 << 20
@@ -94,8 +98,7 @@ class Application(http.server.BaseHTTPRequestHandler):
 
 
 def start_web_target(fleet):
-    application = TargetServer(("127.0.0.1", 0), Application)
-    threading.Thread(target=application.serve_forever, daemon=True).start()
+    application = TargetServer(Application)
     site = fleet.home / "site"
     site.mkdir()
     shutil.copy(pathlib.Path(__file__).with_suffix(".html"), site / "index.html")
@@ -104,7 +107,7 @@ def start_web_target(fleet):
         with open(site / name, "wb") as file:
             file.truncate(VIDEO_BYTES)
     port = next(fleet.ports)
-    (fleet.home / "nginx.conf").write_text(NGINX.format(port=port, application=application.server_port))
+    (fleet.home / "nginx.conf").write_text(NGINX.format(port=port, application=application.port))
     fleet.spawn("nginx", ["nginx", "-p", fleet.home, "-c", "nginx.conf", "-e", "stderr"])
     return port
 
@@ -138,17 +141,17 @@ def start_grpc_target(cleanup):
 
 def set_up(fleet, cleanup):
     ports = {"site": start_web_target(fleet), "calls": start_grpc_target(cleanup)}
-    fleet.start_orchestrator("orchestrator", [])
+    fleet.start_orchestrator()
     fleet.upload_certificate()
     for name in [RELAY, DIRECT, DISTANT]:
         token = fleet.write_join_token(name, "--id", name, "--region", name[:3])
-        fleet.add_node(name, token, "--http3", "--max-memory", f"{MAX_MEMORY_MIB}MiB")
-    fleet.wait_for_all("is ready", lambda name: is_ready(fleet.nodes[name].peer))
-    fleet.wait_for_all("knows the relay", lambda name: known_parents(fleet, fleet.nodes[name]))
+        fleet.start_https_node(name, token, "--http3", "--max-memory", f"{MAX_MEMORY_MIB}MiB", relay=name == RELAY)
+    fleet.wait_for_nodes("is ready", Node.is_ready)
+    fleet.wait_for_nodes("knows the relay", fleet.known_parents)
     for name, port in ports.items():
         target = {"url": f"h2c://127.0.0.1:{port}", "region": "fra", "via": "region"}
-        command(fleet, "apply", fleet.rule_file(name, {"targets": [target]}), "--wait=all")
-    fleet.wait_for_all("reaches the target", lambda name: fleet.get(name, "/site/").status == 200)
+        fleet.run("apply", fleet.rule_file(name, {"targets": [target]}), "--wait=all")
+    fleet.wait_for_nodes("reaches the target", lambda node: fleet.get(node.name, "/site/").status == 200)
 
 
 class Crowd:
@@ -202,7 +205,7 @@ class Crowd:
 
 class Curl:
     def __init__(self, fleet, crowd, node, protocol):
-        self.crowd, self.port = crowd, fleet.nodes[node].https
+        self.crowd, self.port = crowd, fleet.nodes[node].tls_port
         self.command = [
             "curl", "--silent", "--show-error", "--fail", "--no-buffer", "--noproxy", "*", CURL_PROTOCOLS[protocol],
             "--cacert", fleet.home / "certificate.pem", "--resolve", f"{HOST}:{self.port}:127.0.0.1",
@@ -255,7 +258,7 @@ class Grpc:
             ("grpc.enable_retries", 0),
             ("grpc.http2.bdp_probe", 0),
         ]
-        self.channel = grpc.secure_channel(f"127.0.0.1:{fleet.nodes[node].https}", credentials, options)
+        self.channel = grpc.secure_channel(f"127.0.0.1:{fleet.nodes[node].tls_port}", credentials, options)
         for action in [self.request, self.listen, self.pause, self.cancel]:
             crowd.repeat(f"{node}, grpcio", action)
 
@@ -284,7 +287,7 @@ class Chromium:
     """Runs bystanders.html: in one tab that stays, and in others that are closed while they load."""
 
     def __init__(self, fleet, crowd, node, protocol, cleanup):
-        origin = f"{HOST}:{fleet.nodes[node].https}"
+        origin = f"{HOST}:{fleet.nodes[node].tls_port}"
         self.crowd, self.url, self.name = crowd, f"https://{origin}/site/", f"{node}, Chromium, {protocol}"
         self.browser = Browser(
             tempfile.mkdtemp(prefix="chromium-", dir=fleet.home),
@@ -303,7 +306,7 @@ class Chromium:
 
     def open_tab(self):
         tab = self.browser.open_another(self.url)
-        wait_for("the page is loaded", lambda: tab.run("typeof visit") == "function", pause=0.2)
+        wait_until("the page is loaded", lambda: tab.run("typeof visit") == "function", PAGE_TIMEOUT)
         return tab
 
     def visit(self):
@@ -323,7 +326,7 @@ class Chromium:
     def close_tab(self):
         tab = self.open_tab()
         tab.run("openGallery()")
-        wait_for("photos arrive", lambda: tab.run("report.requests") >= 30, pause=0.2)
+        wait_until("photos arrive", lambda: tab.run("report.requests") >= 30, PAGE_TIMEOUT)
         target = tab.call("Target.getTargetInfo")["targetInfo"]["targetId"]
         tab.socket.close()
         self.browser.call("Target.closeTarget", targetId=target)
@@ -392,7 +395,7 @@ def scenario(fleet, seconds, cleanup):
         require_bounded_memory(name, node.process)
     for node in nodes:
         # This completes the access log.
-        fleet.end(fleet.nodes[node].process)
+        fleet.stop(fleet.nodes[node].process)
         require_disturbances(fleet, crowd, node)
 
 
@@ -403,18 +406,8 @@ def main():
     parser.add_argument("--first-port", type=int, default=27000)
     options = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)
-    home = pathlib.Path(tempfile.mkdtemp(prefix="tradewind-bystanders-"))
-    fleet = HttpsFleet(options.binary, home, options.first_port)
-    try:
-        with contextlib.ExitStack() as cleanup:
-            scenario(fleet, options.seconds, cleanup)
-    except BaseException:
-        print(f"the logs are in {home}", file=sys.stderr)
-        raise
-    finally:
-        for process in list(fleet.processes):
-            fleet.end(process, kill=True)
-    shutil.rmtree(home)
+    with HttpsFleet(options.binary, "bystanders", options.first_port) as fleet, contextlib.ExitStack() as cleanup:
+        scenario(fleet, options.seconds, cleanup)
     print("passed")
 
 

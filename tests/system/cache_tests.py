@@ -12,15 +12,15 @@ a new network namespace that has only loopback.
 """
 
 import argparse
-import contextlib
 import json
 import os
 import pathlib
-import socket
 import subprocess
 import sys
 import tempfile
-import time
+
+from harness.ports import loopback
+from harness.processes import running
 
 GOALS = {"required": 155, "optimal": 78}
 # The namespace is new, so these ports are free.
@@ -34,24 +34,8 @@ console.log(JSON.stringify(suites.flatMap(suite => suite.tests).filter(test => !
 """
 
 
-def wait_for(port, process):
-    deadline = time.monotonic() + START_TIMEOUT
-    while process.poll() is None and time.monotonic() < deadline:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-            return
-        time.sleep(0.1)
-    sys.exit(f"{process.args[0]} does not listen on port {port}")
-
-
-@contextlib.contextmanager
 def listening(port, command, **options):
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, **options)
-    try:
-        wait_for(port, process)
-        yield
-    finally:
-        process.kill()
-        process.wait()
+    return running(command, loopback(port), START_TIMEOUT, stdout=subprocess.DEVNULL, **options)
 
 
 def run_suite(suite, binary, folder):

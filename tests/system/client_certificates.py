@@ -17,8 +17,6 @@ import pathlib
 import ssl
 import sys
 import tempfile
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import grpc
 from aioquic.asyncio import QuicConnectionProtocol, connect
@@ -28,7 +26,11 @@ from aioquic.quic.configuration import QuicConfiguration
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from key_exchange import free_address, output, running
+
+from harness.checks import expect
+from harness.ports import free_address
+from harness.processes import output, running
+from harness.targets import QuietHandler, TargetServer
 
 API, WWW = "api.shop.test", "www.shop.test"
 BY_ADDRESS, BY_CERTIFICATE = "address.shop.test", "certificate.shop.test"
@@ -39,7 +41,7 @@ HOLDERS = ["good", None, "expired", "foreign", "server-only"]
 SEEN = []
 
 
-class Target(BaseHTTPRequestHandler):
+class Target(QuietHandler):
     def do_GET(self):
         self.rfile.read(int(self.headers.get("content-length", 0)))
         SEEN.append((self.path, self.headers.get("x-client")))
@@ -50,15 +52,6 @@ class Target(BaseHTTPRequestHandler):
         self.wfile.write(b"inside")
 
     do_POST = do_GET
-
-    def log_message(self, *_):
-        pass
-
-
-def expect(what, found, wanted):
-    if found != wanted:
-        sys.exit(f"FAILED: {what}: {found}, and not {wanted}")
-    print(f"ok: {what}: {found}", flush=True)
 
 
 def issue(name, issuer=None, *, days=30, usage=x509.OID_CLIENT_AUTH, host=None):
@@ -235,11 +228,10 @@ http {{ access_log off; {" ".join(temporary)} server {{ listen {cdn}; location /
 
 def main():
     binary = pathlib.Path(sys.argv[1]).resolve()
-    target = ThreadingHTTPServer(("127.0.0.1", 0), Target)
-    threading.Thread(target=target.serve_forever, daemon=True).start()
+    target = TargetServer(Target)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, contextlib.chdir(folder):
         write_certificates()
-        write_rules(f"http://127.0.0.1:{target.server_port}")
+        write_rules(target.url)
         node = free_address()
         command = [
             binary, "node", "--id", "one", "--data", "data", "--rules", "rules.json", "--http3",

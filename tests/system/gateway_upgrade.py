@@ -9,6 +9,8 @@ OLD is the binary of the commit 3c704b9, whose chart is taken from git. Needs wh
 import json
 import sys
 
+from harness.checks import require
+from harness.waiting import timed_wait
 from helm_cluster import (
     IMAGE,
     REPOSITORY,
@@ -17,9 +19,7 @@ from helm_cluster import (
     get,
     isolated,
     make,
-    require,
     run,
-    wait_for,
     wait_for_rollout,
 )
 from kubelet import (
@@ -71,9 +71,9 @@ def deploy_gateways():
     def addresses():
         return [get("gateway", f"default/{name}").get("status", {}).get("addresses") for name in NAMES]
 
-    wait_for("the Gateways have addresses", lambda: all(addresses()))
+    timed_wait("the Gateways have addresses", lambda: all(addresses()))
     address = addresses()[-1][0]["value"]
-    wait_for("the route is served", lambda: all(is_pod(fetch(address)) for _ in range(10)))
+    timed_wait("the route is served", lambda: all(is_pod(fetch(address)) for _ in range(10)))
     return address
 
 
@@ -92,7 +92,7 @@ def check_edits():
         annotations = {**office["metadata"]["annotations"], "example.com/cloud-id": "7"}
         return now["spec"] == office["spec"] and now["metadata"]["annotations"] == annotations
 
-    wait_for("an edit is undone, and the annotation of another controller stays", is_restored)
+    timed_wait("an edit is undone, and the annotation of another controller stays", is_restored)
 
 
 def go_back():
@@ -125,10 +125,10 @@ def main():
 
         with no_get_fails("the chart is upgraded, and the nodes' Service is replaced", address):
             upgrade("image.tag=new")
-            wait_for("the Services have both owners", have_both_owners)
+            timed_wait("the Services have both owners", have_both_owners)
             kubectl("delete service tradewind-nodes --cascade=foreground")
             upgrade("image.tag=new")
-            wait_for("the new Service of the nodes owns them too", have_both_owners)
+            timed_wait("the new Service of the nodes owns them too", have_both_owners)
             check_edits()
         with no_get_fails("the chart goes back", address):
             go_back()
@@ -136,7 +136,7 @@ def main():
         print("ok: each Service has its uid, its address and its ports")
 
         run("helm", "uninstall", "tradewind", "-n", "tradewind")
-        wait_for("uninstalling deletes all Services", lambda: not kubectl("get services -o name"))
+        timed_wait("uninstalling deletes all Services", lambda: not kubectl("get services -o name"))
     print("passed")
 
 

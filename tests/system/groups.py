@@ -12,147 +12,68 @@ With --etcd, two orchestrators share a store, and both are checked. Everything l
 """
 
 import argparse
-import collections
 import json
 import os
-import pathlib
 import shutil
-import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-import urllib.request
+
+from harness.checks import require
+from harness.fleet import TIMEOUT, Fleet
+from harness.waiting import wait_until
 
 RETENTION = 15 * 60
 # Nodes that stay all the time: a group that loses all its nodes is an error.
 LIVING = 2
 # Nodes that start together while others come and go. Their ports are used again at once.
 BATCH = 10
-TIMEOUT = 120
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-Node = collections.namedtuple("Node", "process data ports")
 
 
-def require(condition, message):
-    if not condition:
-        sys.exit(f"FAILED: {message}")
+class Group:
+    """Starts and removes nodes that join with the same token."""
 
-
-def wait_for(what, claim, timeout=TIMEOUT, pause=0.05):
-    deadline = time.monotonic() + timeout
-    while not claim():
-        require(time.monotonic() < deadline, f"after {timeout} s still not: {what}")
-        time.sleep(pause)
-
-
-def is_ready(port):
-    try:
-        with HTTP.open(f"http://127.0.0.1:{port}/readyz", timeout=2):
-            return True
-    except OSError:
-        return False
-
-
-def free_ports(first):
-    """Ports below the ephemeral range, which outgoing connections cannot take meanwhile."""
-    for port in range(first, 32768):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        yield port
-
-
-class Fleet:
-    def __init__(self, binary, home, first_port):
-        self.binary, self.home = binary, home
-        self.ports = free_ports(first_port)
-        self.released_ports = []
-        self.processes = set()
-        self.orchestrators = {}
+    def __init__(self, fleet, token):
+        self.fleet, self.token = fleet, token
         self.started = 0
-
-    def spawn(self, log, command):
-        with open(self.home / f"{log}.log", "ab") as out:
-            process = subprocess.Popen(command, stdout=out, stderr=out, stdin=subprocess.DEVNULL)
-        self.processes.add(process)
-        return process
-
-    def end(self, process, kill=False):
-        process.kill() if kill else process.terminate()
-        process.wait(TIMEOUT)
-        self.processes.remove(process)
-
-    def start_etcd(self):
-        clients, peers = (f"http://127.0.0.1:{next(self.ports)}" for _ in range(2))
-        self.spawn("etcd", [
-            "etcd", "--data-dir", self.home / "etcd", "--initial-cluster", f"default={peers}",
-            "--listen-client-urls", clients, "--advertise-client-urls", clients,
-            "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-        ])  # fmt: skip
-        return ["--store", clients.replace("http", "etcd"), "--keys", self.home / "keys"]
-
-    def start_orchestrator(self, name, more):
-        grpc, http = f"127.0.0.1:{next(self.ports)}", next(self.ports)
-        command = [
-            self.binary, "orchestrator", "--data", self.home / name, "--advertise", grpc,
-            "--grpc-listen", grpc, "--http-listen", f"127.0.0.1:{http}", *more,
-        ]  # fmt: skip
-        self.orchestrators[name] = (self.spawn(name, command), grpc, http)
-        wait_for(f"{name} is ready", lambda: is_ready(http))
-
-    def restart_orchestrator(self, name):
-        process, grpc, http = self.orchestrators[name]
-        self.end(process)
-        self.orchestrators[name] = (self.spawn(name, process.args), grpc, http)
-        wait_for(f"{name} is ready", lambda: is_ready(http))
-
-    def run(self, name, *arguments):
-        command = [
-            self.binary, *arguments, "--orchestrator", f"http://{self.orchestrators[name][1]}",
-            "--token-file", self.home / name / "operator.token",
-        ]  # fmt: skip
-        environment = {**os.environ, "HOME": str(self.home)}
-        return subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
-
-    def ok(self, name, *arguments):
-        done = self.run(name, *arguments)
-        require(done.returncode == 0, f"{arguments}: {done.stderr}")
-        return done.stdout
-
-    def statuses(self):
-        return [json.loads(self.ok(name, "status", "-o", "json")) for name in self.orchestrators]
+        self.released_ports = []
 
     def start_node(self):
         self.started += 1
-        data = self.home / f"node-{self.started}"
-        if not self.released_ports:
-            self.released_ports.append((next(self.ports), next(self.ports)))
-        traffic, peer = ports = self.released_ports.pop()
-        command = [
-            self.binary, "node", "--join", self.home / "token", "--data", data,
-            "--listen", f"127.0.0.1:{traffic}", "--peer-listen", f"127.0.0.1:{peer}",
-            "--traffic-threads", "1", "--drain-delay", "0s",
-        ]  # fmt: skip
-        return Node(self.spawn("nodes", command), data, ports)
+        flags = ["--join", self.token, "--traffic-threads", "1", "--drain-delay", "0s"]
+        ports = self.released_ports.pop() if self.released_ports else None
+        return self.fleet.start_node(f"node-{self.started}", *flags, ports=ports, log="nodes")
 
     def start_nodes(self, count):
         nodes = [self.start_node() for _ in range(count)]
         for node in nodes:
-            wait_for(f"{node.data.name} is ready", lambda node=node: is_ready(node.ports[1]))
+            node.wait_until_ready()
         return nodes
 
     def remove_node(self, node, kill):
-        self.end(node.process, kill)
-        shutil.rmtree(node.data)
-        self.released_ports.append(node.ports)
+        self.fleet.stop(node.process, kill)
+        del self.fleet.nodes[node.name]
+        shutil.rmtree(self.fleet.home / node.name)
+        self.released_ports.append((node.http_port, node.status_port))
 
-    def has_known_nodes(self, count):
-        return all(len(status["nodes"]) == count for status in self.statuses())
+
+def start_etcd(fleet):
+    """Returns the flags with which an orchestrator uses this store."""
+    clients, peers = (f"http://127.0.0.1:{next(fleet.ports)}" for _ in range(2))
+    fleet.spawn("etcd", [
+        "etcd", "--data-dir", fleet.home / "etcd", "--initial-cluster", f"default={peers}",
+        "--listen-client-urls", clients, "--advertise-client-urls", clients,
+        "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
+    ])  # fmt: skip
+    return ["--store", clients.replace("http", "etcd"), "--keys", fleet.home / "keys"]
+
+
+def statuses(fleet):
+    return [json.loads(fleet.run("status", "-o", "json", at=name)) for name in fleet.orchestrators]
+
+
+def has_known_nodes(fleet, count):
+    return all(len(status["nodes"]) == count for status in statuses(fleet))
 
 
 class Checker(threading.Thread):
@@ -166,7 +87,7 @@ class Checker(threading.Thread):
     def run(self):
         while not self.stopping.wait(0.25):
             for name in self.fleet.orchestrators:
-                done = self.fleet.run(name, "check")
+                done = self.fleet.attempt("check", at=name)
                 self.runs += 1
                 if done.returncode != 0:
                     self.failures.append(f"{name} ended with {done.returncode}: {done.stderr}")
@@ -178,29 +99,30 @@ class Checker(threading.Thread):
         print(f"check ended with 0 each of {self.runs} times")
 
 
-def start_at_once(fleet, count, ready_within):
+def start_at_once(fleet, group, count, ready_within):
     begun = time.monotonic()
-    nodes = fleet.start_nodes(count)
+    nodes = group.start_nodes(count)
     took = time.monotonic() - begun
     print(f"{count} nodes were ready after {took:.1f} s")
     require(took <= ready_within, f"that is more than {ready_within} s")
-    wait_for("all nodes are known", lambda: fleet.has_known_nodes(count))
+    wait_until("all nodes are known", lambda: has_known_nodes(fleet, count), TIMEOUT)
     for node in nodes[LIVING:]:
-        fleet.remove_node(node, kill=False)
-    wait_for("nodes that said goodbye are forgotten", lambda: fleet.has_known_nodes(LIVING))
+        group.remove_node(node, kill=False)
+    wait_until("nodes that said goodbye are forgotten", lambda: has_known_nodes(fleet, LIVING), TIMEOUT)
 
 
-def come_and_go(fleet, count):
+def come_and_go(fleet, group, count):
     for first in range(0, count, BATCH):
-        nodes = fleet.start_nodes(min(BATCH, count - first))
+        nodes = group.start_nodes(min(BATCH, count - first))
         for number, node in enumerate(nodes, first):
-            fleet.remove_node(node, kill=number % 2 == 1)
+            group.remove_node(node, kill=number % 2 == 1)
     # A long run outlasts the first of the lost nodes.
-    wait_for(
+    wait_until(
         "only killed nodes are lost",
-        lambda: all(0 < one["groups"][0]["lost"] <= count // 2 for one in fleet.statuses()),
+        lambda: all(0 < one["groups"][0]["lost"] <= count // 2 for one in statuses(fleet)),
+        TIMEOUT,
     )
-    print(f"{count} nodes came and went:\n{fleet.ok('one', 'status')}", end="")
+    print(f"{count} nodes came and went:\n{fleet.run('status')}")
 
 
 def names(status):
@@ -208,35 +130,37 @@ def names(status):
 
 
 def scenario(fleet, options):
-    store = fleet.start_etcd() if options.etcd else []
+    store = start_etcd(fleet) if options.etcd else []
     for name in ["one", "two"] if options.etcd else ["one"]:
-        fleet.start_orchestrator(name, store)
-    wait_for("all is well", lambda: fleet.run("one", "check").returncode == 0)
-    (fleet.home / "token").write_text(fleet.ok("one", "join-token", "--group", "edge"))
-    revision = fleet.statuses()[0]["revision"]
+        fleet.start_orchestrator(*store, name=name)
+    wait_until("all is well", lambda: fleet.attempt("check").returncode == 0, TIMEOUT)
+    (fleet.home / "token").write_text(fleet.run("join-token", "--group", "edge"))
+    group = Group(fleet, fleet.home / "token")
+    revision = statuses(fleet)[0]["revision"]
 
     checker = Checker(fleet)
-    start_at_once(fleet, options.at_once, options.ready_within)
-    living = names(fleet.statuses()[0])
-    come_and_go(fleet, options.churn)
+    start_at_once(fleet, group, options.at_once, options.ready_within)
+    living = names(statuses(fleet)[0])
+    come_and_go(fleet, group, options.churn)
     checker.finish()
 
-    for name in list(fleet.orchestrators):
-        fleet.restart_orchestrator(name)
-    wait_for(
+    for orchestrator in fleet.orchestrators.values():
+        fleet.restart(orchestrator)
+    wait_until(
         "the living nodes are back",
-        lambda: all(one["groups"][0]["nodes"] == LIVING for one in fleet.statuses()),
+        lambda: all(one["groups"][0]["nodes"] == LIVING for one in statuses(fleet)),
+        TIMEOUT,
     )
-    require(all(one["groups"][0]["lost"] for one in fleet.statuses()), "lost nodes are not stored")
+    require(all(one["groups"][0]["lost"] for one in statuses(fleet)), "lost nodes are not stored")
     if not options.no_wait:
         checker, begun = Checker(fleet), time.monotonic()
-        wait_for("only the living are listed", lambda: fleet.has_known_nodes(LIVING), RETENTION + 30, 1)
+        wait_until("only the living are listed", lambda: has_known_nodes(fleet, LIVING), RETENTION + 30, 1)
         print(f"lost nodes were forgotten after {time.monotonic() - begun:.0f} s")
         checker.finish()
-        for name in list(fleet.orchestrators):
-            fleet.restart_orchestrator(name)
-        require(all(names(one) == living for one in fleet.statuses()), "the store has more nodes")
-    require(all(one["revision"] == revision for one in fleet.statuses()), "the ledger has grown")
+        for orchestrator in fleet.orchestrators.values():
+            fleet.restart(orchestrator)
+        require(all(names(one) == living for one in statuses(fleet)), "the store has more nodes")
+    require(all(one["revision"] == revision for one in statuses(fleet)), "the ledger has grown")
     print("ok: the ledger has no record more")
 
 
@@ -252,17 +176,8 @@ def main():
     options = parser.parse_args()
     require(options.at_once >= LIVING and options.churn >= 2, "too few nodes")
     sys.stdout.reconfigure(line_buffering=True)
-    home = pathlib.Path(tempfile.mkdtemp(prefix="tradewind-groups-"))
-    fleet = Fleet(options.binary, home, options.first_port)
-    try:
+    with Fleet(options.binary, "groups", options.first_port) as fleet:
         scenario(fleet, options)
-    except BaseException:
-        print(f"the logs are in {home}", file=sys.stderr)
-        raise
-    finally:
-        for process in list(fleet.processes):
-            fleet.end(process, kill=True)
-    shutil.rmtree(home)
 
 
 if __name__ == "__main__":

@@ -15,9 +15,11 @@ import pathlib
 import socket
 import ssl
 import sys
-import threading
 import time
 
+from harness.checks import require
+from harness.targets import QuietHandler, TargetServer
+from harness.waiting import timed_wait
 from helm_cluster import (
     CHART,
     HOST,
@@ -31,11 +33,9 @@ from helm_cluster import (
     isolated,
     make,
     pods,
-    require,
     run,
     spawn,
     tradewind,
-    wait_for,
     wait_for_rollout,
 )
 
@@ -104,14 +104,11 @@ NGINX = "nginx.ingress.kubernetes.io"
 SHOP = "shop.example.com"
 
 
-class Backend(http.server.BaseHTTPRequestHandler):
+class Backend(QuietHandler):
     def do_GET(self):
         self.send_response(200)
         self.send_header("content-length", "0")
         self.end_headers()
-
-    def log_message(self, *_):
-        pass
 
 
 def namespace(name):
@@ -241,10 +238,10 @@ class Release:
             apply(service, make("discovery.k8s.io/v1", "EndpointSlice", f"{team}/web", **slice_fields))
 
     def all_serve(self, what, host, expected):
-        return wait_for(what, lambda: all(served(node, host) == expected for node in self.nodes))
+        return timed_wait(what, lambda: all(served(node, host) == expected for node in self.nodes))
 
     def all_respond(self, what, host, path, expected):
-        wait_for(what, lambda: all(status(node, host, path) == expected for node in self.nodes))
+        timed_wait(what, lambda: all(status(node, host, path) == expected for node in self.nodes))
 
     def check_addresses(self):
         apply(ingress("shop/first", "first.example.com"), ingress("shop/foreign", "a.example", ingress_class="other"))
@@ -252,12 +249,12 @@ class Release:
         require(addresses("shop/first") == [], "there is an address before the load balancer has one")
         set_address("ingress", "shop/foreign", BALANCER)
         set_address("service", "tradewind/tradewind-nodes", BALANCER)
-        wait_for("the address of the load balancer is published", lambda: addresses("shop/first") == [BALANCER])
+        timed_wait("the address of the load balancer is published", lambda: addresses("shop/first") == [BALANCER])
         apply(ingress("shop/second", "second.example.com"))
-        took = wait_for("a new Ingress has its address", lambda: addresses("shop/second") == [BALANCER])
+        took = timed_wait("a new Ingress has its address", lambda: addresses("shop/second") == [BALANCER])
         require(took < 2, "an Ingress has its address within 2 s")
         apply(ingress("shop/second", "second.example.com", ingress_class="other"))
-        wait_for("an Ingress of another class loses it", lambda: addresses("shop/second") == [])
+        timed_wait("an Ingress of another class loses it", lambda: addresses("shop/second") == [])
         require(addresses("shop/foreign") == [BALANCER], "the status of another controller was changed")
 
     def check_secrets(self):
@@ -283,12 +280,12 @@ class Release:
         time.sleep(1)
         put_secret("blog/tls", [SHOP], days=900)
         apply(ingress("blog/web", SHOP, "tls"))
-        wait_for("a younger Ingress does not take the host", lambda: "an older object" in sync_log())
+        timed_wait("a younger Ingress does not take the host", lambda: "an older object" in sync_log())
         self.all_serve("the first team keeps its certificate", SHOP, renewed)
         run("kubectl", "delete", "ingress", "web", "-n", "blog")
 
         apply(make("v1", "Secret", "shop/tls", type="kubernetes.io/tls", data={"tls.crt": "eA==", "tls.key": "eA=="}))
-        wait_for("a broken Secret is reported", lambda: "tls.crt contains no certificate" in sync_log())
+        timed_wait("a broken Secret is reported", lambda: "tls.crt contains no certificate" in sync_log())
         self.all_serve("its last certificate stays", SHOP, renewed)
         self.all_serve("it is repaired", SHOP, put_secret("shop/tls", [SHOP]))
         self.check_quiet()
@@ -316,20 +313,20 @@ class Release:
         def has(text):
             return lambda: text in json.dumps(get("gateway", "shop/edge").get("status"))
 
-        wait_for("a Gateway has its address", has(BALANCER))
-        wait_for("a Secret of another namespace needs a grant", has("RefNotPermitted"))
+        timed_wait("a Gateway has its address", has(BALANCER))
+        timed_wait("a Secret of another namespace needs a grant", has("RefNotPermitted"))
         grant = {
             "from": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "namespace": "shop"}],
             "to": [{"group": "", "kind": "Secret"}],
         }
         apply(make(f"{GATEWAY}beta1", "ReferenceGrant", "blog/grant", spec=grant))
-        wait_for("a missing Secret is reported", has("InvalidCertificateRef"))
+        timed_wait("a missing Secret is reported", has("InvalidCertificateRef"))
         self.all_serve("the Secret of a listener is served", host, put_secret("blog/api", [host]))
-        wait_for("the listener is resolved", lambda: not has("InvalidCertificateRef")())
+        timed_wait("the listener is resolved", lambda: not has("InvalidCertificateRef")())
         run("kubectl", "delete", "referencegrant", "grant", "-n", "blog")
         self.all_serve("it is removed with its grant", host, None)
         run("kubectl", "patch", "gateway", "edge", "-n", "shop", "--type=merge", "-p", '{"spec":{"gatewayClassName":"x"}}')
-        wait_for("a Gateway of another class loses its address", lambda: not has(BALANCER)())
+        timed_wait("a Gateway of another class loses its address", lambda: not has(BALANCER)())
 
     def check_missing_permission(self):
         """Certificates stay in use, and `check` names the cause."""
@@ -341,17 +338,17 @@ class Release:
         apply({**role, "rules": [rule for rule in role["rules"] if "secrets" not in rule["resources"]]})
         restart_syncs()
         check = in_orchestrator("check")
-        wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stderr)
+        timed_wait("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stderr)
         self.all_serve("the certificate stays", SHOP, last)
         apply(role)
-        wait_for("check is well once the role is back", lambda: attempt(*check).returncode == 0)
+        timed_wait("check is well once the role is back", lambda: attempt(*check).returncode == 0)
 
 
 def check_keys_and_etcd(program):
     """Two orchestrators with keys from a Secret and a store in etcd."""
     flags = "--data keys --advertise localhost --grpc-listen 127.0.0.1:7400 --http-listen 127.0.0.1:7401"
     maker = spawn("keys", program, "orchestrator", *flags.split())
-    wait_for("there are keys", pathlib.Path("keys/operator.token").exists)
+    timed_wait("there are keys", pathlib.Path("keys/operator.token").exists)
     maker.terminate()
     files = ["--from-file=keys/cluster.key", "--from-file=keys/authority.key"]
     run("kubectl", "-n", "dry", "create", "secret", "generic", "keys", *files)
@@ -363,9 +360,9 @@ def check_keys_and_etcd(program):
     )
     run("helm", "install", "ha", CHART, "-n", "dry", "--set", values)
     log = ["kubectl", "logs", "ha-tradewind-orchestrator-0", "-n", "dry"]
-    wait_for("no token is issued before a recovery", lambda: "revocations are not known" in attempt(*log).stdout)
+    timed_wait("no token is issued before a recovery", lambda: "revocations are not known" in attempt(*log).stdout)
     recover = in_orchestrator("orchestrator", "recover", "--new-fleet", pod="dry/ha-tradewind-orchestrator-0")
-    wait_for("a new fleet begins", lambda: attempt(*recover).returncode == 0)
+    timed_wait("a new fleet begins", lambda: attempt(*recover).returncode == 0)
     run("kubectl", "wait", "pods", "--all", "-n", "dry", "--for=condition=Ready", "--timeout=3m")
     run(*in_orchestrator("join-token", "--id", "a", pod="dry/ha-tradewind-orchestrator-1"))
     print("ok: both orchestrators and their node are ready")
@@ -376,8 +373,7 @@ def main():
     require(len(sys.argv) == 2, __doc__)
     program = os.path.abspath(sys.argv[1])
     with isolated(new=program), Cluster() as cluster:
-        backend = http.server.ThreadingHTTPServer((HOST, 8000), Backend)
-        threading.Thread(target=backend.serve_forever, daemon=True).start()
+        TargetServer(Backend, HOST, 8000)
         check_rendering()
         check_named_ports()
         release = Release(cluster)

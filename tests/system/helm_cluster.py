@@ -17,8 +17,9 @@ import pathlib
 import subprocess
 import sys
 import tempfile
-import time
 
+from harness.checks import require
+from harness.waiting import timed_wait
 from machine import images
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
@@ -33,22 +34,6 @@ GATEWAY_KINDS = [
     ("HTTPRoute", "httproutes", "Namespaced", "v1"),
     ("ReferenceGrant", "referencegrants", "Namespaced", "v1beta1"),
 ]
-
-
-def require(condition, message):
-    if not condition:
-        sys.exit(f"FAILED: {message}")
-
-
-def wait_for(what, claim, timeout=60, interval=0.2):
-    """Returns how many seconds it took."""
-    start = time.monotonic()
-    while not claim():
-        require(time.monotonic() < start + timeout, f"after {timeout} s still not: {what}")
-        time.sleep(interval)
-    took = time.monotonic() - start
-    print(f"ok: {what} ({took:.2f} s)", flush=True)
-    return took
 
 
 def attempt(*command, stdin=None):
@@ -124,7 +109,7 @@ def wait_for_rollout(part, namespace="tradewind"):
     def are_gone():
         return not any("deletionTimestamp" in pod["metadata"] for pod in pods(part, namespace))
 
-    wait_for(f"{part} has only its newest pods", are_gone, interval=1)
+    timed_wait(f"{part} has only its newest pods", are_gone, interval=1)
 
 
 def in_orchestrator(*arguments, pod="tradewind/tradewind-orchestrator-0"):
@@ -182,7 +167,7 @@ class Cluster:
         with contextlib.ExitStack() as on_failure:
             on_failure.push(self)
             self.connect()
-            wait_for("the kubelet is ready", self.is_ready, 300, interval=2)
+            timed_wait("the kubelet is ready", self.is_ready, 300, interval=2)
             apply(*map(self.volume, range(3)), *[custom_resource(*kind) for kind in GATEWAY_KINDS])
             on_failure.pop_all()
         return self
@@ -215,7 +200,7 @@ class Cluster:
         return pathlib.Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
 
     def connect(self):
-        wait_for("the machine has its namespaces", self.children)
+        timed_wait("the machine has its namespaces", self.children)
         link = f"machine{self.number}"
         run("ip", "link", "add", link, "type", "veth", "peer", "name", "lan", "netns", self.process.pid)
         run("ip", "link", "set", link, "master", "switch", "up")

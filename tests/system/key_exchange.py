@@ -7,20 +7,19 @@ Needs OpenSSL 3.5 or later. If the one on the PATH is older, micromamba installs
 target/conda. Everything listens on loopback.
 """
 
-import contextlib
 import json
 import pathlib
 import re
-import socket
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
+
+from harness.fleet import HTTP
+from harness.ports import free_address
+from harness.processes import QUIET, output, running
 
 HYBRID = "X25519MLKEM768"
 TIMEOUT = 60
-QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 KEYS = {
     "P-256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"],
     "P-521": ["ec", "-pkeyopt", "ec_paramgen_curve:P-521"],
@@ -35,11 +34,6 @@ PEERS = [
 ]
 
 
-def output(*command, given=""):
-    run = subprocess.run(command, input=given, capture_output=True, text=True, timeout=TIMEOUT, check=False)
-    return run.stdout + run.stderr
-
-
 def find_openssl():
     if HYBRID in output("openssl", "list", "-kem-algorithms"):
         return "openssl"
@@ -48,29 +42,6 @@ def find_openssl():
         install = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge"]
         subprocess.run([*install, "--prefix", prefix, "openssl>=3.5"], check=True)
     return prefix / "bin/openssl"
-
-
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-@contextlib.contextmanager
-def running(command, address, **streams):
-    """Runs a program, from the moment at which it listens at the address."""
-    host, port = address.split(":")
-    with subprocess.Popen(command, **(streams or QUIET)) as process:
-        try:
-            deadline = time.monotonic() + TIMEOUT
-            while True:
-                with contextlib.suppress(OSError), socket.create_connection((host, int(port))):
-                    break
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit(f"FAILED: does not listen: {command}")
-                time.sleep(0.05)
-            yield process
-        finally:
-            process.kill()
 
 
 def expect(what, trace, group):
@@ -97,7 +68,6 @@ def check_node(binary, openssl, folder, kind):
     client = [openssl, "s_client", "-trace", "-connect", secure, "-CAfile", certificate, "-verify_return_error"]
     server = ["stdbuf", "-o0", openssl, "s_server", "-trace", "-www", "-accept", target,
               "-cert", certificate, "-key", key]
-    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with running(node, secure):
         for options, group in [*PEERS, (["-quic", "-alpn", "h3"], HYBRID)]:
             expect(f"{kind}, client {options}", output(*client, *options), group)
@@ -108,7 +78,7 @@ def check_node(binary, openssl, folder, kind):
                 continue
             log = folder / "trace"
             with log.open("w") as trace, running([*server, *options], target, stdout=trace, stderr=trace):
-                direct.open(f"http://{plain}/", timeout=TIMEOUT).close()
+                HTTP.open(f"http://{plain}/", timeout=TIMEOUT).close()
             expect(f"{kind}, target {options}", log.read_text(), group)
 
 

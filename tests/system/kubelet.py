@@ -13,6 +13,8 @@ import json
 import sys
 import threading
 
+from harness.checks import require
+from harness.waiting import timed_wait
 from helm_cluster import (
     CHART,
     IMAGE,
@@ -25,10 +27,8 @@ from helm_cluster import (
     isolated,
     make,
     pods,
-    require,
     run,
     tradewind,
-    wait_for,
     wait_for_rollout,
 )
 
@@ -104,9 +104,9 @@ def deploy_application(replicas=2):
     run("kubectl", "expose", "deployment", "web", "--port=80", "--target-port=8000")
     run("kubectl", "create", "ingress", "web", "--class=tradewind", f"--rule={WEB}/*=web:80")
     wait_for_rollout("web", "default")
-    wait_for("the Ingress has an address", lambda: get("ingress", "default/web")["status"]["loadBalancer"])
+    timed_wait("the Ingress has an address", lambda: get("ingress", "default/web")["status"]["loadBalancer"])
     address = get("ingress", "default/web")["status"]["loadBalancer"]["ingress"][0]["ip"]
-    wait_for("the application is served", lambda: all(is_pod(fetch(address)) for _ in range(10)))
+    timed_wait("the application is served", lambda: all(is_pod(fetch(address)) for _ in range(10)))
     return address
 
 
@@ -120,7 +120,7 @@ def replace_application(address):
 
 def wait_until_well():
     try:
-        wait_for("check passes", lambda: attempt(*in_orchestrator("check")).returncode == 0, 120, interval=2)
+        timed_wait("check passes", lambda: attempt(*in_orchestrator("check")).returncode == 0, 120, interval=2)
     finally:
         print(tradewind("check"), end="", flush=True)
     for pod in [*pods("orchestrator"), *pods("nodes"), *pods("sync")]:
@@ -130,7 +130,7 @@ def wait_until_well():
 @contextlib.contextmanager
 def outage():
     kubectl("scale statefulset tradewind-orchestrator --replicas=0")
-    wait_for("the orchestrator is gone", lambda: not pods("orchestrator"), interval=1)
+    timed_wait("the orchestrator is gone", lambda: not pods("orchestrator"), interval=1)
     yield
     kubectl("scale statefulset tradewind-orchestrator --replicas=1")
     wait_until_well()
@@ -148,7 +148,7 @@ def check_tokens():
     kubectl("apply --server-side --force-conflicts -f -", stdin=rendered)
     require(all(before) and tokens() == before, "applying the chart again has changed the tokens")
     kubectl("replace -f -", stdin=rendered)
-    wait_for("emptied Secrets get new tokens", lambda: all(tokens()) and tokens() != before, interval=1)
+    timed_wait("emptied Secrets get new tokens", lambda: all(tokens()) and tokens() != before, interval=1)
     account = "--as=system:serviceaccount:tradewind:tradewind-orchestrator"
     for right in ["create secrets", "list secrets", "get secrets/other"]:
         answer = attempt("kubectl", "auth", "can-i", *right.split(), "-n", "tradewind", account).stdout
@@ -168,7 +168,7 @@ def check_install(cluster):
         wait_for_rollout("nodes")
         replace_application(address)
     tradewind("revoke", "tradewind-sync")
-    wait_for("a revoked name gets no token", lambda: "tradewind-sync was revoked" in kubectl("logs tradewind-orchestrator-0"))
+    timed_wait("a revoked name gets no token", lambda: "tradewind-sync was revoked" in kubectl("logs tradewind-orchestrator-0"))
     upgrade("sync.tokenName=second,nodes.hostNetwork=true,nodes.kind=DaemonSet")
     with no_get_fails("sync has another name, and a node has port 80 of its machine", cluster.address):
         replace_application(cluster.address)
@@ -199,7 +199,7 @@ def check_upgrade(cluster):
     before = route_version()
     with no_get_fails("the orchestrator takes over the tokens", address):
         upgrade("nodes.tokenSecret=,sync.tokenSecret=")
-        wait_for("there are pools", lambda: "kubernetes-pool." in tradewind("rule", "list"))
+        timed_wait("there are pools", lambda: "kubernetes-pool." in tradewind("rule", "list"))
         wait_until_well()
     require(route_version() == before + 1, "old and new replicas have undone each other's rules")
 
@@ -221,7 +221,7 @@ def check_clusters(first):
             "orchestrator.service.enabled=true,orchestrator.service.loadBalancerIP=10.78.1.4"
         )
         upgrade("sync.via=region,sync.pools=prod")
-        wait_for("the pools have their new name", lambda: "prod/default/web/80" in tradewind("rule", "list"))
+        timed_wait("the pools have their new name", lambda: "prod/default/web/80" in tradewind("rule", "list"))
         wait_until_well()
     node_token = tradewind("join-token", "--group=edge-iad", "--region=iad", "--write=iad-")
     sync_token = tradewind("token", "iad-sync", "--role=writer", "--prefix=iad-", "--host=*", "--pool=prod/*")

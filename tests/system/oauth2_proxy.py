@@ -18,14 +18,16 @@ import os
 import pathlib
 import secrets
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.parse
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from harness.checks import Failure
+from harness.ports import free_ports, is_listening, loopback
+from harness.targets import QuietHandler, TargetServer
+from harness.waiting import wait_until
 
 HOST = "app.test"
 EMAIL = "anna@example.com"
@@ -50,7 +52,7 @@ class Server:
     def __init__(self):
         respond = self.respond
 
-        class Handler(BaseHTTPRequestHandler):
+        class Handler(QuietHandler):
             def do_GET(self):
                 url = urllib.parse.urlsplit(self.path)
                 form = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
@@ -66,16 +68,11 @@ class Server:
 
             do_POST = do_GET
 
-            def log_message(self, *_):
-                pass
-
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server.server_port}"
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        self.server = TargetServer(Handler)
+        self.url = self.server.url
 
     def close(self):
-        self.server.shutdown()
-        self.server.server_close()
+        self.server.close()
 
 
 class Issuer(Server):
@@ -145,25 +142,6 @@ class Application(Server):
         return 200, own, PAGE
 
 
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        probes = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [probe.getsockname()[1] for probe in probes]
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(f"timed out waiting until {what}")
-        time.sleep(0.1)
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @contextlib.contextmanager
 def running(folder, *command):
     """Runs a program with its children, and prints the end of its log if the test fails."""
@@ -180,7 +158,7 @@ def running(folder, *command):
             start_new_session=True)
     try:
         yield
-    except AssertionError:
+    except (AssertionError, Failure):
         print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
         raise
     finally:
@@ -244,7 +222,7 @@ def stays_signed_in(binary, settings, token_bytes):
         tls_port, _, _, service_port = ports = free_ports(4)
         stack.enter_context(running(folder, *service_command(service_port, issuer)))
         stack.enter_context(running(folder, *node_command(binary, folder, ports, application, settings)))
-        wait_until("the servers listen", lambda: is_listening(service_port) and is_listening(tls_port))
+        wait_until("the servers listen", lambda: all(is_listening(loopback(it)) for it in (service_port, tls_port)), TIMEOUT)
         stack.enter_context(running(folder, *browser_command(folder, tls_port)))
 
         def has_used_last_cookie():
@@ -254,7 +232,7 @@ def stays_signed_in(binary, settings, token_bytes):
             # The first of these requests has caused the refresh, and the second has its cookie.
             return sum(int(token.removeprefix("refresh-")) >= REFRESHES for token in tokens) >= 2
 
-        wait_until(f"the session has been refreshed {REFRESHES} times", has_used_last_cookie)
+        wait_until(f"the session has been refreshed {REFRESHES} times", has_used_last_cookie, TIMEOUT)
         requests = list(application.requests)
         assert all(request["x-auth-request-email"] == EMAIL for request in requests)
         print(f"{len(requests)} pages, {issuer.refreshes} refreshes, {issuer.sign_ins} sign-in")

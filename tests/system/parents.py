@@ -10,18 +10,16 @@ It needs a release build and an idle machine, because nodes avoid a parent that 
 """
 
 import argparse
-import collections
-import http.server
 import json
 import pathlib
 import socket
-import tempfile
 import threading
 import time
-import urllib.request
 from typing import ClassVar
 
-from groups import HTTP, Fleet, is_ready, require, wait_for
+from harness.checks import require
+from harness.fleet import Fleet, Node
+from harness.targets import QuietHandler, TargetServer
 
 REGIONS = ["fra", "iad", "sin", "syd"]
 PARENTS = 4
@@ -29,10 +27,8 @@ BODY = b"x" * 10_000
 # How long the target works on a response after the last request was sent.
 RESPONSE_TIME = 1.0
 
-Node = collections.namedtuple("Node", "process traffic peer")
 
-
-class Target(http.server.BaseHTTPRequestHandler):
+class Target(QuietHandler):
     protocol_version = "HTTP/1.1"
     requests: ClassVar[list] = []
     may_respond = threading.Event()
@@ -46,56 +42,28 @@ class Target(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(BODY)
 
-    def log_message(self, *_):
-        pass
-
-
-class TargetServer(http.server.ThreadingHTTPServer):
-    request_queue_size = 128
-
-
-def command(fleet, *arguments):
-    result = fleet.run("orchestrator", *arguments)
-    require(result.returncode == 0, f"{arguments}: {result.stderr}")
-    return result.stdout.strip()
-
 
 def start_node(fleet, name, is_parent):
-    token = command(fleet, "join-token", "--id", name, "--region", name[:3])
-    traffic, peer, relay = (next(fleet.ports) for _ in range(3))
-    arguments = [
-        fleet.binary, "node", "--data", fleet.home / name, "--join", token, "--traffic-threads", "2",
-        "--listen", f"127.0.0.1:{traffic}", "--peer-listen", f"127.0.0.1:{peer}", "--access-log", "off",
-    ]  # fmt: skip
-    if is_parent:
-        arguments += ["--relay-listen", f"127.0.0.1:{relay}"]
-    return Node(fleet.spawn(name, arguments), traffic, peer)
+    token = fleet.join_token(name, name[:3])
+    fleet.start_node(name, "--join", token, "--traffic-threads", "2", "--access-log", "off", relay=is_parent)
 
 
-def known_parents(fleet, node):
-    token = (fleet.home / "orchestrator" / "operator.token").read_text().strip()
-    url = f"http://127.0.0.1:{node.peer}/v1/parents"
-    request = urllib.request.Request(url, headers={"authorization": f"Bearer {token}"})
-    with HTTP.open(request, timeout=10) as response:
-        return json.load(response)
-
-
-def apply_rules(fleet, port):
+def apply_rules(fleet, url):
     for name, parent in [("shop", "auto"), ("direct", "none")]:
         data = {
             "match": {"hosts": [f"{name}.test"]},
             "filters": [{"cache": {"parent": parent}}],
-            "targets": [{"url": f"http://127.0.0.1:{port}", "region": REGIONS[0]}],
+            "targets": [{"url": url, "region": REGIONS[0]}],
         }
         file = fleet.home / f"{name}.json"
         file.write_text(json.dumps({"id": name, "data": data}))
-        command(fleet, "apply", "-f", file, "--wait=all")
+        fleet.run("apply", "-f", file, "--wait=all")
 
 
 def miss_at_once(nodes, count, host, path):
     """Returns the number of requests at the target, and the parent that Cache-Status names."""
     Target.may_respond.clear()
-    ports = [node.traffic for node in nodes.values()]
+    ports = [node.http_port for node in nodes.values()]
     clients = [socket.create_connection(("127.0.0.1", ports[at % len(ports)]), 60) for at in range(count)]
     for client in clients:
         client.sendall(f"GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n".encode())
@@ -111,30 +79,25 @@ def miss_at_once(nodes, count, host, path):
 
 
 def run(fleet, options):
-    target = TargetServer(("127.0.0.1", 0), Target)
-    threading.Thread(target=target.serve_forever, daemon=True).start()
-    fleet.start_orchestrator("orchestrator", [])
-    nodes = {}
+    target = TargetServer(Target)
+    orchestrator = fleet.start_orchestrator()
     for number in range(options.nodes):
         rank, region = divmod(number, len(REGIONS))
         name = f"{REGIONS[region]}{rank}"
-        nodes[name] = start_node(fleet, name, region == 0 and rank < PARENTS)
-    for name, node in nodes.items():
-        wait_for(f"{name} is ready", lambda port=node.peer: is_ready(port), pause=0.2)
-    wait_for(
-        "all nodes know the parents",
-        lambda: all(len(known_parents(fleet, node)) == PARENTS for node in nodes.values()),
-    )
-    apply_rules(fleet, target.server_port)
+        start_node(fleet, name, region == 0 and rank < PARENTS)
+    fleet.wait_for_nodes("is ready", Node.is_ready)
+    fleet.wait_for_nodes("knows the parents", lambda node: len(fleet.known_parents(node)) == PARENTS)
+    apply_rules(fleet, target.url)
 
+    nodes = fleet.nodes
     asked, _ = miss_at_once(nodes, options.requests, "direct.test", "/without-parents")
     require(asked == len(nodes), "without parents, each node asks the target once")
     asked, _ = miss_at_once(nodes, options.requests, "shop.test", "/with-parents")
     require(asked == 1, "the target is asked once")
-    fleet.end(fleet.orchestrators["orchestrator"][0])
+    fleet.stop(orchestrator.process)
     asked, parent = miss_at_once(nodes, options.requests, "shop.test", "/without-orchestrator")
     require(asked == 1, "the target is asked once while no orchestrator runs")
-    fleet.end(nodes.pop(parent).process, kill=True)
+    fleet.stop(nodes.pop(parent).process, kill=True)
     for number in range(PARENTS):
         asked, _ = miss_at_once(nodes, options.requests, "shop.test", f"/after-a-crash/{number}")
         require(asked == 1, "the target is asked once after a parent was killed")
@@ -154,16 +117,12 @@ def main():
     parser.add_argument("--requests", type=int, default=1000)
     parser.add_argument("--first-port", type=int, default=24000)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as home:
-        fleet = Fleet(options.binary.resolve(), pathlib.Path(home), options.first_port)
+    with Fleet(options.binary, "parents", options.first_port) as fleet:
         try:
             run(fleet, options)
         except BaseException:
             show_warnings(fleet)
             raise
-        finally:
-            for process in list(fleet.processes):
-                fleet.end(process, kill=True)
     print("passed")
 
 

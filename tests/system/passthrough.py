@@ -10,6 +10,7 @@ so its node connects to them, and the node in fra uses the relay.
 
 import concurrent.futures
 import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -21,81 +22,70 @@ import ssl
 import struct
 import subprocess
 import sys
-import tempfile
-import threading
 import time
 
 import grpc
-from client_certificates import expect, issue
 from cryptography import x509
 from grpc_reflection.v1alpha import reflection
-from key_exchange import QUIET, free_address, output, running
+
+from client_certificates import issue
+from harness.checks import expect
+from harness.fleet import Fleet
+from harness.ports import free_address, is_listening, loopback, split
+from harness.processes import QUIET, output, running, wait_until_started
+from harness.targets import TargetServer
+from harness.waiting import expect_eventually
 
 VISITOR = "127.0.0.9"
 MIB = 1 << 20
 CONNECTIONS = 100_000
 
 
-def split(address):
-    host, port = address.split(":")
-    return host, int(port)
+def start_regions(fleet):
+    """Starts a relay in sin and one in fra. Returns the address of the port named `tcp` in each region."""
+    fleet.start_orchestrator()
+    token = pathlib.Path("orchestrator/operator.token").read_text()
+    subprocess.run([fleet.binary, "login"], input=token, text=True, stdout=subprocess.DEVNULL, check=True)
+    expect_eventually("the orchestrator", lambda: subprocess.call([fleet.binary, "status"], **QUIET), 0)
+
+    tcp_addresses = {region: loopback(next(fleet.ports)) for region in ("sin", "fra")}
+    for region, address in tcp_addresses.items():
+        node = fleet.start_node(
+            region, "--join", fleet.join_token(region, region), "--certificate", "node.pem",
+            "--allow-target", "127.0.0.0/8", "--port", f"tcp={address}", "--hand-over", f"./{region}.socket",
+            tls=True, relay=True,
+        )  # fmt: skip
+        wait_until_started(node.process, functools.partial(is_listening, loopback(node.tls_port)))
+    expect_eventually("connected nodes", fleet.connected_nodes, 2)
+    return tcp_addresses
 
 
-def eventually(what, read, wanted, seconds=60):
-    deadline = time.monotonic() + seconds
-    while (found := read()) != wanted and time.monotonic() < deadline:
-        time.sleep(0.2)
-    expect(what, found, wanted)
+def tls_addresses(fleet):
+    return {region: loopback(node.tls_port) for region, node in fleet.nodes.items()}
 
 
-class Fleet:
-    def __init__(self, binary, stack):
-        self.binary, self.orchestrator, self.stack = binary, free_address(), stack
-        self.nodes, self.ports, self.commands, self.processes = {}, {}, {}, {}
-        serving = ["--data", "orchestrator", "--advertise", self.orchestrator]
-        serving += ["--grpc-listen", self.orchestrator, "--http-listen", free_address()]
-        stack.enter_context(running([binary, "orchestrator", *serving], self.orchestrator))
-        token = pathlib.Path("orchestrator/operator.token")
-        eventually("the operator's token", token.exists, True)
-        self.run("login", given=token.read_text())
-        eventually("the orchestrator", lambda: subprocess.call([binary, "status"], **QUIET), 0)
-        for region in ("sin", "fra"):
-            self.nodes[region], self.ports[region] = free_address(), free_address()
-            self.commands[region] = [
-                binary, "node", "--data", region, "--join", self.run("join-token", "--id", region, "--region", region),
-                "--listen", free_address(), "--listen-tls", self.nodes[region], "--certificate", "node.pem",
-                "--peer-listen", free_address(), "--relay-listen", free_address(), "--allow-target", "127.0.0.0/8",
-                "--port", f"tcp={self.ports[region]}", "--hand-over", f"./{region}.socket",
-            ]  # fmt: skip
-            self.start(region)
-        eventually("connected nodes", lambda: self.run("status", "-o", "json").count('"connected": true'), 2)
+def put(fleet, name, **data):
+    rule = {"id": name, "data": {"match": {"hosts": [f"{name}.shop.test"]}, **data}}
+    fleet.run("apply", "-f", "-", "--wait=all", given=json.dumps(rule))
 
-    def start(self, region):
-        self.processes[region] = self.stack.enter_context(running(self.commands[region], self.nodes[region]))
 
-    def run(self, *words, given=None):
-        return subprocess.check_output([self.binary, *words], input=given, text=True).strip()
+def pass_through(fleet, name, address, idle="1h", **settings):
+    target = {"url": f"https://{address}", "region": "sin", "via": "region"}
+    put(fleet, name, filters=[{"passthrough": settings}], timeouts={"idle": idle}, targets=[target])
 
-    def put(self, name, **data):
-        rule = {"id": name, "data": {"match": {"hosts": [f"{name}.shop.test"]}, **data}}
-        self.run("apply", "-f", "-", "--wait=all", given=json.dumps(rule))
 
-    def pass_through(self, name, address, idle="1h", **settings):
-        target = {"url": f"https://{address}", "region": "sin", "via": "region"}
-        self.put(name, filters=[{"passthrough": settings}], timeouts={"idle": idle}, targets=[target])
-
-    def descriptors(self):
-        return [len(os.listdir(f"/proc/{it.pid}/fd")) for it in self.processes.values()]
+def descriptors(fleet):
+    return [len(os.listdir(f"/proc/{node.process.pid}/fd")) for node in fleet.nodes.values()]
 
 
 def check_redis(fleet):
     address = free_address()
     tls = ["--tls-cert-file", "redis.pem", "--tls-key-file", "redis.key", "--tls-auth-clients", "no"]
     with running(["redis-server", "--bind", "127.0.0.1", "--port", "0", "--tls-port", str(split(address)[1]), *tls], address):
-        fleet.pass_through("redis", address)
-        for region, node in fleet.nodes.items():
+        pass_through(fleet, "redis", address)
+        for region, node in tls_addresses(fleet).items():
             client = ["redis-cli", "--tls", "--cacert", "ca.pem", "--sni", "redis.shop.test", "-p", str(split(node)[1])]
-            eventually(f"redis-cli at {region}", lambda client=client: output(*client, "ping").strip(), "PONG")
+            expect_eventually(f"redis-cli at {region}", lambda client=client: output(*client, "ping").strip(), "PONG")
 
 
 def check_postgres(fleet):
@@ -106,14 +96,14 @@ def check_postgres(fleet):
     os.chmod("db.key", 0o600)
     tls = ["-l", "--ssl_cert_file=../db.pem", "--ssl_key_file=../db.key"]
     with running([*user, "postgres", "-FD", "database", "-k", "", "-h", "127.0.0.1", "-p", str(split(address)[1]), *tls], address):
-        fleet.pass_through("db", address)
-        to = f"host=db.shop.test hostaddr=127.0.0.1 port={split(fleet.nodes['fra'])[1]} user=shop dbname=postgres"
+        pass_through(fleet, "db", address)
+        to = f"host=db.shop.test hostaddr=127.0.0.1 port={split(tls_addresses(fleet)['fra'])[1]} user=shop dbname=postgres"
         to += " sslnegotiation=direct sslmode=verify-full sslrootcert=ca.pem"
-        eventually("pgbench creates its tables", lambda: subprocess.call(["pgbench", "-i", to], **QUIET), 0)
+        expect_eventually("pgbench creates its tables", lambda: subprocess.call(["pgbench", "-i", to], **QUIET), 0)
         loads = [subprocess.Popen(["pgbench", "-T", "10", "-c", "4", *more, to], **QUIET) for more in ([], ["--connect"])]
         for edit in range(10):
             time.sleep(0.5)
-            fleet.pass_through("db", address, idle=f"{edit + 1}m")
+            pass_through(fleet, "db", address, idle=f"{edit + 1}m")
         expect("exit codes of pgbench over the relay, during ten edits", [it.wait() for it in loads], [0, 0])
 
 
@@ -123,8 +113,8 @@ def check_grpc(fleet):
     server.add_secure_port(address, grpc.ssl_server_credentials([pair]))
     reflection.enable_server_reflection(["shop.Orders"], server)
     server.start()
-    fleet.pass_through("grpc", address)
-    for region, node in fleet.nodes.items():
+    pass_through(fleet, "grpc", address)
+    for region, node in tls_addresses(fleet).items():
         listed = output("grpcurl", "-cacert", "ca.pem", "-authority", "grpc.shop.test", node, "list")
         expect(f"grpcurl at {region}", listed.strip(), "shop.Orders")
     server.stop(None)
@@ -145,15 +135,15 @@ http {{ access_log off; {" ".join(temporary)} ssl_certificate web.pem; ssl_certi
 }}""")
     with running(["nginx", "-e", "stderr", "-p", os.getcwd(), "-c", "nginx.conf"], address):
         for name in ("web", "app"):
-            fleet.pass_through(name, address, proxyProtocol=True)
+            pass_through(fleet, name, address, proxyProtocol=True)
         curl = ["curl", "-sS", "--noproxy", "*", "--cacert", "ca.pem", "--cert", "good.pem", "--key", "good.key"]
-        for region, node in fleet.nodes.items():
+        for region, node in tls_addresses(fleet).items():
             seen = output(*curl, "--interface", VISITOR, "--connect-to", f"::{node}", "https://web.shop.test/")
             expect(f"nginx behind {region} sees", seen, f"{VISITOR} CN=good")
 
         # The node's wildcard certificate invites the browser to reuse the first connection.
-        port = split(fleet.nodes["fra"])[1]
-        fleet.put("www", redirect={"host": "app.shop.test", "port": port})
+        port = split(tls_addresses(fleet)["fra"])[1]
+        put(fleet, "www", redirect={"host": "app.shop.test", "port": port})
         os.makedirs(".pki/nssdb")
         output("certutil", "-N", "--empty-password", "-d", "sql:.pki/nssdb")
         output("certutil", "-A", "-n", "ca", "-t", "C,,", "-i", "ca.pem", "-d", "sql:.pki/nssdb")
@@ -180,7 +170,7 @@ def hello(name):
 
 
 def check_hashes(fleet, echo):
-    for region, node in fleet.nodes.items():
+    for region, node in tls_addresses(fleet).items():
         with socket.create_connection(split(node), 60) as stream, concurrent.futures.ThreadPoolExecutor() as pool:
             received = pool.submit(hashlib.file_digest, stream.makefile("rb"), "sha256")
             sent, block = hashlib.sha256(), random.Random(1).randbytes(MIB)
@@ -189,16 +179,17 @@ def check_hashes(fleet, echo):
                 stream.sendall(data)
                 sent.update(data)
                 if number % 100 == 50:
-                    fleet.pass_through("echo", echo, idle=f"{number}m")
+                    pass_through(fleet, "echo", echo, idle=f"{number}m")
             stream.shutdown(socket.SHUT_WR)
             expect(f"1 GiB each way at {region}, during ten edits", received.result().hexdigest(), sent.hexdigest())
 
 
 def check_descriptors(fleet, echo):
-    fleet.pass_through("echo", echo, idle="2s")
-    before, first, silent = fleet.descriptors(), hello("echo.shop.test"), []
+    pass_through(fleet, "echo", echo, idle="2s")
+    nodes = tls_addresses(fleet)
+    before, first, silent = descriptors(fleet), hello("echo.shop.test"), []
     for number in range(CONNECTIONS):
-        node = fleet.nodes["sin" if number % 11 else "fra"]
+        node = nodes["sin" if number % 11 else "fra"]
         stream = socket.create_connection(split(node), 60, (f"127.0.1.{number % 250 + 1}", 0))
         kind = ("close", "reset", "half-close", "part of a hello")[number % 4]
         stream.sendall(first[:40] if kind == "part of a hello" else first)
@@ -217,29 +208,25 @@ def check_descriptors(fleet, echo):
             stream.close()
 
     def left():
-        return [max(now - then, 0) for now, then in zip(fleet.descriptors(), before, strict=True)]
+        return [max(now - then, 0) for now, then in zip(descriptors(fleet), before, strict=True)]
 
-    eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0])
+    expect_eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0])
 
 
 def main():
-    binary = pathlib.Path(sys.argv[1]).resolve()
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, contextlib.ExitStack() as stack:
-        os.chdir(folder)
-        os.environ.update(HOME=folder, XDG_CONFIG_HOME=folder)
+    with Fleet(sys.argv[1], "passthrough") as fleet:
+        os.chdir(fleet.home)
+        os.environ.update(HOME=str(fleet.home), XDG_CONFIG_HOME=str(fleet.home))
         company = issue("ca")
         issue("good", company)
         issue("node", company, usage=x509.OID_SERVER_AUTH, host="*.shop.test")
         for name in ("redis", "db", "grpc", "web", "app"):
             issue(name, company, usage=x509.OID_SERVER_AUTH, host=f"{name}.shop.test")
-        fleet = Fleet(binary, stack)
+        start_regions(fleet)
         for check in (check_redis, check_postgres, check_grpc, check_nginx_and_chromium):
             check(fleet)
-        echo = free_address()
-        server = socketserver.ThreadingTCPServer(split(echo), Echo)
-        server.daemon_threads = True
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        fleet.pass_through("echo", echo)
+        echo = TargetServer(Echo).address
+        pass_through(fleet, "echo", echo)
         check_hashes(fleet, echo)
         check_descriptors(fleet, echo)
 

@@ -18,88 +18,38 @@ import json
 import math
 import pathlib
 import random
-import socket
-import subprocess
-import sys
-import tempfile
 import time
 import urllib.request
+
+from harness.checks import require
+from harness.fleet import HTTP, TIMEOUT, Fleet
+from harness.waiting import wait_until
 
 REGIONS = ["fra", "iad", "sin", "gru"]
 RULES_PER_WRITE = 500
 POLL_INTERVAL = 0.02
-TIMEOUT = 120
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def require(condition, message):
-    if not condition:
-        sys.exit(f"FAILED: {message}")
-
-
-def wait_for(what, claim):
-    deadline = time.monotonic() + TIMEOUT
-    while not claim():
-        require(time.monotonic() < deadline, f"after {TIMEOUT} s still not: {what}")
-        time.sleep(POLL_INTERVAL)
-
-
-def free_addresses(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-    for one in sockets:
-        one.close()
-    return addresses
-
-
-def call(address, path, body=None):
+def call(node, path, body=None):
     data = None if body is None else json.dumps(body).encode()
     headers = {"content-type": "application/json"}
-    request = urllib.request.Request(f"http://{address}{path}", data, headers)
+    request = urllib.request.Request(f"http://127.0.0.1:{node.status_port}{path}", data, headers)
     with HTTP.open(request, timeout=TIMEOUT) as response:
         return response.read().decode()
 
 
-class Fleet:
-    def __init__(self, binary, home):
-        self.binary, self.home, self.processes = binary, home, []
-        self.grpc, self.http, *others = free_addresses(2 + 2 * len(REGIONS))
-        self.peers = dict(zip(REGIONS, others[::2], strict=True))
-        self.traffic = dict(zip(REGIONS, others[1::2], strict=True))
+def start(fleet):
+    orchestrator = fleet.start_orchestrator(secure=False)
+    for region in REGIONS:
+        fleet.start_node(region, "--id", region, "--region", region, "--traffic-threads", "1", *orchestrator.access)
+    wait_until("all nodes follow", lambda: fleet.connected_nodes() == len(REGIONS), TIMEOUT)
 
-    def spawn(self, name, *arguments):
-        command = [self.binary, *arguments, "--data", self.home / name]
-        with open(self.home / f"{name}.log", "wb") as log:
-            self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
 
-    def run(self, *arguments):
-        command = [self.binary, *arguments, "--orchestrator", f"http://{self.grpc}"]
-        return subprocess.run(command, capture_output=True, text=True, cwd=self.home, check=False)
-
-    def start(self):
-        self.spawn("orchestrator", "orchestrator", "--grpc-listen", self.grpc,
-                   "--http-listen", self.http)
-        for region, peer in self.peers.items():
-            self.spawn(region, "node", "--id", region, "--region", region, "--peer-listen", peer,
-                       "--listen", self.traffic[region], "--traffic-threads", "1",
-                       "--orchestrator", f"http://{self.grpc}")
-        wait_for("all nodes follow", lambda: self.connected() == len(REGIONS))
-
-    def connected(self):
-        nodes = json.loads(self.run("status", "-o", "json").stdout or "{}").get("nodes", [])
-        return sum(node["connected"] for node in nodes)
-
-    def apply(self, rules):
-        file = self.home / "rules.json"
-        for start in range(0, len(rules), RULES_PER_WRITE):
-            file.write_text(json.dumps(rules[start:start + RULES_PER_WRITE]))
-            done = self.run("apply", "-f", file, "--wait", "--timeout", f"{TIMEOUT}s")
-            require(done.returncode == 0, done.stderr)
-
-    def stop(self):
-        for process in self.processes:
-            process.kill()
-            process.wait()
+def apply(fleet, rules):
+    file = fleet.home / "rules.json"
+    for first in range(0, len(rules), RULES_PER_WRITE):
+        file.write_text(json.dumps(rules[first:first + RULES_PER_WRITE]))
+        fleet.run("apply", "-f", file, "--wait", "--timeout", f"{TIMEOUT}s")
 
 
 def endpoint(service, region, number):
@@ -121,17 +71,17 @@ def route(service, region):
 def change(fleet, service, region, endpoints, due):
     """Replaces the first endpoint, and returns the seconds until all nodes have the new one."""
     rule = pool_rule(service, region, range(1, endpoints + 1))
-    call(fleet.peers[region], f"/v1/configuration/{rule['id']}", {"data": rule["data"]})
+    call(fleet.nodes[region], f"/v1/configuration/{rule['id']}", {"data": rule["data"]})
     path, new = f"/v1/explain?url=http://s{service}.test/", endpoint(service, region, endpoints)
-    for peer in fleet.peers.values():
-        wait_for(f"{peer} has {new}", lambda peer=peer: f'"{new}"' in call(peer, path))
+    for node in fleet.nodes.values():
+        wait_until(f"{node.name} has {new}", lambda node=node: f'"{new}"' in call(node, path), TIMEOUT, POLL_INTERVAL)
     return time.monotonic() - due
 
 
 def measure(fleet, options):
     pairs = [(service, region) for service in range(options.services) for region in REGIONS]
-    fleet.apply([pool_rule(*pair, range(options.endpoints)) for pair in pairs])
-    fleet.apply([route(*pair) for pair in pairs])
+    apply(fleet, [pool_rule(*pair, range(options.endpoints)) for pair in pairs])
+    apply(fleet, [route(*pair) for pair in pairs])
     count = options.rate * options.seconds
     require(count <= len(pairs), "each pool rule changes once: use more services or fewer seconds")
     print(f"seed {options.seed}")
@@ -146,7 +96,7 @@ def measure(fleet, options):
     print(f"{count} changes among {2 * len(pairs)} rules: in force at all nodes after {p50:.0f} ms "
           f"(median), {p99:.0f} ms (p99), {times[-1]:.0f} ms (slowest)")
 
-    rules = json.loads(fleet.run("rule", "list", "-o", "json").stdout)
+    rules = json.loads(fleet.run("rule", "list", "-o", "json"))
     versions = [rule["version"] for rule in rules if "-route." in rule["id"]]
     require(versions == [1] * len(pairs), "a route has got a new version")
     changed = sum(rule["version"] == 2 for rule in rules)
@@ -165,13 +115,9 @@ def main():
     parser.add_argument("--within-ms", type=int, default=500)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as home:
-        fleet = Fleet(options.binary, pathlib.Path(home))
-        try:
-            fleet.start()
-            measure(fleet, options)
-        finally:
-            fleet.stop()
+    with Fleet(options.binary, "pools") as fleet:
+        start(fleet)
+        measure(fleet, options)
 
 
 if __name__ == "__main__":

@@ -24,9 +24,10 @@ import sys
 import tempfile
 import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from key_exchange import QUIET, free_address, running
+from harness.ports import free_address
+from harness.processes import QUIET, running
+from harness.targets import QuietHandler, TargetServer
 
 TIMEOUT = 60
 HEAD_KIB = [8, 9, 12, 15, 17, 24, 31, 33, 48, 63]
@@ -91,7 +92,7 @@ public class Site extends HttpServlet {
 """
 
 
-class Application(BaseHTTPRequestHandler):
+class Application(QuietHandler):
     """What Tomcat's servlet does, for the servers that need an application behind them."""
 
     def do_GET(self):
@@ -106,9 +107,6 @@ class Application(BaseHTTPRequestHandler):
                 time.sleep(0.1)
 
     do_POST = do_GET
-
-    def log_message(self, *_):
-        pass
 
 
 class Bystanders:
@@ -248,9 +246,7 @@ def check(binary, kind, folder, application):
 
 def main():
     binary, *kinds = sys.argv[1:]
-    ThreadingHTTPServer.request_queue_size = 512
-    application = ThreadingHTTPServer(("127.0.0.1", 0), Application)
-    threading.Thread(target=application.serve_forever, daemon=True).start()
+    application = TargetServer(Application)
 
     problems = []
     with tempfile.TemporaryDirectory() as name:
@@ -258,7 +254,7 @@ def main():
         request = ["openssl", "req", "-x509", "-nodes", "-subj", "/CN=shop.example", "-newkey", "rsa:2048"]
         subprocess.run([*request, "-out", folder / "site.pem", "-keyout", folder / "site.pem"], check=True, **QUIET)
         for kind in kinds or ["nginx", "haproxy", "tomcat"]:
-            problems += check(binary, kind, folder, f"127.0.0.1:{application.server_port}")
+            problems += check(binary, kind, folder, application.address)
 
     if problems:
         sys.exit("FAILED:\n" + "\n".join(problems))

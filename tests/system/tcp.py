@@ -17,13 +17,17 @@ import socketserver
 import struct
 import subprocess
 import sys
-import tempfile
-import threading
 
-from client_certificates import expect, issue
 from cryptography import x509
-from key_exchange import QUIET, free_address, output, running
-from passthrough import CONNECTIONS, MIB, Fleet, eventually, split
+
+from client_certificates import issue
+from harness.checks import expect
+from harness.fleet import Fleet
+from harness.ports import free_address, split
+from harness.processes import QUIET, output, running
+from harness.targets import TargetServer
+from harness.waiting import expect_eventually
+from passthrough import CONNECTIONS, MIB, descriptors, put, start_regions, tls_addresses
 
 BANNER = b"220 ready\n"
 CHANGES = 1_000
@@ -38,23 +42,16 @@ class Digest(socketserver.StreamRequestHandler):
             self.wfile.write(hashlib.file_digest(self.rfile, "sha256").digest())
 
 
-class Server(socketserver.ThreadingTCPServer):
-    daemon_threads = True
-    request_queue_size = 1024
-
-
 def forward(fleet, address):
     target = {"url": f"tcp://{address}", "region": "sin", "via": "region"}
-    fleet.put("tcp", match={"ports": ["tcp"]}, filters=[{"tcp": {}}], targets=[target])
+    put(fleet, "tcp", match={"ports": ["tcp"]}, filters=[{"tcp": {}}], targets=[target])
 
 
 @contextlib.contextmanager
 def serving(fleet, handler):
-    with Server(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        forward(fleet, f"127.0.0.1:{server.server_address[1]}")
+    with TargetServer(handler) as server:
+        forward(fleet, server.address)
         yield
-        server.shutdown()
 
 
 def greeted(node, source=None):
@@ -63,7 +60,7 @@ def greeted(node, source=None):
     return stream
 
 
-def check_git(fleet):
+def check_git(fleet, tcp_addresses):
     address, here = free_address(), pathlib.Path.cwd()
     output("ssh-keygen", "-N", "", "-t", "ed25519", "-f", "key")
     output("git", "init", "project")
@@ -76,44 +73,44 @@ def check_git(fleet):
     with running(["/usr/sbin/sshd", "-D", "-f", "/dev/null", "-h", here / "key", *(f"-o{it}" for it in options)], address):
         forward(fleet, address)
         ssh = f"core.sshCommand=ssh -i {here}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
-        for region, node in fleet.ports.items():
+        for region, node in tcp_addresses.items():
             output("git", "-c", ssh, "clone", f"ssh://{node}{here}/project", f"clone-{region}")
             expect(f"git clone at {region}", pathlib.Path(f"clone-{region}/file").read_bytes() == content, True)
 
 
-def check_postgres(fleet):
+def check_postgres(fleet, tcp_addresses):
     address = free_address()
     # PostgreSQL does not run as root.
     user = ["unshare", "--map-user=65534"]
     output(*user, "initdb", "--no-sync", "-U", "shop", "database")
     with running([*user, "postgres", "-FD", "database", "-k", "", "-h", "127.0.0.1", "-p", str(split(address)[1])], address):
         forward(fleet, address)
-        urls = [f"postgresql://shop@{node}/postgres" for node in fleet.ports.values()]
-        eventually("pgbench creates its tables", lambda: subprocess.call(["pgbench", "-i", urls[1]], **QUIET), 0)
+        urls = [f"postgresql://shop@{node}/postgres" for node in tcp_addresses.values()]
+        expect_eventually("pgbench creates its tables", lambda: subprocess.call(["pgbench", "-i", urls[1]], **QUIET), 0)
         commands = [["pgbench", "-n", "-T", "10", "-R", "20", "-c", "2", *more, url] for url in urls for more in ([], ["-C"])]
         codes = set()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            changing = pool.submit(lambda: [fleet.put(f"other{it % 9}", respond={"body": f"v{it}"}) for it in range(CHANGES)])
+            changing = pool.submit(lambda: [put(fleet, f"other{it % 9}", respond={"body": f"v{it}"}) for it in range(CHANGES)])
             while not changing.done():
                 codes.update(pool.map(lambda command: subprocess.call(command, **QUIET), commands))
         expect(f"exit codes of pgbench during {len(changing.result()):,} changes", codes, {0})
 
 
-def check_redis(fleet):
+def check_redis(fleet, tcp_addresses):
     address = free_address()
     with running(["redis-server", "--bind", "127.0.0.1", "--port", str(split(address)[1])], address):
         filters = [{"tcp": {"terminateTls": True}}, {"clientCertificate": {"ca": pathlib.Path("ca.pem").read_text()}}]
         targets = [{"url": f"tcp://{address}", "region": "sin", "via": "region"}]
-        fleet.put("tcp", match={"ports": ["tcp"]}, filters=filters, targets=targets)
-        fleet.put("redis", filters=filters, targets=targets)
+        put(fleet, "tcp", match={"ports": ["tcp"]}, filters=filters, targets=targets)
+        put(fleet, "redis", filters=filters, targets=targets)
 
         def answers(node, *flags):
             command = ["redis-cli", "--tls", "--cacert", "ca.pem", "-p", str(split(node)[1]), *flags, "ping"]
             return subprocess.run(command, capture_output=True, timeout=30, check=False).stdout.strip() == b"PONG"
 
         name, identity = ["--sni", "redis.shop.test"], ["--cert", "good.pem", "--key", "good.key"]
-        for region, node in fleet.nodes.items():
-            found = [answers(fleet.ports[region], *identity), answers(node, *name, *identity), answers(node, *name)]
+        for region, node in tls_addresses(fleet).items():
+            found = [answers(tcp_addresses[region], *identity), answers(node, *name, *identity), answers(node, *name)]
             expect(f"redis-cli at {region} by port, by name, and without a certificate", found, [True, True, False])
 
 
@@ -126,21 +123,21 @@ def send_gibibyte(stream):
     return sent.digest()
 
 
-def check_hashes(fleet):
+def check_hashes(fleet, tcp_addresses):
     class Download(Digest):
         def handle(self):
             super().handle()
             send_gibibyte(self.request)
 
     with serving(fleet, Download):
-        for region, node in fleet.ports.items():
+        for region, node in tcp_addresses.items():
             with greeted(node) as stream, stream.makefile("rb") as answer:
                 sent = send_gibibyte(stream)
                 found = {sent, answer.read(len(sent)), hashlib.file_digest(answer, "sha256").digest()}
                 expect(f"different hashes of 1 GiB at {region}, up and then down after a half-close", len(found), 1)
 
 
-def check_descriptors(fleet):
+def check_descriptors(fleet, tcp_addresses):
     class Closing(Digest):
         def handle(self):
             with contextlib.suppress(OSError):
@@ -148,9 +145,9 @@ def check_descriptors(fleet):
                 self.request.recv(1)
 
     with serving(fleet, Closing):
-        before, half_open = fleet.descriptors(), []
+        before, half_open = descriptors(fleet), []
         for number in range(CONNECTIONS):
-            stream = greeted(fleet.ports["sin" if number % 11 else "fra"], (f"127.0.1.{number % 250 + 1}", 0))
+            stream = greeted(tcp_addresses["sin" if number % 11 else "fra"], (f"127.0.1.{number % 250 + 1}", 0))
             if number % 201 == 0:
                 # The target closes, and the client never does.
                 stream.sendall(b"q")
@@ -164,17 +161,17 @@ def check_descriptors(fleet):
             stream.close()
 
         def left():
-            return [max(now - then, 0) for now, then in zip(fleet.descriptors(), before, strict=True)]
+            return [max(now - then, 0) for now, then in zip(descriptors(fleet), before, strict=True)]
 
         # Keep-alive probes find a closed peer after about 75 s, first at the relay and then at the node before it.
-        eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0], seconds=180)
+        expect_eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0], timeout=180)
 
 
-def check_hand_over(fleet):
+def check_hand_over(fleet, tcp_addresses):
     with serving(fleet, Digest):
-        for region, node in fleet.ports.items():
-            old, count = fleet.processes[region], 0
-            fleet.start(region)
+        for region, node in tcp_addresses.items():
+            old, count = fleet.nodes[region].process, 0
+            fleet.respawn(fleet.nodes[region])
             while old.poll() is None:
                 greeted(node).close()
                 count += 1
@@ -182,17 +179,16 @@ def check_hand_over(fleet):
 
 
 def main():
-    binary = pathlib.Path(sys.argv[1]).resolve()
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, contextlib.ExitStack() as stack:
-        os.chdir(folder)
-        os.environ.update(HOME=folder, XDG_CONFIG_HOME=folder)
+    with Fleet(sys.argv[1], "tcp") as fleet:
+        os.chdir(fleet.home)
+        os.environ.update(HOME=str(fleet.home), XDG_CONFIG_HOME=str(fleet.home))
         company = issue("ca")
         issue("good", company)
         issue("node", company, usage=x509.OID_SERVER_AUTH, host="*.shop.test")
-        fleet = Fleet(binary, stack)
+        tcp_addresses = start_regions(fleet)
         for check in (check_git, check_postgres, check_redis, check_hashes, check_descriptors, check_hand_over):
             if not sys.argv[2:] or check.__name__.removeprefix("check_") in sys.argv[2:]:
-                check(fleet)
+                check(fleet, tcp_addresses)
 
 
 if __name__ == "__main__":

@@ -9,14 +9,14 @@ import copy
 import http.client
 import json
 import os
-import socket
 import ssl
 import subprocess
-import threading
-import time
 from dataclasses import dataclass
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from harness.checks import Failure
+from harness.ports import free_ports
+from harness.processes import kill, wait_until_started
+from harness.targets import QuietHandler, TargetServer
 from traefik_configurations import MAX_ROUTERS, PASSWORD, SESSION_COOKIE, router_name
 
 TIMEOUT = 60
@@ -39,14 +39,13 @@ class Backends:
 
     def __init__(self):
         self.reached = []
-        self.servers = []
         self.targets = {name: self.start(name) for name in map(router_name, range(MAX_ROUTERS))}
         self.auth_service = self.start("auth")
 
     def start(self, name):
         reached = self.reached
 
-        class Handler(BaseHTTPRequestHandler):
+        class Handler(QuietHandler):
             protocol_version = "HTTP/1.1"
 
             def do_GET(self):
@@ -65,13 +64,7 @@ class Backends:
                 with contextlib.suppress(ConnectionError):
                     super().handle()
 
-            def log_message(self, *_):
-                pass
-
-        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.servers.append(server)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        return f"http://127.0.0.1:{server.server_port}"
+        return TargetServer(Handler).url
 
     def take_reached(self):
         """Returns what the targets have received since the last call."""
@@ -132,10 +125,8 @@ def write_certificate(path):
         capture_output=True, check=True)
 
 
-def free_ports(address, names):
-    with contextlib.ExitStack() as stack:
-        probes = {name: stack.enter_context(socket.create_server((address, 0))) for name in names}
-        return {name: probe.getsockname()[1] for name, probe in probes.items()}
+def named_ports(address, names):
+    return dict(zip(names, free_ports(len(names), address), strict=True))
 
 
 def responds_with_200(address, port, path):
@@ -155,15 +146,13 @@ def running(folder, command, is_ready):
             command, cwd=folder, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=output,
             stderr=output)
     try:
-        deadline = time.monotonic() + TIMEOUT
-        while not is_ready():
-            if process.poll() is not None or time.monotonic() > deadline:
-                raise RuntimeError(f"{command[0]} has not started:\n{log.read_text()}")
-            time.sleep(0.02)
+        try:
+            wait_until_started(process, is_ready, TIMEOUT)
+        except Failure as failure:
+            raise RuntimeError(f"{command[0]} has not started:\n{log.read_text()}") from failure
         yield process
     finally:
-        process.kill()
-        process.wait()
+        kill(process)
 
 
 @contextlib.contextmanager
@@ -174,7 +163,7 @@ def running_traefik(folder, configuration):
     responds once the dynamic configuration applies.
     """
     static = copy.deepcopy(configuration.static)
-    ports = free_ports(TRAEFIK_ADDRESS, [*static["entryPoints"], "traefik"])
+    ports = named_ports(TRAEFIK_ADDRESS, [*static["entryPoints"], "traefik"])
     for name, port in ports.items():
         static["entryPoints"].setdefault(name, {})["address"] = f"{TRAEFIK_ADDRESS}:{port}"
     static["ping"] = {}
@@ -188,7 +177,7 @@ def running_traefik(folder, configuration):
 @contextlib.contextmanager
 def running_node(folder, binary, certificate):
     """Yields the port for each scheme. The node serves rules.yaml and writes access.log."""
-    ports = free_ports(NODE_ADDRESS, ["http", "https", "peer"])
+    ports = named_ports(NODE_ADDRESS, ["http", "https", "peer"])
     command = [
         binary, "node", "--id=edge", "--data=data", "--rules=rules.yaml", "--access-log=access.log",
         f"--listen={NODE_ADDRESS}:{ports['http']}", f"--listen-tls={NODE_ADDRESS}:{ports['https']}",

@@ -18,7 +18,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
-from netns.network import connected, far_away, machines, until
+from harness.waiting import wait_until
+from netns.network import connected, far_away, machines
 
 FRA, IAD, SIN = (f"10.202.0.{number}" for number in range(1, 4))
 RULES = """
@@ -96,7 +97,7 @@ def start(fra, iad, sin):
         write(machine, "nginx.conf", NGINX.replace("NAME", name))
         machine.starts("nginx -e stderr -p . -c nginx.conf")
     iad.starts(f"tradewind orchestrator --data ./orchestrator --advertise {IAD}")
-    until(lambda: iad.tries("tradewind status"), "the orchestrator")
+    wait_until("the orchestrator", lambda: iad.tries("tradewind status"))
     nodes = {}
     for machine, region in [(fra, "fra"), (iad, "iad"), (sin, "sin")]:
         token = iad.does(f"tradewind join-token --id {region}1 --region {region}").strip()
@@ -115,11 +116,11 @@ def detour_is_reported(fra, iad):
         return iad.said
 
     drop(fra, SIN)
-    until(lambda: all(detoured(fra)[-50:]), "the access log names the detour")
-    until(lambda: "fra reaches sin only through iad" in check(), "check names the detour")
+    wait_until("the access log names the detour", lambda: all(detoured(fra)[-50:]))
+    wait_until("check names the detour", lambda: "fra reaches sin only through iad" in check())
     repair(fra)
-    until(lambda: not any(detoured(fra)[-20:]), "requests take the direct way again", 60)
-    until(lambda: "through iad" not in check(), "check no longer names the detour", 90)
+    wait_until("requests take the direct way again", lambda: not any(detoured(fra)[-20:]), 60)
+    wait_until("check no longer names the detour", lambda: "through iad" not in check(), 90)
 
 
 def failover_time(fra, sin):
@@ -129,7 +130,7 @@ def failover_time(fra, sin):
     time.sleep(25)
     took = min(ended for ended, outcome in outcomes(fra, died) if outcome == "standby") - died
     repair(sin)
-    until(lambda: {it for _, it in outcomes(fra, time.time() - 2)} == {"primary"}, "the primary is used again", 120)
+    wait_until("the primary is used again", lambda: {it for _, it in outcomes(fra, time.time() - 2)} == {"primary"}, 120)
     return took
 
 

@@ -23,7 +23,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
-from netns.network import ROOT, connected, documented, machines, until
+from harness.waiting import wait_until
+from netns.network import ROOT, connected, documented, machines
 from netns.pebble import DIRECTORY, start_pebble
 from netns.servers import Server
 
@@ -49,7 +50,7 @@ def eventually(machine, script, text="", fails=False):
         return has_failed == fails and text in machine.said
 
     try:
-        until(is_as_expected, f"{text!r} from {script.strip()}", TIMEOUT)
+        wait_until(f"{text!r} from {script.strip()}", is_as_expected, TIMEOUT)
     except SystemExit:
         print(machine.said)
         raise

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from netns.network import until
+from harness.waiting import wait_until
 
 DIRECTORY = "https://localhost:14000/dir"
 
@@ -26,5 +26,5 @@ def start_pebble(machine):
     # By default, pebble pauses and refuses nonces at random.
     machine.starts("env PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -strict")
     fetch = "curl -sf --cacert pebble.pem -o root.pem https://localhost:15000/roots/0"
-    until(lambda: machine.tries(fetch) is not None, "pebble")
+    wait_until("pebble", lambda: machine.tries(fetch) is not None)
     return machine.running[-1][1]

@@ -15,7 +15,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
-from netns.network import ROOT, connected, documented, machines, until
+from harness.waiting import wait_until
+from netns.network import ROOT, connected, documented, machines
 from netns.pebble import DIRECTORY, start_pebble
 from netns.servers import Server
 
@@ -34,7 +35,7 @@ def serves(client, address):
     """Asks over plain HTTP, follows the redirect, and verifies the certificate."""
     resolve = " ".join(f"--resolve shop.example.com:{port}:{address}" for port in (80, 443))
     ask = f"curl -sfL --cacert root.pem {resolve} -w '%{{url_effective}}' http://shop.example.com/cart"
-    response = until(lambda: client.tries(ask), f"the site at {address}")
+    response = wait_until(f"the site at {address}", lambda: client.tries(ask))
     assert '"path":"/cart"' in response and response.endswith("https://shop.example.com/cart"), response
 
 
@@ -72,11 +73,11 @@ with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
 
     stop(serve)
     serve = one.starts(command("first member"))
-    token = until(lambda: one.tries(command("token")), "a join token").strip()
+    token = wait_until("a join token", lambda: one.tries(command("token"))).strip()
     two.starts(command("second member").replace("TOKEN", token))
     serves(one, TWO)
     serves(two, ONE)
-    until(lambda: "iad1" in (one.tries("tradewind neighbours") or ""), "the nodes are neighbours")
+    wait_until("the nodes are neighbours", lambda: "iad1" in (one.tries("tradewind neighbours") or ""))
 
     stop(serve)
     serves(one, TWO)
@@ -84,7 +85,7 @@ with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
         one.starts(server)
     serves(two, ONE)
     connected(one, 2)
-    until(lambda: "2 nodes, all well" in (one.tries("tradewind check") or ""), "a fleet without problems")
+    wait_until("a fleet without problems", lambda: "2 nodes, all well" in (one.tries("tradewind check") or ""))
 
     with open(pebble_log) as log:
         orders = log.read().count("Added order")
@@ -97,5 +98,5 @@ with machines(BINARY, (ONE,), [NAMES], kind=Server) as (one,):
     one.does(f"install bin/tradewind /usr/local/bin/ && ln -s {ROOT}/docs docs")
     one.does(documented("service", PAGE).replace("letsencrypt", DIRECTORY))
     serves(one, ONE)
-    until(lambda: "all well" in (one.tries(command("commands")) or ""), "commands that find the service")
+    wait_until("commands that find the service", lambda: "all well" in (one.tries(command("commands")) or ""))
 print("machines: one command serves a site, and its data becomes a fleet, with one order of a certificate")

@@ -19,8 +19,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
+from harness.waiting import wait_until
 from netns.arrival.world import ALL_NODES, NAME, NODES, TARGETS, write
-from netns.network import until
 from netns.whole_fleet.rules import BURST, RATE, pools, ready, routes, site
 from netns.whole_fleet.traffic import Traffic
 from netns.whole_fleet.world import ORCHESTRATORS, TIMEOUT, fleet_of, say
@@ -57,13 +57,13 @@ def releases_served(traffic):
         releases = {request["node"]: request.get("release") for request in requests}
         return len(releases) == len(ALL_NODES) and releases
 
-    return until(found, "responses of all nodes", TIMEOUT)
+    return wait_until("responses of all nodes", found, TIMEOUT)
 
 
 def pause_a_rollout(fleet, traffic):
     fleet.apply(routes(release="2"), "--rollout --stages iad,regions --stage-time 5s")
     fleet.operator.does("tradewind rollout pause shop")
-    until(lambda: traffic.since(0, release="2"), "the first stage", TIMEOUT)
+    wait_until("the first stage", lambda: traffic.since(0, release="2"), TIMEOUT)
     assert_first_stage(traffic)
 
 
@@ -105,7 +105,7 @@ def wait_for_versions(fleet, expected):
         words = [word for line in lines if line.strip()[:3] in NODES for word in line.split()]
         return sorted(word for word in words if word in expected)
 
-    until(lambda: shown() == sorted(expected), f"status shows the versions {expected}", TIMEOUT)
+    wait_until(f"status shows the versions {expected}", lambda: shown() == sorted(expected), TIMEOUT)
 
 
 def upgrade(fleet, traffic, binary):
@@ -116,7 +116,7 @@ def upgrade(fleet, traffic, binary):
     restart_orchestrators(fleet, traffic)
     for done, address in enumerate(UPGRADE_ORDER):
         wait_for_versions(fleet, [new] * done + [old] * (len(ALL_NODES) - done))
-        until(lambda: has_mixed_versions(fleet), "check has the notice mixed_versions", TIMEOUT)
+        wait_until("check has the notice mixed_versions", lambda: has_mixed_versions(fleet), TIMEOUT)
         if done == len(NODES["sin"]):
             fleet.operator.tries("tradewind status; tradewind check")
             say(fleet.operator.said)
@@ -126,7 +126,7 @@ def upgrade(fleet, traffic, binary):
         fleet.hand_over(address)
         traffic.wait_for_all_kinds()
     wait_for_versions(fleet, [new] * len(ALL_NODES))
-    until(lambda: not has_mixed_versions(fleet), "the notice mixed_versions ends", TIMEOUT)
+    wait_until("the notice mixed_versions ends", lambda: not has_mixed_versions(fleet), TIMEOUT)
 
 
 def extra_rule(**fields):
@@ -145,7 +145,7 @@ def finish_the_rollout(fleet, traffic):
     assert_first_stage(traffic)
     fleet.operator.does("tradewind rollout resume shop")
     fleet.wait_for_rollout("shop")
-    until(lambda: set(releases_served(traffic).values()) == {"2"}, "the new version at all nodes", TIMEOUT)
+    wait_until("the new version at all nodes", lambda: set(releases_served(traffic).values()) == {"2"}, TIMEOUT)
 
 
 def use_new_features(fleet, traffic):
@@ -205,7 +205,7 @@ def main():
         traffic.wait_for_all_kinds()
         fleet.wait_until_all_is_well()
         go_back(fleet, traffic, arguments.old_binary)
-        until(lambda: len(traffic.since(0, kind="greedy")) >= GREEDY_REQUESTS, "enough greedy requests", TIMEOUT)
+        wait_until("enough greedy requests", lambda: len(traffic.since(0, kind="greedy")) >= GREEDY_REQUESTS, TIMEOUT)
         traffic.end()
         traffic.judge()
         assert_debtor_got_its_rate(traffic)

@@ -15,8 +15,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
+from harness.waiting import wait_until
 from netns.arrival.world import NAME
-from netns.network import until
 
 INTERVAL = 0.2
 Request = namedtuple("Request", "time node connection result")
@@ -30,7 +30,7 @@ class Load:
         for _ in range(count):
             world.client.starts(f"{sys.executable} {Path(__file__).resolve()} {kind} {world.certificate}")
         self.running = world.client.running[-count:]
-        until(lambda: all(Path(log).stat().st_size for _, log in self.running), f"requests of {kind}")
+        wait_until(f"requests of {kind}", lambda: all(Path(log).stat().st_size for _, log in self.running))
 
     def end(self):
         """Returns all requests in the order of time, and fails if one of them has failed."""

@@ -19,6 +19,8 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
+from harness.processes import kill
+from harness.waiting import wait_until
 from netns.arrival.clients import Load
 from netns.arrival.servers import (
     announcing,
@@ -39,10 +41,8 @@ from netns.arrival.world import (
     ORCHESTRATOR,
     TARGETS,
     guide,
-    kill,
     world,
 )
-from netns.network import until
 
 FRA, IAD, SIN = NODES["fra"], NODES["iad"], NODES["sin"]
 # All limits are in seconds. The guide's times for DNS, with up to two seconds for rounding and for polling.
@@ -63,7 +63,7 @@ def record(what, seconds, limit):
 
 
 def measure(what, claim, since, limit):
-    until(claim, what, round(3 * limit))
+    wait_until(what, claim, round(3 * limit))
     record(what, time.monotonic() - since, limit)
 
 
@@ -83,7 +83,7 @@ def each_network_gets_its_region(fleet):
 def kill_all_targets(fleet):
     for address in TARGETS.values():
         kill(fleet.processes[address])
-    until(lambda: fleet.all_answer(ALL_NODES, 503), "no node is ready")
+    wait_until("no node is ready", lambda: fleet.all_answer(ALL_NODES, 503))
 
 
 def kill_region_without_orchestrator(fleet, server, limit):
@@ -106,15 +106,15 @@ def checkers(fleet):
         found = [haproxy_statuses(fleet, backend, region) for backend in ("http", "https", "readyz")]
         return found == [{status} for status in expected]
 
-    until(lambda: all(sees(region, ["200"] * 3) for region in NODES), "HAProxy sees all nodes as up")
+    wait_until("HAProxy sees all nodes as up", lambda: all(sees(region, ["200"] * 3) for region in NODES))
     fleet.operator.does(guide("arrival drain"))
-    until(lambda: sees("sin", ["503", "503", "200"]), "HAProxy sees the drain")
+    wait_until("HAProxy sees the drain", lambda: sees("sin", ["503", "503", "200"]))
     holds(lambda: sees("sin", ["503", "503", "200"]) and sees("fra", ["200"] * 3), "only `ready` in sin fails", 5)
     fleet.operator.does(guide("arrival undrain"))
-    until(lambda: sees("sin", ["200"] * 3), "HAProxy sees the end of the drain")
+    wait_until("HAProxy sees the end of the drain", lambda: sees("sin", ["200"] * 3))
     kill(fleet.processes[ORCHESTRATOR])
     fleet.operator.does(guide("arrival drain at a node"))
-    until(lambda: sees("sin", ["503", "503", "200"]), "HAProxy sees a drain that was written at a node")
+    wait_until("HAProxy sees a drain that was written at a node", lambda: sees("sin", ["503", "503", "200"]))
 
 
 def start_pinned_http2_client(fleet):
@@ -145,7 +145,7 @@ def drain(fleet):
     for address in SIN:
         kill(fleet.processes[address])
         fleet.start_node(address)
-    until(lambda: fleet.all_answer(SIN, 200, "/readyz", 7500), "the nodes of sin have restarted")
+    wait_until("the nodes of sin have restarted", lambda: fleet.all_answer(SIN, 200, "/readyz", 7500))
     holds(lambda: fleet.all_answer(SIN, 503) and resolved(fleet) == FRA, "sin stays drained after a restart", 15)
     for load in loads:
         requests = load.end()
@@ -157,7 +157,7 @@ def drain(fleet):
         record(f"drain: the last request of {load.kind} in the region", last - begun, DRAIN_LIMIT)
 
     fleet.operator.does(guide("arrival undrain"))
-    until(lambda: resolved(fleet) == SIN, "the clients return")
+    wait_until("the clients return", lambda: resolved(fleet) == SIN)
 
 
 def stop(fleet):
@@ -188,7 +188,7 @@ def targets(fleet, kind="direct"):
     holds(lambda: fleet.all_answer(SIN, 200) and resolved(fleet) == SIN, "sin stays without its own target", 26)
     assert fleet.fetch() in (TARGETS["fra"], TARGETS["iad"]), fleet.client.said
     fleet.start_target("sin")
-    until(lambda: fleet.fetch() == TARGETS["sin"], "the target of sin is used again", 60)
+    wait_until("the target of sin is used again", lambda: fleet.fetch() == TARGETS["sin"], 60)
 
     begun = time.monotonic()
     kill(fleet.processes[TARGETS["sin"]])
@@ -197,10 +197,10 @@ def targets(fleet, kind="direct"):
     measure(what, lambda: resolved(fleet) == FRA, begun, ISOLATION_LIMIT)
     assert fleet.all_answer(SIN, 503) and fleet.all_answer(FRA + IAD, 200)
     fleet.isolate("sin", "del")
-    until(lambda: resolved(fleet) == SIN, "the clients return", 90)
+    wait_until("the clients return", lambda: resolved(fleet) == SIN, 90)
 
     kill_all_targets(fleet)
-    until(lambda: gdnsd_states(fleet) == {"DOWN"}, "gdnsd sees all nodes as down")
+    wait_until("gdnsd sees all nodes as down", lambda: gdnsd_states(fleet) == {"DOWN"})
     holds(lambda: resolved(fleet), "the name has addresses although all targets are dead", 8)
 
 
@@ -223,12 +223,12 @@ def powerdns(fleet):
 
     measure("PowerDNS: unbound leaves a drained region", has_moved, begun, POWERDNS_LIMIT)
     fleet.operator.does(guide("arrival undrain"))
-    until(lambda: resolved(fleet) == SIN, "the clients return")
+    wait_until("the clients return", lambda: resolved(fleet) == SIN)
     each_network_gets_its_region(fleet)
     kill_region_without_orchestrator(fleet, "PowerDNS", POWERDNS_LIMIT)
     for address in TARGETS.values():
         kill(fleet.processes[address])
-    until(lambda: resolved(fleet) == ALL_NODES, "the name has all addresses when all targets are dead", 45)
+    wait_until("the name has all addresses when all targets are dead", lambda: resolved(fleet) == ALL_NODES, 45)
 
 
 def anycast(fleet):
@@ -240,13 +240,13 @@ def anycast(fleet):
         route = fleet.router.tries(f"ip route show {ANYCAST}").split()
         return any(node in route for node in nodes) and fleet.fetch(f"--resolve {NAME}:443:{ANYCAST}")
 
-    until(lambda: is_served_by(SIN), "sin serves the anycast address")
+    wait_until("sin serves the anycast address", lambda: is_served_by(SIN))
     begun = time.monotonic()
     fleet.operator.does(guide("arrival drain"))
     measure("BIRD: a drained region has no route", lambda: announcing(fleet) == FRA + IAD, begun, LOOP_LIMIT)
-    until(lambda: is_served_by(FRA + IAD), "another region serves the anycast address")
+    wait_until("another region serves the anycast address", lambda: is_served_by(FRA + IAD))
     fleet.operator.does(guide("arrival undrain"))
-    until(lambda: announcing(fleet) == ALL_NODES, "the routes return")
+    wait_until("the routes return", lambda: announcing(fleet) == ALL_NODES)
 
     kill_all_targets(fleet)
     holds(lambda: announcing(fleet) == ALL_NODES, "BIRD keeps its routes although all targets are dead", 10)
@@ -258,7 +258,7 @@ def anycast(fleet):
     begun = fleet.power_off(SIN[1:])
     measure("BIRD: a dead machine has no route", lambda: announcing(fleet) == FRA + IAD, begun, HOLD_LIMIT)
     loops[IAD[1]].terminate()
-    until(lambda: announcing(fleet) == FRA + IAD[:1], "a stopped script withdraws its route")
+    wait_until("a stopped script withdraws its route", lambda: announcing(fleet) == FRA + IAD[:1])
 
 
 PARTS = {part.__name__: part for part in [checkers, drain, stop, outage, targets, relays, powerdns, anycast]}

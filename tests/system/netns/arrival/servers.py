@@ -8,6 +8,7 @@ import json
 import re
 import shutil
 
+from harness.waiting import wait_until
 from netns.arrival.world import (
     ALL_NODES,
     ANYCAST,
@@ -20,7 +21,6 @@ from netns.arrival.world import (
     replaced,
     write,
 )
-from netns.network import until
 
 # It knows one zone, and refuses all other names.
 UNBOUND = f"""
@@ -56,9 +56,9 @@ def answer_for(world, network):
 
 
 def start_unbound(world):
-    until(lambda: answer_for(world, "172.18.0.0/24") == NODES["sin"], "the name server names the nearest region")
+    wait_until("the name server names the nearest region", lambda: answer_for(world, "172.18.0.0/24") == NODES["sin"])
     world.client.starts(f"unbound -d -c {write(world.client, 'unbound.conf', UNBOUND)}")
-    until(lambda: resolved(world) == NODES["sin"], "the resolver names the nearest region")
+    wait_until("the resolver names the nearest region", lambda: resolved(world) == NODES["sin"])
 
 
 def start_gdnsd(world):
@@ -67,7 +67,7 @@ def start_gdnsd(world):
     write(machine, "gdnsd/config", paths + guide("gdnsd config"))
     write(machine, "gdnsd/zones/example.com", guide("gdnsd zone"))
     machine.starts("gdnsd -c gdnsd start")
-    until(lambda: gdnsd_states(world) == {"UP"}, "gdnsd sees all nodes as up")
+    wait_until("gdnsd sees all nodes as up", lambda: gdnsd_states(world) == {"UP"})
     start_unbound(world)
 
 
@@ -115,7 +115,7 @@ def haproxy_statuses(world, backend, region):
 def start_bird(machine, config):
     write(machine, "bin/birdc", f'#!/bin/sh\nexec {shutil.which("birdc")} -s "$HOME/bird.sock" "$@"\n').chmod(0o755)
     machine.starts(f"bird -f -s bird.sock -c {write(machine, 'bird.conf', config)}")
-    until(lambda: machine.tries("birdc show status"), f"BIRD at {machine.address}")
+    wait_until(f"BIRD at {machine.address}", lambda: machine.tries("birdc show status"))
 
 
 def start_anycast(world):
@@ -134,7 +134,7 @@ def start_anycast(world):
         config = replaced(guide("bird config"), "id 203.0.113.11;", f"id {address};")
         start_bird(machine, replaced(config, "neighbor 203.0.113.1 ", f"neighbor {gateway(address)} "))
         loops[address] = machine.starts(f"bash {write(machine, 'announce', guide('bird loop'))}")
-    until(lambda: announcing(world) == ALL_NODES, "every node announces the address")
+    wait_until("every node announces the address", lambda: announcing(world) == ALL_NODES)
     return loops
 
 

@@ -10,7 +10,10 @@ import sys
 import time
 from pathlib import Path
 
-from netns.network import connected, documented, machines, run, until
+from harness.namespaces import NamespaceFleet
+from harness.processes import kill
+from harness.waiting import wait_until
+from netns.network import connected, documented, machines, run
 
 NAME = "shop.example.com"
 ANYCAST = "198.18.0.1"
@@ -64,18 +67,12 @@ def gateway(address):
     return address.rsplit(".", 1)[0] + ".1"
 
 
-def kill(process):
-    process.kill()
-    process.wait()
-
-
-class World:
+class World(NamespaceFleet):
     """A running fleet with the rules of the guide."""
 
     def __init__(self, made):
-        self.at = {machine.address: machine for machine in made}
-        self.router, self.client = self.at[ROUTER], self.at[CLIENT]
-        self.operator, self.name_server = self.at[ORCHESTRATOR], self.at[NAME_SERVER]
+        super().__init__(next(machine for machine in made if machine.address == ORCHESTRATOR), made)
+        self.router, self.client, self.name_server = self.at[ROUTER], self.at[CLIENT], self.at[NAME_SERVER]
         self.certificate = f"{self.operator.home}/shop.pem"
         # The orchestrator, the nodes and the targets, by their addresses.
         self.processes = {}
@@ -99,20 +96,18 @@ class World:
         )
         for region in TARGETS:
             self.start_target(region)
-        command = f"tradewind orchestrator --data ./orchestrator --advertise {ORCHESTRATOR}"
-        self.processes[ORCHESTRATOR] = self.operator.starts(command)
-        until(lambda: self.operator.tries("tradewind status"), "the orchestrator")
+        self.processes[ORCHESTRATOR] = self.start_orchestrator_on(self.operator, f"--advertise {ORCHESTRATOR}")
         for region, addresses in NODES.items():
             for number, address in enumerate(addresses, 1):
-                token = self.operator.does(f"tradewind join-token --id {region}{number} --region {region}")
-                command = replaced(guide("arrival node").strip(), "TOKEN", token.strip())
+                token = self.join_token(f"{region}{number}", region)
+                command = replaced(guide("arrival node").strip(), "TOKEN", token)
                 command += f" --certificate {self.certificate} --access-log off"
                 self.node_commands[address] = command + (" --relay-listen :7600" if relayed else "")
                 self.start_node(address)
         connected(self.operator, len(ALL_NODES))
         rules = guide("arrival rules")
         self.apply(replaced(rules, ", region:", ", via: region, region:") if relayed else rules)
-        until(lambda: self.all_answer(ALL_NODES, 200), "all nodes are ready")
+        wait_until("all nodes are ready", lambda: self.all_answer(ALL_NODES, 200))
 
     def start_target(self, region):
         machine = self.at[TARGETS[region]]

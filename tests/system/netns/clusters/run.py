@@ -20,6 +20,7 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
+from harness.waiting import wait_until
 from netns.clusters.world import (
     CONTROL,
     GATEWAY_GROUP,
@@ -28,7 +29,7 @@ from netns.clusters.world import (
     far_away,
     start_etcd,
 )
-from netns.network import connected, machines, until
+from netns.network import connected, machines
 
 INGRESSES = {
     "shop": {},
@@ -54,7 +55,7 @@ def load(*clusters, hosts=LOADED_HOSTS):
         with contextlib.suppress(FileNotFoundError):
             os.remove(path)
         clients.append((cluster.region, path, cluster.machine.starts(f"{PROGRAMS} load {path} {' '.join(hosts)}")))
-        until(lambda path=path: os.path.exists(path), "the clients")
+        wait_until("the clients", lambda path=path: os.path.exists(path))
     yield results
     for region, path, process in clients:
         process.terminate()
@@ -72,7 +73,7 @@ def last_use(requests, pods):
 
 def start_orchestrator(control):
     process = control.starts(f"tradewind orchestrator --data ./orchestrator --advertise {CONTROL}")
-    until(lambda: control.tries("tradewind status"), "the orchestrator")
+    wait_until("the orchestrator", lambda: control.tries("tradewind status"))
     return process
 
 
@@ -87,7 +88,7 @@ def route_versions(control):
 def wait_for_own_pods(*clusters):
     for cluster in clusters:
         for name in INGRESSES:
-            until(lambda at=cluster, name=name: at.get(name) in at.pods, f"{name} from a pod in {cluster.region}")
+            wait_until(f"{name} from a pod in {cluster.region}", lambda at=cluster, name=name: at.get(name) in at.pods)
 
 
 def requests_stay_in_their_region(fra, iad):
@@ -127,8 +128,8 @@ def no_cluster_has_pods(control, fra, iad):
     check = lambda: control.tries("tradewind check || echo exit $?")
     assert "exit" not in check(), control.said
     iad.set_conditions(iad.pods, ready=False)
-    until(lambda: fra.get("shop") is None, "requests fail")
-    until(lambda: "exit 3" in check(), "`check` ends with 3")
+    wait_until("requests fail", lambda: fra.get("shop") is None)
+    wait_until("`check` ends with 3", lambda: "exit 3" in check())
     assert "shop" in control.said, control.said
     report("`check` ends with 3 only when neither cluster has a pod")
     iad.set_conditions(iad.pods, ready=True)
@@ -166,7 +167,7 @@ def pool_at(node, cluster):
 
 def pools_reach_all_nodes(fra, iad, origin):
     for node in (fra, iad):
-        until(lambda node=node: pool_at(node, fra) == (set(fra.pods), origin), f"the pods of fra at {node.region} from the {origin}")
+        wait_until(f"the pods of fra at {node.region} from the {origin}", lambda node=node: pool_at(node, fra) == (set(fra.pods), origin))
 
 
 def pods_are_replaced_without_an_orchestrator(control, orchestrator, fra, iad):
@@ -202,7 +203,7 @@ def a_leaving_pod_keeps_its_visitors(fra, iad):
     owner.set_conditions([pod], **TERMINATING)
     others = {*fra.pods, *iad.pods} - {pod}
     new_visitors = lambda: {cluster.get("editor") for cluster in (fra, iad) * 20}
-    until(lambda: new_visitors() <= others, "new visitors avoid the leaving pod")
+    wait_until("new visitors avoid the leaving pod", lambda: new_visitors() <= others)
     for cluster in (fra, iad):
         answers = {cluster.get("editor", f"-b {jar}") for _ in range(20)}
         assert answers == {pod}, f"the visitor of {pod} gets {answers} in {cluster.region}"
@@ -236,11 +237,11 @@ def only_selected_namespaces_attach_routes(control, fra):
         }
         fra.apply(version, "HTTPRoute", "web", namespace, spec=spec)
     refused = (["NotAllowedByListeners"], None)
-    until(lambda: state("inside")[0] == ["Accepted"] and state("inside")[1], "the route of a selected namespace")
-    until(lambda: state("outside") == refused, "the route of another namespace is refused")
+    wait_until("the route of a selected namespace", lambda: state("inside")[0] == ["Accepted"] and state("inside")[1])
+    wait_until("the route of another namespace is refused", lambda: state("outside") == refused)
     assert not any("outside" in name for name in rules(control))
     label("inside", "no")
-    until(lambda: state("inside") == refused, "a namespace that loses its label loses its route")
+    wait_until("a namespace that loses its label loses its route", lambda: state("inside") == refused)
     report("a route of a namespace outside the selector is not accepted")
 
 
@@ -257,7 +258,7 @@ def main(binary):
                 cluster.deploy(INGRESSES)
                 cluster.join()
             connected(control, 2)
-            until(lambda: len(route_versions(control)) == 2 * len(INGRESSES), "the routes of both clusters")
+            wait_until("the routes of both clusters", lambda: len(route_versions(control)) == 2 * len(INGRESSES))
             wait_for_own_pods(fra, iad)
             versions = route_versions(control)
             requests_stay_in_their_region(fra, iad)

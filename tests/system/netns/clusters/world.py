@@ -7,7 +7,8 @@ import shutil
 import subprocess
 import sys
 
-from netns.network import ID, ROOT, documented, run, until
+from harness.waiting import wait_until
+from netns.network import ID, ROOT, documented, run
 
 CONTROL = "10.202.0.1"
 GUIDE = "docs/guides/several-clusters.md"
@@ -80,7 +81,7 @@ class Cluster:
         path = f"{group}{scope}/{plural}/{name}?fieldManager=test&force=true"
         patch = f"-X PATCH -H 'content-type: application/apply-patch+yaml' -d {shlex.quote(json.dumps(body))}"
         # A kind that was just defined is not served at once.
-        until(lambda: self.call(path, patch), f"the {kind} {name} in {self.region}")
+        wait_until(f"the {kind} {name} in {self.region}", lambda: self.call(path, patch))
 
     def define_gateway_kinds(self):
         """The kinds of the Gateway API as far as they matter here: any content, with a status."""
@@ -98,7 +99,7 @@ class Cluster:
 
     def deploy(self, ingresses):
         """The Service `shop` with two pods, and an Ingress for each name with its annotations."""
-        until(lambda: self.call("/readyz") and self.call("/api/v1/namespaces/default"), "an API server", 300)
+        wait_until("an API server", lambda: self.call("/readyz") and self.call("/api/v1/namespaces/default"), 300)
         self.define_gateway_kinds()
         self.apply("networking.k8s.io/v1", "IngressClass", "tradewind", spec={"controller": CONTROLLER})
         self.apply("v1", "Service", "shop", "default", spec={"ports": [{"port": 80}]})
@@ -115,7 +116,7 @@ class Cluster:
         self.next_pod += 1
         run("ip", "-n", self.machine.name, "address", "add", f"{address}/32", "dev", "lo")
         self.pods[name] = self.machine.starts(f"{PROGRAMS} pod {address} {name}")
-        until(lambda: self.machine.tries(f"curl -sf http://{address}:9000/"), f"the pod {name}")
+        wait_until(f"the pod {name}", lambda: self.machine.tries(f"curl -sf http://{address}:9000/"))
         self.set_conditions([name], ready=True)
         return name
 

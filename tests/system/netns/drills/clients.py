@@ -9,6 +9,7 @@ import time
 
 import grpc
 
+from harness.waiting import poll_async
 from netns.drills.plan import ENTRIES, HOST, NODES, USERS
 from netns.drills.replica import (
     frame,
@@ -99,7 +100,7 @@ class Clients:
             recent = [it for it in self.requests if it.ended][-count:]
             return sum(it.is_served and not self.plan.target_of(it.replica).is_standby for it in recent) == count
 
-        if not await eventually(is_warm, WARM_UP_TIMEOUT):
+        if not await poll_async(is_warm, WARM_UP_TIMEOUT):
             raise SystemExit(f"drills: the primaries do not serve even at the start: {self.requests[-count:]}")
 
     async def open_tunnels(self):
@@ -110,7 +111,7 @@ class Clients:
             asyncio.create_task(self.hold_tunnel(entry, user, pause))
             for (entry, pause), user in zip(kinds, USERS, strict=False)
         ]
-        if not await eventually(lambda: len(self.tunnels) == len(tasks), WARM_UP_TIMEOUT):
+        if not await poll_async(lambda: len(self.tunnels) == len(tasks), WARM_UP_TIMEOUT):
             raise SystemExit(f"drills: the tunnels do not open even at the start: {tasks}")
         return tasks
 
@@ -201,13 +202,6 @@ class Clients:
                     tunnel.is_closed = True
                 finally:
                     tunnel.longest_silence = max(tunnel.longest_silence, time.monotonic() - sent)
-
-
-async def eventually(claim, seconds):
-    end = time.monotonic() + seconds
-    while not (holds := claim()) and time.monotonic() < end:
-        await asyncio.sleep(0.25)
-    return holds
 
 
 async def converse(stream, message):

@@ -29,8 +29,9 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
+from harness.waiting import poll_async
 from netns.drills import diagnosis, harmless, invariants
-from netns.drills.clients import PROMPT_TIME, Clients, eventually
+from netns.drills.clients import PROMPT_TIME, Clients
 from netns.drills.haproxy import HaproxyWorld
 from netns.drills.plan import SETTLE_TIME, HarmlessPlan, Plan
 from netns.drills.world import World, world
@@ -94,7 +95,7 @@ async def exercise(plan, fleet):
     clients.stopping.set()
     await asyncio.gather(traffic, watching)
     await asyncio.gather(*(asyncio.wait_for(it, PROMPT_TIME) for it in tunnels), return_exceptions=True)
-    await eventually(is_clean, CLEAN_UP_TIMEOUT)
+    await poll_async(is_clean, CLEAN_UP_TIMEOUT)
     record.arrivals = fleet.arrivals()
     unserved = len(record.unserved())
     figures = f"{unserved} of {len(record.requests)} requests failed or were late"

@@ -15,10 +15,11 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from harness.namespaces import NamespaceFleet
 from netns.drills.clients import HTTP_PORT, TCP_PORT, TLS_PORT
 from netns.drills.plan import HUB, NODES, REPLICAS, USERS
 from netns.drills.replica import DIRECTORY, LOCK, Replica
-from netns.network import ID, PATIENCE, connected, machines, run, until
+from netns.network import ID, PATIENCE, connected, machines, run
 
 # Idle connections outlive a drill, so they are limited to tell them from a leak.
 MAX_IDLE_CONNECTIONS = 24
@@ -48,8 +49,9 @@ def world(binary, plan, kind):
             made.stop()
 
 
-class World:
+class World(NamespaceFleet):
     def __init__(self, plan, hub, node_machines):
+        super().__init__(hub, [hub, *node_machines.values()])
         self.plan = plan
         self.hub = hub
         self.machines = node_machines
@@ -70,10 +72,9 @@ class World:
         self.start_proxies()
 
     def start_proxies(self):
-        self.orchestrator = self.hub.starts(f"tradewind orchestrator --data ./orchestrator --advertise {HUB}")
-        until(lambda: self.hub.tries("tradewind status"), "the orchestrator")
+        self.orchestrator = self.start_orchestrator_on(self.hub, f"--advertise {HUB}")
         for name in self.machines:
-            self.start_node(name, "--join " + self.hub.does(f"tradewind join-token --id {name} --region {name[:3]}"))
+            self.start_node(name, f"--join {self.join_token(name, name[:3])}")
         connected(self.hub, len(self.nodes))
         self.publish("before")
 
@@ -178,8 +179,8 @@ class World:
             os.kill(self.replicas[address].pid, number)
 
     def problems(self):
-        output = self.hub.tries("tradewind check -o json || true")
-        return json.loads(output)["details"] if output else []
+        report = self.report("check")
+        return report["details"] if report else []
 
     def resources(self):
         """The descriptors and the MiB of memory of each node."""
@@ -211,8 +212,8 @@ class World:
             (directory / f"{name}.log").write_text("".join(Path(log).read_text() for _, log in machine.running))
 
     def stop(self):
-        programs = [process for machine in (self.hub, *self.machines.values()) for process, _ in machine.running]
-        for process in (*programs, *self.replicas.values()):
+        self.kill_all()
+        for process in self.replicas.values():
             process.kill()
 
 

@@ -21,8 +21,9 @@ from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
+from harness.waiting import wait_until
 from netns.arrival.world import ALL_NODES, NAME, NODES, TARGETS, guide, replaced
-from netns.network import documented, until
+from netns.network import documented
 from netns.whole_fleet.rules import pools, ready, routes, site
 from netns.whole_fleet.target import SECTIONS
 from netns.whole_fleet.traffic import Traffic
@@ -89,7 +90,7 @@ def parents_shield_the_targets(fleet, nodes):
             say(f"the target was asked {asked.count(path)} times for {path}: {caches}")
         return not repeated
 
-    until(asked_once, "the targets are asked once for all nodes", TIMEOUT)
+    wait_until("the targets are asked once for all nodes", asked_once, TIMEOUT)
 
 
 def roll_out(fleet, traffic):
@@ -97,13 +98,13 @@ def roll_out(fleet, traffic):
     begun = time.monotonic()
     fleet.apply(routes(release="2", stock="stock-next"), "--rollout --stages node,regions --stage-time 5s")
     fleet.operator.does("tradewind rollout pause stock")
-    until(lambda: traffic.since(begun, release="2"), "the first stage", TIMEOUT)
+    wait_until("the first stage", lambda: traffic.since(begun, release="2"), TIMEOUT)
     ports = sorted(response["port"] for response in fleet.get_everywhere(["/stock/product"]))
     assert ports == [8080] * (len(ALL_NODES) - 1) + [8081], ports
     traffic.purge(["product"], PURGE_URLS)
     fleet.operator.does("tradewind rollout resume stock")
     fleet.wait_for_rollout("stock")
-    until(lambda: {one["port"] for one in fleet.get_everywhere(["/stock/product"])} == {8081}, "the new pool", TIMEOUT)
+    wait_until("the new pool", lambda: {one["port"] for one in fleet.get_everywhere(["/stock/product"])} == {8081}, TIMEOUT)
 
 
 def drain(fleet, traffic):
@@ -146,7 +147,7 @@ def rotate_keys(fleet, traffic):
     fleet.wait_for_nodes(len(ALL_NODES))
     assert fleet.operator.tries("tradewind rule list --token-file former.token"), fleet.operator.said
     try:
-        until(lambda: "edge-" not in (fleet.operator.tries("tradewind keys") or "edge-"), "new credentials", TIMEOUT)
+        wait_until("new credentials", lambda: "edge-" not in (fleet.operator.tries("tradewind keys") or "edge-"), TIMEOUT)
     finally:
         say(fleet.operator.said.strip())
     # As the manual says, WebSockets from before the renewal get time to finish.
@@ -164,7 +165,7 @@ def is_provisional(fleet):
 def join_at_a_seed(fleet):
     fleet.node_commands[SPARE] = node_command("sin")
     fleet.start_node(SPARE)
-    until(lambda: is_provisional(fleet) and fleet.all_answer([SPARE], 200), "the new node is ready", TIMEOUT)
+    wait_until("the new node is ready", lambda: is_provisional(fleet) and fleet.all_answer([SPARE], 200), TIMEOUT)
     replace_file(fleet.shared / "nodes", " ".join([*ALL_NODES, SPARE]))
 
 
@@ -182,7 +183,7 @@ def outage(fleet, traffic, seconds):
     traffic.step("outage: a region is drained")
     fleet.operator.does(guide("arrival drain at a node"))
     fleet.wait_for_dns("sin", "fra")
-    until(lambda: fleet.all_answer([SPARE], 503), "the new node is drained", TIMEOUT)
+    wait_until("the new node is drained", lambda: fleet.all_answer([SPARE], 503), TIMEOUT)
     fleet.operator.does(f"{guide('arrival undrain').strip()} {at_a_node}")
     fleet.wait_for_dns("sin", "sin")
     traffic.step("outage: a relay and the new node are handed over")
@@ -201,7 +202,7 @@ def end_outage(fleet, traffic):
         fleet.start_orchestrator(name)
     traffic.purge(["product"], PURGE_URLS)
     fleet.wait_for_nodes(len(fleet.nodes()))
-    until(lambda: not is_provisional(fleet), "the new node is a full member", TIMEOUT)
+    wait_until("the new node is a full member", lambda: not is_provisional(fleet), TIMEOUT)
     listed = fleet.operator.does("tradewind purge --list")
     assert re.search(r"tag prices .* edge-iad-", listed), f"the purges of the outage are missing: {listed}"
 

@@ -6,8 +6,8 @@ import sys
 import time
 from pathlib import Path
 
+from harness.waiting import wait_until
 from netns.arrival.world import ALL_NODES
-from netns.network import until
 from netns.whole_fleet.rules import BURST, RATE
 from netns.whole_fleet.target import SECTIONS
 from netns.whole_fleet.world import CLIENTS, TIMEOUT, replace_file, say
@@ -31,7 +31,7 @@ class Traffic:
         machine.starts(f"{sys.executable} {program} {self.fleet.shared} {self.seed}-{region} {' '.join(kinds)}")
         process, log = machine.running[-1]
         self.running.append({"region": region, "process": process, "log": Path(log), "offset": 0})
-        until(lambda: {one["kind"] for one in self.since(begun, region=region)} >= set(kinds), "requests", TIMEOUT)
+        wait_until("requests", lambda: {one["kind"] for one in self.since(begun, region=region)} >= set(kinds), TIMEOUT)
 
     def start_everywhere(self, roaming):
         """Starts the regional clients, and once those that ask every node in turn."""
@@ -72,7 +72,7 @@ class Traffic:
         """Waits until every client has finished a request that began after now."""
         begun = time.monotonic()
         clients = {(request["region"], request["kind"]) for request in self.since(0) if "region" in request}
-        until(lambda: {(one["region"], one["kind"]) for one in self.since(begun)} == clients, "all clients", TIMEOUT)
+        wait_until("all clients", lambda: {(one["region"], one["kind"]) for one in self.since(begun)} == clients, TIMEOUT)
 
     def purge(self, pages, arguments):
         """Changes pages that all nodes have stored, and purges them with these arguments of the command."""

@@ -13,6 +13,7 @@ import signal
 import sys
 from pathlib import Path
 
+from harness.waiting import wait_until
 from netns.arrival.servers import UNBOUND, addresses, start_gdnsd
 from netns.arrival.world import (
     ALL_NODES,
@@ -22,10 +23,9 @@ from netns.arrival.world import (
     ROUTER,
     TARGETS,
     World,
-    kill,
     write,
 )
-from netns.network import machines, run, until
+from netns.network import machines, run
 from netns.whole_fleet.target import PASSWORDS, PROTECTED, page_of
 
 # In seconds. It is long, because some thirty servers may share two busy cores.
@@ -92,7 +92,7 @@ class Fleet(World):
                 "--auto-compaction-mode periodic --auto-compaction-retention 5m"
             )
         health = "curl -sf -m 5 http://one.example.com:2379/health"
-        until(lambda: "true" in (self.operator.tries(health) or ""), "etcd", TIMEOUT)
+        wait_until("etcd", lambda: "true" in (self.operator.tries(health) or ""), TIMEOUT)
 
     def start_pebble(self):
         machine = self.name_server
@@ -105,7 +105,7 @@ class Fleet(World):
         write(machine, "pebble.json", json.dumps({"pebble": settings}))
         machine.starts("env PEBBLE_VA_NOSLEEP=1 pebble -config pebble.json -strict")
         fetch = f"curl -sf --cacert ca.pem -o {self.certificate} https://ca.internal:15000/roots/0"
-        until(lambda: machine.tries(fetch) is not None, "pebble", TIMEOUT)
+        wait_until("pebble", lambda: machine.tries(fetch) is not None, TIMEOUT)
         for orchestrator in self.orchestrators.values():
             shutil.copy(f"{machine.home}/ca.pem", orchestrator.home)
 
@@ -119,7 +119,7 @@ class Fleet(World):
 
     def wait_for_dns(self, client_region, region):
         client, dig = self.at[CLIENTS[client_region]], f"dig +short +tries=1 +time=1 {NAME}"
-        until(lambda: addresses(client.tries(dig)) == NODES[region], f"{client_region} resolves to {region}", TIMEOUT)
+        wait_until(f"{client_region} resolves to {region}", lambda: addresses(client.tries(dig)) == NODES[region], TIMEOUT)
 
     def start_orchestrators(self):
         """The first one creates the keys of the cluster."""
@@ -130,11 +130,8 @@ class Fleet(World):
 
     def start_orchestrator(self, name):
         machine = self.orchestrators[name]
-        self.processes[machine.address] = machine.starts(
-            f"tradewind orchestrator --data ./orchestrator --store {STORE} --advertise {name}.example.com "
-            "--acme https://ca.internal:14000/dir --acme-ca ca.pem"
-        )
-        until(lambda: machine.tries("tradewind status"), f"the orchestrator {name}", TIMEOUT)
+        flags = f"--store {STORE} --advertise {name}.example.com --acme https://ca.internal:14000/dir --acme-ca ca.pem"
+        self.processes[machine.address] = self.start_orchestrator_on(machine, flags, TIMEOUT)
 
     def stop_orchestrator(self, name):
         process = self.processes[ORCHESTRATORS[name]]
@@ -166,15 +163,11 @@ class Fleet(World):
             for user, password in PASSWORDS.items()
         ]
 
-    def report(self, command, machine=None):
-        """The JSON that a command prints, whatever its exit code; an empty mapping if it prints none."""
-        return json.loads((machine or self.operator).tries(f"tradewind {command} -o json || true") or "{}")
-
     def connected_nodes(self):
         return [node for node in self.report("status").get("nodes", []) if node["connected"]]
 
     def wait_for_nodes(self, count):
-        until(lambda: len(self.connected_nodes()) == count, f"{count} connected nodes", TIMEOUT)
+        wait_until(f"{count} connected nodes", lambda: len(self.connected_nodes()) == count, TIMEOUT)
 
     def wait_for_rollout(self, rule):
         def has_completed():
@@ -183,13 +176,13 @@ class Fleet(World):
             return "completed" in status
 
         try:
-            until(has_completed, "the end of the rollout", 2 * TIMEOUT)
+            wait_until("the end of the rollout", has_completed, 2 * TIMEOUT)
         finally:
             say(self.operator.said.strip())
 
     def wait_until_all_is_well(self):
         try:
-            until(lambda: "all well" in (self.operator.tries("tradewind check") or ""), "all is well", TIMEOUT)
+            wait_until("all is well", lambda: "all well" in (self.operator.tries("tradewind check") or ""), TIMEOUT)
         finally:
             say(self.operator.said.strip())
 
@@ -229,7 +222,7 @@ class Fleet(World):
         def is_served():
             return all(self.served_certificate(address) not in (None, former) for address in self.nodes())
 
-        until(is_served, "all nodes serve a new certificate", TIMEOUT)
+        wait_until("all nodes serve a new certificate", is_served, TIMEOUT)
 
     def keep_logs(self, directory):
         directory.mkdir(parents=True, exist_ok=True)
@@ -252,7 +245,4 @@ def fleet_of(binary, logs=None):
         finally:
             if logs:
                 fleet.keep_logs(logs)
-            # Otherwise each node would wait for its drain delay.
-            for machine in made:
-                for process, _ in machine.running:
-                    kill(process)
+            fleet.kill_all()

@@ -1,0 +1,11 @@
+"""Shared code for the system tests and benchmarks. It needs only the standard library.
+
+checks       failing a test
+ports        free ports on loopback
+waiting      waiting for a condition, with a timeout
+processes    running a single program
+targets      HTTP and TCP servers inside the test's process
+fleet        orchestrators and nodes on loopback
+https_fleet  the same, with a certificate and an HTTPS client
+namespaces   orchestrators and nodes on machines that are network namespaces
+"""
