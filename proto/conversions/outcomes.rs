@@ -7,12 +7,12 @@ use prost::Message;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::RuleCookies;
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
+use tradewind_model::reports::fault_locations::{
+    Dimension, FaultLocation, ReplicaFault, ReplicaSet, RuleFaultLocations,
+};
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
-};
-use tradewind_model::reports::places::{
-    Dimension, ReplicaFault, ReplicaSet, RuleSymptomPlaces, SymptomPlace,
 };
 use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::Attempts;
@@ -92,8 +92,8 @@ message!(OtherAttempts {
 });
 message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
-message!(RuleSymptomPlaces as proto::RulePlaces { rule, places = SkipInvalid });
-message!(SymptomPlace as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
+message!(RuleFaultLocations as proto::RulePlaces { rule, places = SkipInvalid });
+message!(FaultLocation as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
 message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });
 message!((IpAddr, Option<ReplicaFault>) as proto::ReplicaState { 0: address, 1: fault });
 parsed!(as_str: Symptom, Dimension, ReplicaFault);

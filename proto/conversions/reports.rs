@@ -7,8 +7,8 @@ use tradewind_model::limits;
 use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
-    BalancerSettings, DetourLink, MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES,
-    MAX_SIGHTINGS, NeighbourLink, NodeLinks, ProcessFigures, ReportDetails, Sighting,
+    BalancerSettings, DetourLink, IndirectReport, MAX_LINKS, MAX_SIGHTED_REJECTIONS,
+    MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, NeighbourLink, NodeLinks, ProcessFigures, ReportDetails,
     SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
@@ -50,7 +50,7 @@ message!(ReportDetails as proto::Report {
 });
 message!(RejectedRule { id, version, why = Reason });
 message!(
-    Sighting {
+    IndirectReport as proto::Sighting {
         node,
         age: age_ms = Millis,
         position = Required,

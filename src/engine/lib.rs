@@ -30,9 +30,9 @@ mod node;
 pub use node::Engine;
 
 pub mod commits;
+pub mod fault_locations;
 pub mod fleet;
 pub mod merge;
-pub mod places;
 pub mod problems;
 pub mod protection;
 pub mod purges;

@@ -173,7 +173,7 @@ const fn secs(seconds: u64) -> Duration {
 // fields.
 /// How long a node collects sightings (the status reports of other nodes) before it forwards them.
 /// The delay is short, so that they do not expire over many hops.
-pub(crate) const SIGHTING_FORWARD_DELAY: Duration = ms(250);
+pub(crate) const INDIRECT_REPORT_DELAY: Duration = ms(250);
 /// How long overrides must differ from a peer's before the difference is examined. A shorter
 /// difference may be an edit that is still spreading.
 pub(crate) const LASTING_DIFFERENCE: Duration = ms(350);

@@ -25,7 +25,7 @@ pub(super) fn extract_rules(
                 draft.note(ignored());
                 continue;
             }
-            if let Some(why) = flaw(&service) {
+            if let Some(why) = invalid_setting(&service) {
                 draft.note(left_out(&why));
                 continue;
             }
@@ -60,7 +60,7 @@ pub(super) fn left_out(why: &str) -> Note {
     Note::fault(format!("a mirror is left out: {why}"), instead)
 }
 
-fn flaw(service: &Draft) -> Option<String> {
+fn invalid_setting(service: &Draft) -> Option<String> {
     if let Some(note) = service.notes.iter().find(|note| note.closes) {
         return Some(note.what.clone());
     }

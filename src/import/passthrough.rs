@@ -119,7 +119,7 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         let claim = draft.claim.clone().unwrap_or_default();
         draft.hosts.retain(|host| match websites.get(host.as_str()) {
             Some((other, website)) if !claim.is_older_than(other) => {
-                draft.notes.push(left_out_note(host, website));
+                draft.notes.push(omission_note(host, website));
                 false
             }
             _ => taken.insert(host.clone()),
@@ -139,7 +139,7 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
 
 /// The note for a passthrough route that loses `host` to an HTTPS route. `website` is the source of
 /// the HTTPS route.
-pub(super) fn left_out_note(host: &str, website: &str) -> Note {
+pub(super) fn omission_note(host: &str, website: &str) -> Note {
     Note::new(
         format!(
             "TLS passthrough for {host} is left out, because {website} serves that host over HTTPS"

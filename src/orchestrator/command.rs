@@ -12,7 +12,7 @@ use tradewind_model::ledger::head::{Head, Position, SignedHead};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::follow::{Hello, Settled};
 
-use super::etcd::log::News;
+use super::etcd::log::LogEvent;
 use super::expressions::TooLarge;
 use crate::host_claim::HostClaim;
 use crate::indexes::formats::UnknownField;
@@ -48,7 +48,7 @@ pub(crate) enum DriverCommand {
     /// Waits until this orchestrator has applied all earlier writes of other orchestrators.
     CatchUp(oneshot::Sender<()>),
     /// An event of the log that is shared with other orchestrators.
-    Log(News),
+    Log(LogEvent),
     Stop,
 }
 

@@ -1,6 +1,6 @@
 //! Looks up the state of rules at an earlier revision in their histories, for `tradewind rollback`.
 
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_model::ids::Revision;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
@@ -52,15 +52,15 @@ pub(crate) fn changed_since(
 
         // With `next_only`, skip a rule that the next commit did not change.
         let versions = records.store.history(&current.id)?;
-        let in_force =
-            || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_in_force());
+        let active_versions =
+            || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_active());
         let next = since.revision.next();
-        if since.next_only && !in_force().any(|one| one.record.revision == next) {
+        if since.next_only && !active_versions().any(|one| one.record.revision == next) {
             continue;
         }
 
         // Skip a rule that existed neither then nor now.
-        let earlier = earlier(in_force(), since.revision);
+        let earlier = earlier(active_versions(), since.revision);
         if current.body.is_retired() && earlier == RuleAtRevision::NoRule {
             continue;
         }
@@ -80,7 +80,10 @@ pub(crate) fn changed_since(
 
 /// Finds the state of a rule at `revision`. `versions` are the versions that were in force, newest
 /// first.
-fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) -> RuleAtRevision {
+fn earlier<'a>(
+    versions: impl Iterator<Item = &'a RuleHistoryEntry>,
+    revision: Revision,
+) -> RuleAtRevision {
     let mut oldest = None;
     let mut count = 0;
     for filed in versions {
@@ -98,7 +101,7 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
     // its first. That is uncertain if the history is full, or begins with a version that a node may
     // have used before it was merged.
     let is_first = oldest.is_some_and(|oldest| {
-        let is_whole = count < limits::HISTORY && oldest.kind != FiledKind::Merged;
+        let is_whole = count < limits::HISTORY && oldest.kind != HistoryKind::Merged;
         is_whole || oldest.record.created == oldest.record.changed
     });
     if is_first { RuleAtRevision::NoRule } else { RuleAtRevision::Forgotten }
@@ -114,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    fn filed(revision: u64, text: &str, kind: FiledKind) -> Filed {
+    fn filed(revision: u64, text: &str, kind: HistoryKind) -> RuleHistoryEntry {
         let body = match text {
             "" => Body::Retired,
             text => Body::Live(Bytes::copy_from_slice(text.as_bytes())),
@@ -127,12 +130,12 @@ mod tests {
             changed: WallTime(revision),
             body,
         };
-        Filed { record, kind, node: None, note: CommitNote::default() }
+        RuleHistoryEntry { record, kind, node: None, note: CommitNote::default() }
     }
 
     #[test]
     fn finds_rule_at_past_revision_unless_history_is_truncated() {
-        use FiledKind::{Merged, Retired, Written};
+        use HistoryKind::{Merged, Retired, Written};
         let versions = [
             filed(9, "c", Written),
             filed(6, "", Retired),
@@ -150,7 +153,7 @@ mod tests {
         let merged = [filed(9, "c", Written), filed(4, "b", Merged)];
         assert_eq!(earlier(merged.iter(), Revision(3)), RuleAtRevision::Forgotten);
 
-        let full: Vec<Filed> =
+        let full: Vec<RuleHistoryEntry> =
             (0..limits::HISTORY as u64).map(|at| filed(100 - at, "x", Written)).collect();
         assert_eq!(earlier(full.iter(), Revision(3)), RuleAtRevision::Forgotten);
     }

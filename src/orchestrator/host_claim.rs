@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
+use tradewind_control::port::host_permissions::{RuleChange, refuse_changes, refuse_hosts};
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::overrides::Override;

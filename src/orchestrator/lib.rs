@@ -8,7 +8,7 @@
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
-pub mod keeping;
+pub mod offline_admin;
 pub mod server;
 
 mod certificates;

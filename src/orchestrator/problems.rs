@@ -10,14 +10,14 @@ use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_control::wire::token_proto::token_records;
 use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::node_problems::with_revocations;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::assessment::presentation::{lines, rank};
-use tradewind_engine::problems::assessment::{Circumstances, assess};
+use tradewind_engine::problems::assessment::{UrgencyContext, assess};
 use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::credentials::{
     former_key_problem, old_token_problems, peer_auth_problem,
@@ -134,7 +134,7 @@ pub(crate) fn problems_of(
     let is_reported = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_reported).map(fenced).collect();
     let store_works = trouble.is_none();
-    problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
+    problems.extend(trouble.map(|why| store_error_problem(&shared.dependencies, why)));
 
     // Check the disk, the other orchestrators and the pools.
     let full_disk = shared.dependencies.full_disk().map(full_disk);
@@ -225,7 +225,7 @@ fn assess_all(
     let rules = &shared.fleet.chosen_rules(Vec::from_iter(ids), &view.ledger, &Pools::default());
     let maintenance =
         &shared.records.hosts_in_maintenance().into_iter().map(|(host, _)| host).collect();
-    assess(found, &Circumstances { traffic, rules, maintenance, now });
+    assess(found, &UrgencyContext { traffic, rules, maintenance, now });
 }
 
 /// The region and the links of a node that is connected.
@@ -427,7 +427,7 @@ fn full_disk(why: String) -> Finding {
     Finding::new(Severity::Error, ProblemKind::DiskFull, format!("this orchestrator: {why}"), next)
 }
 
-fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
+fn store_error_problem(dependencies: &Dependencies, why: String) -> Finding {
     let silent = dependencies.members().into_iter().filter(|(_, answers)| !answers);
     let silent: Vec<String> = silent.map(|(member, _)| member).collect();
     let members = match silent.len() {
@@ -532,7 +532,10 @@ fn archived(records: &LedgerRecords) -> Vec<Finding> {
     notices
 }
 
-fn archived_notice(Filed { record, node, .. }: &Filed, ledger: &Ledger) -> Finding {
+fn archived_notice(
+    RuleHistoryEntry { record, node, .. }: &RuleHistoryEntry,
+    ledger: &Ledger,
+) -> Finding {
     let id = &record.id;
     let version = record.version;
 

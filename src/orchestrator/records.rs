@@ -123,7 +123,7 @@ impl LedgerRecords {
         self.trouble.locked().clone()
     }
 
-    pub(crate) fn set_trouble(&self, trouble: Option<String>) {
+    pub(crate) fn set_store_error(&self, trouble: Option<String>) {
         *self.trouble.locked() = trouble;
     }
 

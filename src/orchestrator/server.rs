@@ -33,7 +33,7 @@ use tradewind_platform::telemetry::tracer::{TraceOptions, Tracer};
 use tradewind_platform::tls::store::Certificates;
 
 use super::acme_settings::AcmeSettings;
-use super::certificates::keeper;
+use super::certificates::reconciler;
 use super::command::DriverCommand;
 use super::commit::deciding::DecisionState;
 use super::commit::driver::CommitDriver;
@@ -56,8 +56,8 @@ use super::opening::{self, Start, Storage};
 use super::purges::{OrchestratorPurges, PurgeWriter};
 use super::records::LedgerRecords;
 use super::rollouts;
-use super::service::colleague::listen_to_all;
 use super::service::grpc_connection::BOUNDS;
+use super::service::peer_orchestrator::listen_to_all;
 use super::service::port::serve_grpc;
 use super::shared::OrchestratorContext;
 use super::store::error::StoreError;
@@ -236,9 +236,9 @@ impl Orchestrator {
         let driver = CommitDriver::spawn(shared.clone(), state, sharing, tick, receiver)
             .map_err(OrchestratorError::Runtime)?;
 
-        let is_of_former_key =
+        let is_of_previous_key =
             stored_epoch < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
-        if log.is_some() || is_of_former_key {
+        if log.is_some() || is_of_previous_key {
             // Bring the ledger up to date before serving, because nodes must not follow an
             // incomplete copy.
             drop(shared.records.ask(DriverCommand::CatchUp).await);
@@ -426,7 +426,7 @@ fn spawn_tasks(shared: &ErasedArc<OrchestratorContext>, data: PathBuf) -> Vec<Jo
         background::spawn(never_matching.follow(records.published.clone(), stopping())),
         background::spawn(dependencies::watch(shared.dependencies.clone(), *clock, stopping())),
         background::spawn(identity::renew(cluster.clone(), data, stopping())),
-        background::spawn(keeper::run(shared.clone())),
+        background::spawn(reconciler::run(shared.clone())),
         background::spawn(super::fleet::groups::run(records.clone(), fleet.clone(), stopping())),
         background::spawn(follow_relays(shared.clone(), stopping())),
         background::spawn(shared_limits::run(fleet.shared_limits.clone(), *clock, stopping())),
@@ -439,7 +439,7 @@ fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
             let why = "needs --advertise HOST: private keys go to nodes over TLS only";
             return Err(OrchestratorError::Acme(why.to_owned()));
         }
-        keeper::check(acme).map_err(OrchestratorError::Acme)?;
+        reconciler::check(acme).map_err(OrchestratorError::Acme)?;
     }
 
     let open = [options.grpc_listen, options.http_listen];

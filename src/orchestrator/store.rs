@@ -32,7 +32,7 @@ use tradewind_control::wire::admin_proto::{decode_remembered, encode_remembered}
 use tradewind_control::wire::ledger_proto as coding;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::recovery::named_ledger;
-use tradewind_engine::commits::sequencer::{Commits, Filed, FiledKind};
+use tradewind_engine::commits::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::ledger::Ledger;
@@ -91,7 +91,7 @@ pub(crate) struct StoreContents {
 pub(crate) struct CommitGroup<'a> {
     pub(crate) before: &'a Ledger,
     pub(crate) commits: &'a Commits,
-    pub(crate) filed: &'a [Filed],
+    pub(crate) filed: &'a [RuleHistoryEntry],
     pub(crate) answers: &'a [(WriteId, Remembered)],
     /// How many of the oldest remembered write results are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
@@ -99,7 +99,7 @@ pub(crate) struct CommitGroup<'a> {
     /// Nodes that an operator removed.
     pub(crate) dismissed: &'a [NodeId],
     /// Archived versions that an operator discarded.
-    pub(crate) discarded: &'a [Filed],
+    pub(crate) discarded: &'a [RuleHistoryEntry],
     pub(crate) tick: Option<u64>,
     /// Whether another history was merged.
     pub(crate) merged: bool,
@@ -284,7 +284,7 @@ impl Store {
         let read = self.database()?.begin_read()?;
         let Some(table) = format::open_table(&read, META)? else { return Ok(None) };
         let Some(head) = table.get("head")? else { return Ok(None) };
-        coding::decode_signed_head(head.value()).map(Some).map_err(damaged("the head"))
+        coding::decode_signed_head(head.value()).map(Some).map_err(corrupt("the head"))
     }
 
     /// Begins an empty history.
@@ -336,7 +336,7 @@ impl StoreReader {
 
         // Read the ledger, and any fence that blocks writes.
         let head = read.meta("head")?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
-        let head = coding::decode_signed_head(&head).map_err(damaged("the head"))?;
+        let head = coding::decode_signed_head(&head).map_err(corrupt("the head"))?;
         let ledger = read_ledger(&read.transaction, &head, read.keys.as_ref())?;
 
         let fence = read.meta("fence")?;
@@ -386,7 +386,7 @@ impl StoreReader {
             let (id, answer) = value.value();
             let id = WriteId::parse(id);
             let id = id.ok_or_else(|| StoreError::Damaged("a write id".to_owned()))?;
-            Ok((id, decode_remembered(answer).map_err(damaged("an answer"))?))
+            Ok((id, decode_remembered(answer).map_err(corrupt("an answer"))?))
         });
         answers.collect()
     }
@@ -404,14 +404,14 @@ impl StoreReader {
 
     /// Reads the rule versions from nodes (overrides) that were already adopted or recorded as
     /// conflicts. They are not recorded again if a node resubmits them.
-    fn settled(&self) -> Result<Vec<Filed>, StoreError> {
+    fn settled(&self) -> Result<Vec<RuleHistoryEntry>, StoreError> {
         let table = self.transaction.open_table(HISTORY)?;
         let mut settled = Vec::new();
         for line in table.iter()? {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
             // The kind is checked too, because versions from a merge also name a node.
-            let by_hand = [FiledKind::Adopted, FiledKind::Conflict].map(|kind| kind as u8);
+            let by_hand = [HistoryKind::Adopted, HistoryKind::Conflict].map(|kind| kind as u8);
             if !node.is_empty() && by_hand.contains(&kind) {
                 settled.push(read_filed(kind, node, record)?);
             }
@@ -433,7 +433,7 @@ fn read_ledger(
     let table = transaction.open_table(RECORDS)?;
     for line in table.iter()? {
         let (_, record) = line?;
-        let record = coding::decode_record(record.value()).map_err(damaged("a rule"))?;
+        let record = coding::decode_record(record.value()).map_err(corrupt("a rule"))?;
         records.push(Arc::new(record));
     }
     records.sort_unstable_by(|a: &Arc<Record>, b| (a.revision, &a.id).cmp(&(b.revision, &b.id)));
@@ -442,7 +442,7 @@ fn read_ledger(
     let table = transaction.open_table(BRANCHES)?;
     for line in table.iter()? {
         let (_, branch) = line?;
-        branches.push(coding::decode_branch(branch.value()).map_err(damaged("a branch point"))?);
+        branches.push(coding::decode_branch(branch.value()).map_err(corrupt("a branch point"))?);
     }
 
     let delta = Delta { basis: Basis::Nothing, to: *head, branches, records };
@@ -569,7 +569,7 @@ fn write_ledger(
     Ok(changed)
 }
 
-pub(crate) fn damaged<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> StoreError {
+pub(crate) fn corrupt<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> StoreError {
     move |error| StoreError::Damaged(format!("{what}: {error}"))
 }
 

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_engine::problems::refusal_problems::suspects;
 use tradewind_engine::problems::rule_problems::sources;
 use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
@@ -100,14 +100,17 @@ fn past_versions(
     now: WallTime,
 ) -> Vec<PastVersion> {
     let mut versions: Vec<PastVersion> =
-        in_force(records, id).into_iter().map(|filed| past_version(filed, now)).collect();
+        active_versions(records, id).into_iter().map(|filed| past_version(filed, now)).collect();
     if let Some(current) = versions.first_mut() {
         current.has_moved_protection = has_moved_protection(records, ledger, id, current.revision);
     }
     versions
 }
 
-fn past_version(Filed { record, note, .. }: Filed, now: WallTime) -> PastVersion {
+fn past_version(
+    RuleHistoryEntry { record, note, .. }: RuleHistoryEntry,
+    now: WallTime,
+) -> PastVersion {
     let rollout = record.body.data().and_then(rollout_of);
     PastVersion {
         version: record.version,
@@ -137,7 +140,7 @@ fn has_moved_protection(
 
     let is_unchanged = |id: &RuleId| ledger.record(id).is_some_and(|it| it.revision == revision);
     let is_loosened = |id: &RuleId| {
-        let versions = in_force(records, id);
+        let versions = active_versions(records, id);
         let [after, before] = [0, 1].map(|index| outline(&versions.get(index)?.record));
         RuleChange { id: id.clone(), before, after }.loosened().is_some()
     };
@@ -150,9 +153,9 @@ fn has_moved_protection(
 
 /// The versions of a rule that were in force, the newest first. Read errors are ignored, because a
 /// failing store is reported as a problem of its own.
-fn in_force(records: &LedgerRecords, id: &RuleId) -> Vec<Filed> {
+fn active_versions(records: &LedgerRecords, id: &RuleId) -> Vec<RuleHistoryEntry> {
     let history = records.store.history(id).unwrap_or_default();
-    history.into_iter().map(|entry| entry.filed).filter(Filed::was_in_force).collect()
+    history.into_iter().map(|entry| entry.filed).filter(RuleHistoryEntry::was_active).collect()
 }
 
 fn outline(record: &Record) -> Option<Outline> {

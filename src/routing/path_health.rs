@@ -125,7 +125,7 @@ impl PathHealth {
     }
 
     /// Whether requests should take this path.
-    pub fn standing(
+    pub fn availability(
         &self,
         subject: AffectedRequests,
         path: ForwardingPath,
@@ -283,7 +283,7 @@ mod tests {
 
         let mut trials = Vec::new();
         for second in 0..150 {
-            if !paths.standing(Target, RELAY, at(second)).is_avoided() {
+            if !paths.availability(Target, RELAY, at(second)).is_avoided() {
                 paths.begin_request(RELAY, at(second));
                 trials.push(second);
             }
@@ -298,7 +298,7 @@ mod tests {
     fn single_missed_response_does_not_eject_relay() {
         let mut paths = PathHealth::default();
         paths.failed(Target, RELAY, PathFailure::NoAnswer, at(0));
-        assert_eq!(paths.standing(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
+        assert_eq!(paths.availability(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
         assert!(!paths.reached(Target, RELAY, at(1)));
     }
 
@@ -345,7 +345,7 @@ mod tests {
             paths.failed(Rule(rule), ForwardingPath::Parent(7), PathFailure::Unserved, at(rule));
         }
         assert_eq!(paths.failed.len(), MAX_ENTRIES);
-        assert!(paths.standing(Rule(1_999), ForwardingPath::Parent(7), at(2_000)).is_avoided());
+        assert!(paths.availability(Rule(1_999), ForwardingPath::Parent(7), at(2_000)).is_avoided());
 
         paths.reached(Target, RELAY, at(10_000));
         assert!(paths.avoids_direct() && paths.failed.len() == 1);

@@ -17,7 +17,7 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::assessment::presentation::{shown, worst_first};
-use tradewind_engine::problems::assessment::{Circumstances, assess};
+use tradewind_engine::problems::assessment::{UrgencyContext, assess};
 use tradewind_engine::problems::lost_visitors::lost_visitors;
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
@@ -28,9 +28,9 @@ use tradewind_model::ids::{NodeId, Revision, Version};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::RequestSample;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_model::samples::{forwarding, id, s};
@@ -579,7 +579,7 @@ impl FaultSimulation {
         found.retain(|it| it.severity != Severity::Notice);
         assess(
             &mut found,
-            &Circumstances {
+            &UrgencyContext {
                 traffic: &self.traffic,
                 rules: &self.rules,
                 maintenance: &self.maintenance,

@@ -17,8 +17,8 @@ use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::caller::{Caller, Right, matches_pattern, required};
 use super::connections::ConnectionDetails;
-use super::lasting::Lasting;
 use super::problem;
+use super::revocable_body::RevocableBody;
 use super::signature::{ACCEPT_SIGNATURE, ContentDigest, PeerAuth, SIGNATURE, names_own};
 use super::token::PortAuthenticator;
 use crate::wire::problem_document::ProblemDocument;
@@ -243,7 +243,7 @@ impl PortAccess {
         let access = self.clone();
         response.map(|body| {
             let may_read = Box::new(move || access.check_token(&request).is_ok());
-            axum::body::Body::new(Lasting::new(body, may_read, None))
+            axum::body::Body::new(RevocableBody::new(body, may_read, None))
         })
     }
 

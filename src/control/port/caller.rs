@@ -11,7 +11,7 @@ use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_platform::identity::name::{Identity, Role};
 
-use super::host_rights::has_hosts_of;
+use super::host_permissions::has_hosts_of;
 
 /// The sender of a request, as identified by its credentials.
 #[derive(Clone, Debug)]
@@ -208,7 +208,7 @@ impl ControlPort {
 
 /// Returns the right that an endpoint requires.
 pub fn required(method: &Method, path: &str) -> Right {
-    find(rights(), method, path).unwrap_or(Right::Operate)
+    find(permissions(), method, path).unwrap_or(Right::Operate)
 }
 
 fn find(
@@ -238,7 +238,7 @@ pub(super) fn matches_pattern(pattern: &str, path: &str) -> bool {
 }
 
 /// Iterates over the endpoints of all ports.
-fn rights() -> impl Iterator<Item = &'static Endpoint> {
+fn permissions() -> impl Iterator<Item = &'static Endpoint> {
     [BOTH, ORCHESTRATOR, PEER, GRPC].into_iter().flatten()
 }
 
@@ -436,7 +436,7 @@ mod tests {
             }
         }
 
-        let listed = rights().map(|(_, path, _)| (*path).to_owned());
+        let listed = permissions().map(|(_, path, _)| (*path).to_owned());
         let listed: BTreeSet<String> = listed.filter(|path| !path.starts_with("/grpc.")).collect();
         assert_eq!(listed, served);
     }
@@ -455,7 +455,7 @@ mod tests {
         ];
 
         let mut rows = std::collections::BTreeMap::<_, Vec<String>>::new();
-        for (method, path, right) in rights() {
+        for (method, path, right) in permissions() {
             let allowed = callers.iter().filter(|(_, caller)| caller.has(*right));
             let names: Vec<&str> = allowed.map(|(name, _)| *name).collect();
             rows.entry((names.len(), names)).or_default().push(format!("`{method} {path}`"));

@@ -204,7 +204,7 @@ impl PortAuthenticator {
     /// Lists the holders of tokens that a former cluster key has signed.
     pub fn users_of_former_keys(&self) -> Vec<String> {
         let Some(state) = &self.cluster else { return Vec::new() };
-        self.in_use.of_former_key(&state.keys())
+        self.in_use.of_previous_key(&state.keys())
     }
 
     /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.

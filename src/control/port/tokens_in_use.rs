@@ -32,17 +32,17 @@ struct InUse {
 
 impl TokensInUse {
     /// Records that a request has carried this token.
-    pub(super) fn note_token(&self, grant: &Grant, is_of_former_key: bool, now: WallTime) {
+    pub(super) fn note_token(&self, grant: &Grant, is_of_previous_key: bool, now: WallTime) {
         let valid = if grant.valid.is_zero() { ASSUMED_LIFETIME } else { grant.valid };
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
         let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
-        let former_key = is_of_former_key.then_some(grant.key);
+        let former_key = is_of_previous_key.then_some(grant.key);
         let in_use = InUse { ends, former_key, is_old, at: Instant::now() };
 
         let holder = grant.identity.to_string();
         let mut held = self.lock();
-        if in_use.ends.is_none() && !is_of_former_key && !in_use.is_old {
+        if in_use.ends.is_none() && !is_of_previous_key && !in_use.is_old {
             held.remove(&holder);
         } else if held.len() < MAX_HOLDERS || held.contains_key(&holder) {
             held.insert(holder, in_use);
@@ -57,7 +57,7 @@ impl TokensInUse {
 
     /// Lists the holders of tokens that were signed by a former cluster key that is still
     /// `trusted`.
-    pub(super) fn of_former_key(&self, trusted: &[PublicKey]) -> Vec<String> {
+    pub(super) fn of_previous_key(&self, trusted: &[PublicKey]) -> Vec<String> {
         self.holders(|in_use| in_use.former_key.is_some_and(|key| trusted.contains(&key)))
     }
 

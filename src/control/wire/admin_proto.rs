@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use tradewind_engine::commits::sequencer::{Answer, Filed, Intent, IntentResult, Outcome, Write};
+use tradewind_engine::commits::sequencer::{
+    Answer, Intent, IntentResult, Outcome, RuleHistoryEntry, Write,
+};
 use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{ClusterId, RuleId, Version, WriteId};
@@ -18,7 +20,7 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
-use tradewind_rules::schema::problems::{Findings, Flaw, Problem, ProblemCode, Problems};
+use tradewind_rules::schema::problems::{Findings, InvalidValue, Problem, ProblemCode, Problems};
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::{ParsedRule, next_rule_from_proto, read_id, rule_to_proto};
 use tradewind_rules::wire::rollout_proto;
@@ -212,7 +214,7 @@ pub fn stored_rule(record: &Record) -> proto::StoredRule {
 }
 
 /// Converts one version from a rule's history to its API form.
-pub fn historic_rule(filed: &Filed) -> proto::HistoricRule {
+pub fn historic_rule(filed: &RuleHistoryEntry) -> proto::HistoricRule {
     proto::HistoricRule {
         rule: Some(stored_rule(&filed.record)),
         kind: filed.kind.as_str().to_owned(),
@@ -313,7 +315,7 @@ fn read_write_id(text: &str, findings: &mut Findings) -> Option<WriteId> {
         return None;
     }
     let read = WriteId::parse(text)
-        .ok_or_else(|| Flaw::new("a write id has 1 to 128 visible ASCII characters"));
+        .ok_or_else(|| InvalidValue::new("a write id has 1 to 128 visible ASCII characters"));
     findings.take("/write_id", read)
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::known_heads::{KnownHeads, Line};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::ids::{RuleId, WriteId};
@@ -247,7 +247,7 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
 
 /// Converts a version that is filed in a rule's history. If the entry's delta has the same record,
 /// only the rule's id is written.
-fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
+fn filed_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> proto::LogFiled {
     let is_in_delta = records.get(&filed.record.id) == Some(&&filed.record);
     let (rule, record) = if is_in_delta {
         (filed.record.id.as_str().to_owned(), Bytes::new())
@@ -266,7 +266,10 @@ fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
     }
 }
 
-fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Filed, WireError> {
+fn filed_from_proto(
+    filed: proto::LogFiled,
+    records: &Records<'_>,
+) -> Result<RuleHistoryEntry, WireError> {
     let record = if filed.record.is_empty() {
         let id = field::rule_id(&filed.rule)?;
         (*records.get(&id).ok_or(WireError::Missing("record"))?).clone()
@@ -274,11 +277,11 @@ fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Fil
         decode_noted(&filed.record)?.0
     };
 
-    let kind = usize::try_from(filed.kind).ok().and_then(|kind| FiledKind::ALL.get(kind));
+    let kind = usize::try_from(filed.kind).ok().and_then(|kind| HistoryKind::ALL.get(kind));
     let node = EmptyIsNone.read(&filed.node, "node")?;
     let kind = *kind.ok_or(WireError::Invalid("kind"))?;
     let note = CommitNote::new(&filed.author, &filed.message);
-    Ok(Filed {
+    Ok(RuleHistoryEntry {
         record,
         kind,
         node,

@@ -10,7 +10,7 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 
-use super::filed::Filed;
+use super::history_entry::RuleHistoryEntry;
 
 /// The hashes of recently settled overrides, and the origins of the adopted ones.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,10 @@ impl AdoptedMemory {
         })
     }
 
-    pub(super) fn note_base(&mut self, Filed { record, node, note, .. }: &Filed) {
+    pub(super) fn note_base(
+        &mut self,
+        RuleHistoryEntry { record, node, note, .. }: &RuleHistoryEntry,
+    ) {
         let (Some(node), Some(origin)) = (node, note.origin()) else { return };
         if self.bases.len() >= limits::OVERRIDES {
             self.bases.clear();

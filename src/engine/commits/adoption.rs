@@ -21,8 +21,8 @@ use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 
-use super::filed::SUPERSEDED;
-use super::sequencer::{Commits, Filed, FiledKind};
+use super::history_entry::SUPERSEDED;
+use super::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
 use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
@@ -35,7 +35,7 @@ pub struct Adoption {
     /// The outcome of each override, in the order of the hand-in.
     pub settled: Vec<Settled>,
     /// New entries for the rules' histories.
-    pub filed: Vec<Filed>,
+    pub filed: Vec<RuleHistoryEntry>,
     /// Whether the key of an author without a certificate was pinned.
     pub pinned: bool,
     /// Rules with conflicting edits, which an operator should review.
@@ -86,8 +86,10 @@ impl Commits {
 
     /// Remembers an override that was settled by another orchestrator, or before a restart.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn remember_settled(&mut self, filed: &Filed) {
-        if let (Some(node), FiledKind::Adopted | FiledKind::Conflict) = (&filed.node, filed.kind) {
+    pub fn remember_settled(&mut self, filed: &RuleHistoryEntry) {
+        if let (Some(node), HistoryKind::Adopted | HistoryKind::Conflict) =
+            (&filed.node, filed.kind)
+        {
             self.settled_before(&filed.record, node.as_str());
             self.adopted.note_base(filed);
         }
@@ -127,7 +129,7 @@ impl Commits {
                 }
 
                 self.adopted.insert(offered);
-                let mut lost = self.history_entry(offered, FiledKind::Conflict, now);
+                let mut lost = self.history_entry(offered, HistoryKind::Conflict, now);
                 if is_in_sequence {
                     lost.note = CommitNote::new(offered.author(), SUPERSEDED);
                 }
@@ -153,7 +155,7 @@ impl Commits {
         }
 
         self.adopted.insert(offered);
-        let adopted = self.history_entry(offered, FiledKind::Adopted, now);
+        let adopted = self.history_entry(offered, HistoryKind::Adopted, now);
         self.adopted.note_base(&adopted);
         adoption.filed.push(adopted);
         if !moved_on {
@@ -167,7 +169,12 @@ impl Commits {
                 format!("replaced by {version}, which {} wrote without knowing it", offered.node);
             let record = (*displaced).clone();
             let note = CommitNote::new("", &why);
-            adoption.filed.push(Filed { record, kind: FiledKind::Conflict, node: None, note });
+            adoption.filed.push(RuleHistoryEntry {
+                record,
+                kind: HistoryKind::Conflict,
+                node: None,
+                note,
+            });
         }
         adoption.conflicts.push(offered.id.clone());
         answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
@@ -255,8 +262,13 @@ impl Commits {
         }
     }
 
-    fn history_entry(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
-        let adopted = (kind == FiledKind::Adopted).then(|| self.ledger.record(&offered.id));
+    fn history_entry(
+        &self,
+        offered: &Override,
+        kind: HistoryKind,
+        now: WallTime,
+    ) -> RuleHistoryEntry {
+        let adopted = (kind == HistoryKind::Adopted).then(|| self.ledger.record(&offered.id));
         let record = match adopted.flatten() {
             Some(record) => (**record).clone(),
             None => Record {
@@ -271,7 +283,7 @@ impl Commits {
 
         let origin = adopted.map(|_| EditOrigin { base: offered.base, written: offered.written });
         let note = CommitNote::new(offered.author(), ADOPTED_MESSAGE).with_origin(origin);
-        Filed { record, kind, node: Some(offered.node.clone()), note }
+        RuleHistoryEntry { record, kind, node: Some(offered.node.clone()), note }
     }
 }
 

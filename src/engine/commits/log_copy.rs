@@ -9,7 +9,7 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 
 use super::fence::Fence;
-use super::filed::Filed;
+use super::history_entry::RuleHistoryEntry;
 use super::known_heads::Line;
 use super::recovery::Offer;
 use super::sequencer::Commits;
@@ -19,7 +19,7 @@ use super::write_memory::Remembered;
 #[derive(Clone, Debug, Default)]
 pub struct TakenOver {
     /// New entries for the rules' histories.
-    pub filed: Vec<Filed>,
+    pub filed: Vec<RuleHistoryEntry>,
     /// The answers for retries of the copy's writes.
     pub answers: Vec<(WriteId, Remembered)>,
 }

@@ -8,7 +8,7 @@ use tradewind_model::ledger::delta::{Changes, Delta, Refusal};
 use tradewind_model::ledger::key::{KeyLink, PublicKey};
 
 use super::fence::Fence;
-use super::filed::Filed;
+use super::history_entry::RuleHistoryEntry;
 use super::known_heads::{KnownHeads, Line};
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
@@ -19,7 +19,7 @@ pub struct LogEntry {
     /// The delta from the previous ledger, or `None` if the ledger is unchanged.
     pub delta: Option<Delta>,
     /// New entries for the rules' histories.
-    pub filed: Vec<Filed>,
+    pub filed: Vec<RuleHistoryEntry>,
     /// The answers for retries of the group's writes.
     pub answers: Vec<(WriteId, Remembered)>,
     /// Authors that may write without a certificate.
@@ -30,7 +30,7 @@ pub struct LogEntry {
     /// Nodes that an operator removed.
     pub dismissed: Vec<NodeId>,
     /// Archived versions that an operator discarded.
-    pub discarded: Vec<Filed>,
+    pub discarded: Vec<RuleHistoryEntry>,
     /// Rotations of the cluster key that take effect with this entry.
     pub links: Vec<KeyLink>,
 }

@@ -5,7 +5,7 @@
 mod adopted_memory;
 pub mod adoption;
 pub mod fence;
-pub mod filed;
+pub mod history_entry;
 pub mod known_heads;
 pub mod log_copy;
 pub mod log_entry;

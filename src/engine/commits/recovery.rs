@@ -20,7 +20,7 @@ use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::WallTime;
 
 use super::fence::{Fence, HeadVerdict, classify_head, judge_head};
-use super::filed::{Filed, FiledKind};
+use super::history_entry::{HistoryKind, RuleHistoryEntry};
 use super::known_heads::{KnownHeads, Line};
 use super::sequencer::{Commits, unsigned};
 use super::unmerged::UNKNOWN_FINGERPRINT;
@@ -51,15 +51,15 @@ pub struct Recovered {
     /// change.
     pub branch: Position,
     /// New entries for the rules' histories: the versions that were merged or archived.
-    pub filed: Vec<Filed>,
+    pub filed: Vec<RuleHistoryEntry>,
     /// The nodes that have reported a ledger but not sent it, with their positions.
     pub lacking: Vec<(NodeId, Position)>,
 }
 
 impl Recovered {
     /// Returns the versions that were archived instead of merged.
-    pub fn archived(&self) -> impl Iterator<Item = &Filed> {
-        self.filed.iter().filter(|filed| filed.kind == FiledKind::Archived)
+    pub fn archived(&self) -> impl Iterator<Item = &RuleHistoryEntry> {
+        self.filed.iter().filter(|filed| filed.kind == HistoryKind::Archived)
     }
 }
 
@@ -137,7 +137,7 @@ impl Commits {
         offer: &Offer,
         key: &PrivateKey,
         now: WallTime,
-    ) -> Result<Vec<Filed>, Refusal> {
+    ) -> Result<Vec<RuleHistoryEntry>, Refusal> {
         let theirs = offer.ledger.signed();
         if !self.judge(theirs).is_news() {
             self.end_fence();
@@ -152,7 +152,7 @@ impl Commits {
         }
 
         let merged = merge(&self.ledger, &offer.ledger);
-        let mut filed: Vec<Filed> =
+        let mut filed: Vec<RuleHistoryEntry> =
             merged.archived.iter().filter_map(|lost| offer.archived(lost)).collect();
 
         let keeps_own_history = merged.base.head() == self.ledger.head();
@@ -163,9 +163,9 @@ impl Commits {
         if !keeps_own_history || same_epoch || !merged.changes.is_empty() {
             self.commit_merge(&merged, key, now)?;
             let taken = merged.changes.iter().filter_map(|change| self.ledger.record(&change.id));
-            filed.extend(taken.map(|record| Filed {
+            filed.extend(taken.map(|record| RuleHistoryEntry {
                 record: (**record).clone(),
-                kind: FiledKind::Merged,
+                kind: HistoryKind::Merged,
                 node: offer.from.clone(),
                 note: CommitNote::default(),
             }));
@@ -329,15 +329,15 @@ impl Commits {
 impl Offer {
     /// Builds the history entry for a losing version from either ledger. Returns `None` for a
     /// retired record, which has no body to keep.
-    fn archived(&self, record: &Arc<Record>) -> Option<Filed> {
+    fn archived(&self, record: &Arc<Record>) -> Option<RuleHistoryEntry> {
         if record.body.is_retired() {
             return None;
         }
 
         let is_offered = self.ledger.record(&record.id) == Some(record);
-        Some(Filed {
+        Some(RuleHistoryEntry {
             record: (**record).clone(),
-            kind: FiledKind::Archived,
+            kind: HistoryKind::Archived,
             node: if is_offered { self.from.clone() } else { None },
             note: CommitNote::default(),
         })

@@ -23,7 +23,7 @@ use tradewind_model::moment::WallTime;
 
 use super::adopted_memory::{AdoptedMemory, settled_hash};
 use super::fence::Fence;
-pub use super::filed::{Filed, FiledKind};
+pub use super::history_entry::{HistoryKind, RuleHistoryEntry};
 use super::known_heads::{KnownHeads, Line};
 use super::unmerged::Unmerged;
 pub use super::write::{Answer, Intent, IntentResult, Outcome, Write};
@@ -218,7 +218,8 @@ impl Commits {
 
         // Switch to the new ledger, and remember the answer for retries.
         let written = changes.iter().filter_map(|change| ledger.record(&change.id));
-        let filed = written.map(|record| Filed::committed((**record).clone(), write.note.clone()));
+        let filed = written
+            .map(|record| RuleHistoryEntry::committed((**record).clone(), write.note.clone()));
         let filed = filed.collect();
         self.ledger = ledger;
 
@@ -369,7 +370,7 @@ pub struct Decision {
     /// The answer to send once the commit is stored.
     pub answer: Answer,
     /// New entries for the rules' histories.
-    pub filed: Vec<Filed>,
+    pub filed: Vec<RuleHistoryEntry>,
     /// Whether the write was a retry or a dry run, which leaves nothing to store.
     pub repeated: bool,
     /// The answer to store for retries, if the write has an id.

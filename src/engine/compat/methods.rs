@@ -6,11 +6,11 @@ use tradewind_model::protocol::sync_source::{Heartbeat, Markers, SyncReport};
 
 use super::problem::Problem;
 use crate::problems::clocks::Clocks;
-use crate::problems::colleagues::Colleagues;
 use crate::problems::groups::Group;
+use crate::problems::peer_orchestrators::PeerOrchestrators;
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::sync_sources::{SyncSources, TooManySources};
-use crate::traffic::cache_figures::CacheSums;
+use crate::traffic::cache_stats::CacheSums;
 use crate::traffic::overview::Overview;
 
 impl CacheSums {
@@ -28,7 +28,7 @@ impl Clocks {
     }
 }
 
-impl Colleagues {
+impl PeerOrchestrators {
     /// Returns the problems that concern the other orchestrators.
     pub fn problems(&self, now: Moment) -> Vec<Problem> {
         Problem::list(self.findings(now))

@@ -9,7 +9,7 @@ use tradewind_model::rule::rollout::Rollout;
 
 use crate::rollout::comparison::{Verdict, VersionComparison};
 use crate::rollout::decision::{self, Decision, Situation};
-use crate::rollout::figures::{Group, Groups, NodeFigures, RolloutTraffic, Single};
+use crate::rollout::stats::{Group, Groups, NodeStats, RolloutTraffic, Single};
 
 /// Decides the next step of a rollout.
 pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
@@ -68,14 +68,14 @@ impl RolloutTraffic {
 
 impl Groups {
     /// Splits the sums into the figures of single nodes, as far as possible.
-    fn nodes(&self) -> Vec<NodeFigures> {
+    fn nodes(&self) -> Vec<NodeStats> {
         let one = |node: Option<&NodeId>, uses_new, [now, before]: [Figures; 2]| {
             let [now, before] = [now, before]
                 .map(|figures| ObservedTraffic { figures, ..ObservedTraffic::default() });
-            NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
+            NodeStats { node: node.cloned(), uses_new, now, before, ..NodeStats::default() }
         };
 
-        let mut nodes = Vec::<NodeFigures>::new();
+        let mut nodes = Vec::<NodeStats>::new();
         let mut rest = self.new.clone();
         for single in self.worst.iter().chain(&self.busiest) {
             if nodes.iter().all(|known| known.node.as_ref() != Some(&single.node)) {

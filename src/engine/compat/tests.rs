@@ -26,7 +26,7 @@ use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::rollout::comparison::Verdict;
 use crate::rollout::decision::{Decision, Situation};
-use crate::rollout::figures::{Groups, RolloutTraffic};
+use crate::rollout::stats::{Groups, RolloutTraffic};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::places::Dimension;
+use tradewind_model::reports::fault_locations::Dimension;
 use tradewind_model::words;
 
 pub use super::next_step::NextStep;
 use super::node_state::Severity;
 use super::problem_kind::ProblemKind;
 pub use crate::detector::harm::Harm;
-use crate::places::locator::SymptomLocation;
+use crate::fault_locations::locator::SymptomLocation;
 
 words! {
     /// Whether a problem should page an operator. The most urgent level comes first.

@@ -45,7 +45,7 @@ impl Engine {
         link.is_live = details.is_live;
         link.takes_sightings = details.sightings.is_some();
         link.comparison.theirs = details.buckets;
-        self.receive_sightings(from, head, details.sightings, now);
+        self.receive_indirect_reports(from, head, details.sightings, now);
     }
 
     /// Returns the details to send with the digest or reply that `poll` has just returned.
@@ -352,7 +352,7 @@ impl Engine {
         };
 
         debug!(%peer, revision = self.replica.position().map(|position| position.revision.0), versions = ?digest.versions, "sending a digest");
-        let sightings = Some(self.sightings_for(peer, now));
+        let sightings = Some(self.indirect_reports_for(peer, now));
         let details = DigestDetails { sightings, buckets, ..DigestDetails::default() };
         self.send(Effect::SendDigest { to: peer, digest }, peer, details);
     }

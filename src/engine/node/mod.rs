@@ -13,11 +13,11 @@
 //! times a second, for its beacon, its comparison and its report.
 
 mod gossip;
+mod indirect_reports;
 mod override_comparison;
 mod provisional;
 mod purges;
 mod rules;
-mod sightings;
 mod stream;
 
 mod feed;
@@ -138,7 +138,7 @@ pub struct Engine {
     neighbourhood: Neighbourhood,
     override_writes: OverrideWrites,
     purges: NodePurges,
-    sightings: sightings::Sightings,
+    sightings: indirect_reports::IndirectReports,
     effects: VecDeque<Effect>,
     /// The details of each digest and reply in `effects`, in the same order.
     details: VecDeque<DigestDetails>,
@@ -201,7 +201,7 @@ impl Engine {
             neighbourhood,
             override_writes: OverrideWrites::default(),
             purges: NodePurges::new(seed, now),
-            sightings: sightings::Sightings::default(),
+            sightings: indirect_reports::IndirectReports::default(),
             effects: VecDeque::new(),
             details: VecDeque::new(),
             polled_details: None,
@@ -376,7 +376,7 @@ impl Engine {
         self.apply_neighbour_changes(now);
 
         self.pull_if_behind(now);
-        self.update_witnesses(now);
+        self.update_reporters(now);
         self.settle_purges(now);
         if now >= self.compare_at {
             self.compare(now);

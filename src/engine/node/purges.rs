@@ -136,7 +136,7 @@ impl Engine {
     /// Issues and pulls the batches that are due, and updates whether the node is cut off from all
     /// sources of purges.
     pub(super) fn settle_purges(&mut self, now: Moment) {
-        self.leave_former_cluster();
+        self.leave_previous_fleet();
         self.issue_batch(now);
         self.purges.peers.expire(now);
         self.pull_purges(now);
@@ -181,7 +181,7 @@ impl Engine {
         from: Option<PeerAddr>,
         now: Moment,
     ) -> bool {
-        self.leave_former_cluster();
+        self.leave_previous_fleet();
 
         // Add the new, valid batches to the logs.
         let mut has_gap = false;
@@ -242,7 +242,7 @@ impl Engine {
     ///
     /// Their batches are no longer accepted anywhere. The node therefore cannot know whether it has
     /// missed some, and empties its cache.
-    fn leave_former_cluster(&mut self) {
+    fn leave_previous_fleet(&mut self) {
         let Some(held) = self.purges.logs.cluster() else { return };
         let is_former = match self.replica.cluster() {
             Some(own) => own != held,

@@ -449,7 +449,7 @@ impl RuleReplica {
     ///
     /// Called when a delta or a head contradicts the ledger. Even if the ledger is intact, this
     /// sets `resync` to request the whole ledger.
-    pub(super) fn drop_damaged_ledger(&mut self) -> bool {
+    pub(super) fn drop_corrupt_ledger(&mut self) -> bool {
         let damaged = self.set.ledger.as_ref().is_some_and(|ledger| !ledger.is_intact());
         if damaged {
             self.set.ledger = None;

@@ -368,7 +368,7 @@ impl Engine {
             return;
         }
 
-        let was_damaged = self.drop_damaged_ledger();
+        let was_damaged = self.drop_corrupt_ledger();
         if !was_damaged {
             self.replica.resync = false;
             self.raise_fork_alarm(other, from, now);
@@ -377,8 +377,8 @@ impl Engine {
 
     /// Drops the local ledger if it is damaged, so that it is fetched again. Returns whether it was
     /// damaged.
-    pub(super) fn drop_damaged_ledger(&mut self) -> bool {
-        let damaged = self.replica.drop_damaged_ledger();
+    pub(super) fn drop_corrupt_ledger(&mut self) -> bool {
+        let damaged = self.replica.drop_corrupt_ledger();
         if damaged {
             let alarm = "the ledger held here was damaged; asking for it anew".to_string();
             self.emit(Event::Alarm(alarm));

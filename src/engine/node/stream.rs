@@ -302,7 +302,7 @@ impl Engine {
                 false
             }
             Refusal::Contradiction(..) | Refusal::WrongFingerprint => {
-                self.drop_damaged_ledger();
+                self.drop_corrupt_ledger();
                 delta.is_replace()
             }
             Refusal::NeedsReplace => {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::{Dimension, Senders};
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Senders};
 use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;

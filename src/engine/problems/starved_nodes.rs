@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::places::Dimension;
+use tradewind_model::reports::fault_locations::Dimension;
 
 use crate::detector::second;
+use crate::fault_locations::locator::SymptomLocation;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::places::locator::SymptomLocation;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit, or add nodes";

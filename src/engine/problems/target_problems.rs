@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
-use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Target, TargetAddress};
 

@@ -12,7 +12,7 @@ use tradewind_model::ledger::overrides::{Override, OverrideMark};
 /// force or is a ready candidate.
 pub(crate) fn ready(
     candidates: &[&Override],
-    is_in_force: impl Fn(&OverrideMark) -> bool,
+    is_active: impl Fn(&OverrideMark) -> bool,
 ) -> Vec<bool> {
     let mut ready = vec![true; candidates.len()];
     if candidates.iter().all(|one| one.requires.is_empty()) {
@@ -33,7 +33,7 @@ pub(crate) fn ready(
             let is_met = |mark: &OverrideMark| {
                 let mut same_rule = by_id.get(&mark.id).into_iter().flatten();
                 same_rule.any(|other| ready[*other] && candidates[*other].is_at_least(mark))
-                    || is_in_force(mark)
+                    || is_active(mark)
             };
             if ready[at] && !one.requires.iter().all(is_met) {
                 ready[at] = false;

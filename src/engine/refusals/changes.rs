@@ -233,7 +233,7 @@ impl SuspectChange<'_> {
     /// Whether the change took effect at any node during `seconds`. A rollout keeps reaching
     /// further nodes until it ends.
     pub(crate) fn is_within(&self, seconds: &RangeInclusive<u64>, now: Moment) -> bool {
-        let end = now.since(Moment::START).checked_sub(self.time_in_force().unwrap_or_default());
+        let end = now.since(Moment::START).checked_sub(self.time_active().unwrap_or_default());
         self.second(now) <= Some(*seconds.end())
             && end.is_some_and(|it| it.as_secs() >= *seconds.start())
     }
@@ -288,7 +288,7 @@ impl SuspectChange<'_> {
     }
 
     /// How long the change has been in force at all nodes. `None` while it is being rolled out.
-    pub(crate) fn time_in_force(&self) -> Option<Duration> {
+    pub(crate) fn time_active(&self) -> Option<Duration> {
         let mut versions = std::iter::once(self.after).chain(self.later.iter().rev());
         versions.find(|version| !version.is_staged).map(|version| version.age)
     }

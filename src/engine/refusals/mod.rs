@@ -6,6 +6,6 @@
 //! result.
 
 pub mod changes;
-pub mod figures;
 pub(super) mod history;
 pub(super) mod rise;
+pub mod stats;

@@ -112,7 +112,7 @@ fn without_verdict<'v>(
     // Skip changes from long before this process started, whose effect it has not observed.
     let observed = now.since(Moment::START).max(UNOBSERVED_AGE_MAX);
     let is_seen =
-        |change: &&SuspectChange<'_>| change.time_in_force().is_none_or(|age| age <= observed);
+        |change: &&SuspectChange<'_>| change.time_active().is_none_or(|age| age <= observed);
     let mut suspects = suspects.iter().filter(is_seen);
     let is_sign_in = cause == RefusalCause::NoCredentials;
 

@@ -9,8 +9,8 @@ use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::traffic::share;
 
 use super::evidence::{Part, against};
-use super::figures::{Groups, NodeFigures, Others, Single};
 use super::measures::{ENDINGS, LATENCIES, Measure, REFUSALS};
+use super::stats::{Groups, NodeStats, Others, Single};
 use crate::detector::NEARLY_ALL;
 
 /// The assessment of a new version, ordered from best to worst.
@@ -26,8 +26,8 @@ pub enum Verdict {
 
 /// The figures of one rule's nodes, split by the version that they use.
 pub(crate) struct VersionComparison<'a> {
-    new: Vec<&'a NodeFigures>,
-    old: Vec<&'a NodeFigures>,
+    new: Vec<&'a NodeStats>,
+    old: Vec<&'a NodeStats>,
     /// The old version's figures for the whole fleet. They are the baseline for nodes with too few
     /// requests of their own.
     fleet: ObservedTraffic,
@@ -47,7 +47,7 @@ struct MeasureCounts {
 }
 
 impl<'a> VersionComparison<'a> {
-    pub(crate) fn of(nodes: &'a [NodeFigures]) -> VersionComparison<'a> {
+    pub(crate) fn of(nodes: &'a [NodeStats]) -> VersionComparison<'a> {
         let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
         let mut fleet = sum(nodes.iter().map(|node| &node.before));
         if fleet.figures.requests.answered < RELIABLE_BASELINE_REQUESTS {
@@ -71,12 +71,11 @@ impl<'a> VersionComparison<'a> {
         rules: usize,
         late: bool,
     ) -> Verdict {
-        let compare = |new: &[&NodeFigures], at: &str, chances| {
+        let compare = |new: &[&NodeStats], at: &str, chances| {
             let verdicts = ENDINGS.iter().map(|measure| self.verdict(measure, new, at, chances));
             verdicts.max().unwrap_or(Verdict::Fine)
         };
-        let is_node =
-            |node: &NodeFigures, single: &Single| node.node.as_ref() == Some(&single.node);
+        let is_node = |node: &NodeStats, single: &Single| node.node.as_ref() == Some(&single.node);
 
         // Assess the worst node alone, and leave it out if it may be an outlier.
         let mut included = self.new.clone();
@@ -110,7 +109,7 @@ impl<'a> VersionComparison<'a> {
     /// targets.
     pub(crate) fn slower(&self) -> Option<String> {
         let has_baseline =
-            |node: &&NodeFigures| node.before.figures.latencies.count() >= MIN_TIMED_REQUESTS;
+            |node: &&NodeStats| node.before.figures.latencies.count() >= MIN_TIMED_REQUESTS;
         let [new, old] = [&self.new, &self.old]
             .map(|all| all.iter().copied().filter(has_baseline).collect::<Vec<_>>());
 
@@ -147,13 +146,7 @@ impl<'a> VersionComparison<'a> {
         }
     }
 
-    fn verdict(
-        &self,
-        measure: &Measure,
-        new: &[&NodeFigures],
-        at: &str,
-        chances: usize,
-    ) -> Verdict {
+    fn verdict(&self, measure: &Measure, new: &[&NodeStats], at: &str, chances: usize) -> Verdict {
         // Weigh the counts against the baseline or, without one, against a fixed tolerance.
         let (_, baseline_requests) = (measure.count)(&self.fleet, &self.fleet);
         let ((bad, total), evidence, usual) = if baseline_requests >= MIN_BASELINE_REQUESTS {
@@ -184,7 +177,7 @@ impl<'a> VersionComparison<'a> {
 
     /// Sums a measure over `nodes`. A node with a small baseline is compared with the fleet's
     /// baseline instead, unless its few requests already differ from the fleet's.
-    fn counts(&self, measure: &Measure, nodes: &[&NodeFigures]) -> MeasureCounts {
+    fn counts(&self, measure: &Measure, nodes: &[&NodeStats]) -> MeasureCounts {
         let usual = |before: &ObservedTraffic| (measure.count)(before, before);
         let of_fleet = usual(&self.fleet);
 

@@ -10,8 +10,8 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::rollout::{Rollout, Unclear};
 
 use super::comparison::{Verdict, VersionComparison};
-use super::figures::{FEW, Group, Groups, NodeFigures};
 use super::stages::{Member, Step, included, next, replacement, with_node};
+use super::stats::{FEW, Group, Groups, NodeStats};
 
 /// The inputs for a decision on a rollout.
 #[derive(Clone, Debug, Default)]
@@ -47,12 +47,12 @@ pub enum Decision {
 /// Returns a description if the new version refuses nearly all requests at these nodes. If that
 /// version changes the rule's protection, a person should decide, because a revert could remove
 /// intended protection.
-pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
+pub fn lockout(nodes: &[NodeStats]) -> Option<String> {
     VersionComparison::of(nodes).locks_out()
 }
 
 /// Decides on one rollout. `nodes` has the figures of each node, for each rule of the situation.
-pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures>]) -> Decision {
+pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeStats>]) -> Decision {
     let Situation { elapsed, rules, members, rejected, .. } = situation;
 
     // Revert a version that is rejected, is worse, or no longer matches its requests.
@@ -104,7 +104,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
 fn judge_all(
     rollout: &Rollout,
     Situation { elapsed, rules, age, .. }: &Situation,
-    nodes: &[Vec<NodeFigures>],
+    nodes: &[Vec<NodeStats>],
 ) -> Verdict {
     let is_late = *elapsed >= rollout.stage_time;
     let verdicts = rules.iter().zip(nodes).map(|((rule, groups), nodes)| {
@@ -134,7 +134,7 @@ fn judge_all(
 fn misses_requests(
     rollout: &Rollout,
     situation: &Situation,
-    nodes: &[Vec<NodeFigures>],
+    nodes: &[Vec<NodeStats>],
 ) -> Option<String> {
     let members = situation.members.iter();
     let mut included = members.filter(|one| rollout.includes(&one.node, &one.region));
@@ -177,7 +177,7 @@ fn misses_requests(
 fn unfinished(
     rollout: &Rollout,
     rules: &[(RuleId, Groups)],
-    nodes: &[Vec<NodeFigures>],
+    nodes: &[Vec<NodeStats>],
     elapsed: Duration,
     doubt: Option<String>,
 ) -> Option<Decision> {
@@ -236,7 +236,7 @@ fn is_used(Groups { new, old, .. }: &Groups) -> bool {
 fn hangs(
     rule: &RuleId,
     Groups { new, old, .. }: &Groups,
-    nodes: &[NodeFigures],
+    nodes: &[NodeStats],
     elapsed: Duration,
 ) -> Option<Decision> {
     let per_response = |of: &Group| of.waiting as f64 / of.now.requests.answered.max(1) as f64;
@@ -252,7 +252,7 @@ fn hangs(
     );
 
     let had_long_polls =
-        |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= MIN_WAITING_REQUESTS;
+        |node: &NodeStats| node.before.outcomes[Symptom::AbandonedLate] >= MIN_WAITING_REQUESTS;
     let has_long_polls = nodes.iter().any(had_long_polls);
     if own > 1.0 && (control <= 1.0 || old.waiting < MIN_WAITING_REQUESTS) && !has_long_polls {
         return Some(Decision::Revert(text));

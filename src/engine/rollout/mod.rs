@@ -9,9 +9,9 @@
 pub mod comparison;
 pub mod decision;
 pub mod evidence;
-pub mod figures;
 mod measures;
 pub mod stages;
+pub mod stats;
 
 #[cfg(test)]
 #[path = "../tests/rollout.rs"]

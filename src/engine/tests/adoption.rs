@@ -70,7 +70,7 @@ fn outdated_override_is_recorded_as_conflict_once() {
     let late = offered("a", 2, 1, "by hand");
     let adoption = commits.adopt(std::slice::from_ref(&late), NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Conflict]);
-    assert_eq!(adoption.filed[0].kind, FiledKind::Conflict);
+    assert_eq!(adoption.filed[0].kind, HistoryKind::Conflict);
     assert_eq!(adoption.filed[0].record.body, late.body);
     assert_eq!(commits.ledger().record(&id("a")).unwrap().body, live("2"));
     assert_eq!(outcomes(&commits.adopt(&[late], NOW)), [SettledOutcome::Void]);
@@ -86,7 +86,10 @@ fn active_override_is_adopted_despite_stale_base_version() {
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert_eq!(adoption.conflicts, [id("a")]);
     let filed: Vec<_> = adoption.filed.into_iter().map(|it| (it.kind, it.record.body)).collect();
-    assert_eq!(filed, [(FiledKind::Adopted, live("by hand")), (FiledKind::Conflict, live("2"))]);
+    assert_eq!(
+        filed,
+        [(HistoryKind::Adopted, live("by hand")), (HistoryKind::Conflict, live("2"))]
+    );
 }
 
 #[test]
@@ -125,7 +128,11 @@ fn edits_on_two_nodes_conflict_unless_clearly_ordered() {
         for order in [[0, 1], [1, 0]] {
             let mut commits = commits();
             let filed = order.map(|at| commits.adopt(&edits[at..=at], NOW).filed).concat();
-            assert_eq!(filed.iter().any(Filed::needs_decision), needs_decision, "{filed:?}");
+            assert_eq!(
+                filed.iter().any(RuleHistoryEntry::needs_decision),
+                needs_decision,
+                "{filed:?}"
+            );
             assert!(edits.iter().all(|edit| filed.iter().any(|it| it.record.body == edit.body)));
         }
     }
@@ -148,7 +155,11 @@ fn orchestrators_agree_on_conflicts_between_offline_edits() {
             one.seal(&key());
             other.take_entry(&LogEntry { filed, ..LogEntry::between(&other, &one) }).unwrap();
             let filed = other.adopt(&edits[second..=second], NOW).filed;
-            assert_eq!(filed.iter().any(Filed::needs_decision), needs_decision, "{filed:?}");
+            assert_eq!(
+                filed.iter().any(RuleHistoryEntry::needs_decision),
+                needs_decision,
+                "{filed:?}"
+            );
             assert_eq!(filed, one.adopt(&edits[second..=second], NOW).filed);
         }
     }

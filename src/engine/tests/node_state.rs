@@ -2,7 +2,7 @@
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::protocol::follow::{FeedState, RejectedRule, Report};
-use tradewind_model::protocol::report_details::{ReportDetails, Sighting};
+use tradewind_model::protocol::report_details::{IndirectReport, ReportDetails};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
@@ -150,7 +150,7 @@ impl TwoNodeFleet {
     ) {
         let b = NodeId::parse("b").unwrap();
         let stream = self.followers.get(&b).unwrap().stream.unwrap();
-        let sighting = Sighting {
+        let sighting = IndirectReport {
             summaries: Vec::new(),
             has_alarm: false,
             node: self.a.clone(),
@@ -234,7 +234,7 @@ fn node_alarm_is_forwarded_by_neighbours() {
     fleet.sight(1, Some(Vec::new()), 1, 20);
     let fed = fleet.followers.get(&fleet.a).unwrap().fed(s(20)).unwrap().clone();
     let stream = fleet.followers.get(&fed.by).unwrap().stream.unwrap();
-    let sightings = vec![Sighting { has_alarm: true, ..fed.sighting }];
+    let sightings = vec![IndirectReport { has_alarm: true, ..fed.sighting }];
     let details = ReportDetails { sightings, ..ReportDetails::default() };
     fleet.followers.report_details(&fed.by, stream, details, at(1), s(21));
     assert_eq!(fleet.problems(1, 21), [FED, "alarm"]);

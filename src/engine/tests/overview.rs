@@ -1,8 +1,8 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
 use tradewind_model::protocol::follow::Hello;
+use tradewind_model::reports::fault_locations::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
-use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
@@ -17,7 +17,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Urgency};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::problems::assessment::presentation::shown;
-use crate::problems::assessment::{Circumstances, assess};
+use crate::problems::assessment::{UrgencyContext, assess};
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::traffic_problems::traffic_problems;
 use crate::refusals::changes::Versions;
@@ -480,7 +480,7 @@ fn losing_last_target_is_urgent_outside_maintenance() {
         );
         assess(
             &mut found,
-            &Circumstances {
+            &UrgencyContext {
                 traffic: &traffic,
                 rules,
                 maintenance: &[host.to_owned()].into(),
@@ -589,7 +589,7 @@ fn dead_node_is_urgent_unless_its_traffic_fails_over() {
         let mut found = [gone.with_node(dead.clone()).with_since(at(100))];
         assess(
             &mut found,
-            &Circumstances {
+            &UrgencyContext {
                 traffic: &traffic,
                 rules: &Rules::new(),
                 maintenance: &BTreeSet::new(),

@@ -28,14 +28,14 @@ fn offer(commits: &Commits) -> Offer {
     Offer { from: Some(node("n1")), ledger: commits.ledger().clone() }
 }
 
-fn merge_into(commits: &mut Commits, other: &Commits) -> Vec<Filed> {
+fn merge_into(commits: &mut Commits, other: &Commits) -> Vec<RuleHistoryEntry> {
     let filed = commits.merge(&offer(other), &key(), NOW).unwrap();
     commits.seal(&key());
     filed
 }
 
-fn archived(filed: &[Filed]) -> Vec<Body> {
-    let lost = filed.iter().filter(|filed| filed.kind == FiledKind::Archived);
+fn archived(filed: &[RuleHistoryEntry]) -> Vec<Body> {
+    let lost = filed.iter().filter(|filed| filed.kind == HistoryKind::Archived);
     lost.map(|filed| filed.record.body.clone()).collect()
 }
 

@@ -20,8 +20,8 @@ use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_test_support::sized;
 
 use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide};
-use super::figures::{FEW, NodeFigures, RolloutTraffic};
 use super::stages::{Member, included, next};
+use super::stats::{FEW, NodeStats, RolloutTraffic};
 
 /// How the requests of a version end.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +175,7 @@ impl RolloutSimulation {
         decide(rollout, &situation, &nodes)
     }
 
-    fn situation(&self) -> (Situation, [Vec<NodeFigures>; 1]) {
+    fn situation(&self) -> (Situation, [Vec<NodeStats>; 1]) {
         let rule = RuleId::parse("shop").unwrap();
         let region = |node: &NodeId, _| {
             let member = self.members.iter().find(|one| one.node == *node)?;

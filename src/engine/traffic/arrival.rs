@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::ReplicaSet;
 use tradewind_model::reports::outcome_counts::{
     OtherAttempts, OutcomeSummary, Outcomes, TargetError,
 };
-use tradewind_model::reports::places::ReplicaSet;
 use tradewind_model::reports::traffic::TrafficSummary;
 
 use super::rule_lists::RuleLists;

@@ -42,14 +42,14 @@ impl<'a> Disputes<'a> {
 
     /// Whether the fault is more likely in the network path of the reporting nodes than in the
     /// target.
-    pub(super) fn doubts_witnesses(
+    pub(super) fn distrusts_reporters(
         &self,
         key: &TargetPlace,
         target: &Target,
         since: Moment,
     ) -> bool {
         let Some(evidence) = self.traffic.rule_target(key) else { return false };
-        let Some(witnesses) = evidence.witnesses() else { return false };
+        let Some(witnesses) = evidence.reporters() else { return false };
         if witnesses.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }

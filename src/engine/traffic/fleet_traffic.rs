@@ -10,8 +10,8 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::FaultLocation;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
-use tradewind_model::reports::places::SymptomPlace;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::reports::tunnels::Tunnels;
@@ -31,7 +31,7 @@ use super::totals::{FleetSecond, FleetStep};
 use super::window::{Recent, SlidingWindow, WINDOW, step};
 use crate::detector::{Detector, Norm, moment, second};
 use crate::refusals::history::RuleHistory;
-use crate::rollout::figures::RolloutTraffic;
+use crate::rollout::stats::RolloutTraffic;
 
 pub(super) const STEPS_PER_HOUR: u64 = 360;
 /// The maximum number of rule rows. Rules in trouble get a row up to twice this limit. The row of a
@@ -102,7 +102,7 @@ impl FleetTraffic {
         }
 
         for (id, report) in &arrival.rule_lists().by_rule() {
-            let max_rows = if report.has_trouble() { 2 * MAX_RULES } else { MAX_RULES };
+            let max_rows = if report.has_errors() { 2 * MAX_RULES } else { MAX_RULES };
             if let Some((row, timeline)) = self.rules.entry(id, max_rows, RuleRow::default) {
                 row.add(report, &arrival);
                 timeline.add_rule(report, &arrival);
@@ -240,7 +240,7 @@ impl FleetTraffic {
 
     /// The attributes that a rule's bad requests have in common, as reported by nodes.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &SymptomPlace> {
+    pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &FaultLocation> {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.places(second(now)))
     }
 

@@ -16,8 +16,8 @@ pub mod totals;
 pub mod window;
 
 pub mod baselines;
-pub mod cache_figures;
-mod cookie_figures;
+pub mod cache_stats;
+mod cookie_stats;
 pub mod rule_lists;
 pub mod rule_row;
 pub mod rule_target;
@@ -31,9 +31,9 @@ pub mod node_row;
 pub(crate) mod node_watch;
 
 mod disputes;
-pub mod figures;
 pub(crate) mod hot_keys;
 pub mod overview;
+pub mod stats;
 mod suspects;
 
 pub mod usage;

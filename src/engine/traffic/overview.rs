@@ -23,7 +23,7 @@ use super::rule_row::RuleSums;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::suspects::suspects;
 use super::window::recent_seconds;
-use crate::refusals::figures::RefusalSums;
+use crate::refusals::stats::RefusalSums;
 
 /// The active versions of the rules that an overview covers.
 pub type Rules = BTreeMap<RuleId, (Version, Arc<Rule>)>;
@@ -308,7 +308,7 @@ impl Overview {
                     true
                 }
                 Failure::Check => false,
-                _ => disputes.doubts_witnesses(target_key, target, refused.since),
+                _ => disputes.distrusts_reporters(target_key, target, refused.since),
             };
 
             // Mark the target as unreachable if nothing contradicts that.

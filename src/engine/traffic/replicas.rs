@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use tradewind_model::ids::NodeId;
-use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
+use tradewind_model::reports::fault_locations::{ReplicaFault, ReplicaSet};
 
 use super::arrival::{ReceivedSummary, RegionIndex};
 use crate::detector::MIN_SILENCE;

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::{RuleCacheTraffic, RuleCookies};
+use tradewind_model::reports::fault_locations::FaultLocation;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, RuleOutcomes, Symptom};
-use tradewind_model::reports::places::SymptomPlace;
 use tradewind_model::reports::refusal::{RuleRefusals, SiteRequests};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition, TrafficSummary};
 
@@ -33,7 +33,7 @@ pub(crate) struct RuleReport<'a> {
     pub(crate) site: Option<&'a SiteRequests>,
     pub(crate) cache: Option<&'a RuleCacheTraffic>,
     pub(crate) cookies: Option<&'a RuleCookies>,
-    pub(crate) places: Option<&'a [SymptomPlace]>,
+    pub(crate) places: Option<&'a [FaultLocation]>,
 }
 
 impl<'a> RuleLists<'a> {
@@ -84,7 +84,7 @@ impl<'a> RuleLists<'a> {
 
 impl RuleReport<'_> {
     /// Whether requests or targets of the rule fail, or requests are refused.
-    pub(super) fn has_trouble(&self) -> bool {
+    pub(super) fn has_errors(&self) -> bool {
         let mut targets = self.traffic.iter().flat_map(|it| &it.targets);
         targets.any(|it| it.state != TargetCondition::Used)
             || self.traffic.iter().any(|it| it.requests.failed > 0)

@@ -11,8 +11,8 @@ use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
 use super::arrival::{ReceivedSummary, RegionIndex};
-use super::cache_figures::RuleCacheSums;
-use super::cookie_figures::CookieSums;
+use super::cache_stats::RuleCacheSums;
+use super::cookie_stats::CookieSums;
 use super::flows::{FlowCounts, Flows};
 use super::rule_lists::RuleReport;
 use super::rule_target::{RuleTarget, TargetPlace};
@@ -20,8 +20,8 @@ use super::rule_watch::RuleWatch;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
 use crate::detector::{Detector, Norm, second};
 use crate::refusals::changes::BLAME_PERIOD;
-use crate::refusals::figures::RefusedShare;
 use crate::refusals::history::RuleHistory;
+use crate::refusals::stats::RefusedShare;
 
 /// The maximum number of targets across all versions of one rule. Failing targets are kept up to
 /// twice this limit.
@@ -94,7 +94,7 @@ impl RuleRow {
         if let Some(places) = report.places
             && let Some(watch) = &mut self.watch
         {
-            watch.locator.record_places(arrival.node, places, second);
+            watch.locator.record_locations(arrival.node, places, second);
         }
 
         // Skip nodes whose release reports no refusals, because all their requests would look

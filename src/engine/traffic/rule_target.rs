@@ -16,7 +16,7 @@ use crate::times::TIMES;
 /// A target that answered a node within this time is in use.
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(1_250);
 /// Once this many nodes fail to reach a target, their reports are no longer doubted.
-const MAX_WITNESSES: usize = 16;
+const MAX_REPORTERS: usize = 16;
 /// How long the history of a target's 4xx responses is kept after its last response.
 const REJECTION_SECONDS: u64 = 90;
 
@@ -63,7 +63,7 @@ struct TargetFailures {
     heard: Moment,
     /// The number of seconds with a failed attempt.
     active_seconds: u32,
-    /// The nodes that have reported failures, at most `MAX_WITNESSES`.
+    /// The nodes that have reported failures, at most `MAX_REPORTERS`.
     witnesses: BTreeSet<NodeId>,
 }
 
@@ -115,7 +115,7 @@ impl RuleTarget {
         failures.refused.attempts.add(attempts);
         failures.refused.state = state;
         failures.heard = now;
-        if failures.witnesses.len() < MAX_WITNESSES {
+        if failures.witnesses.len() < MAX_REPORTERS {
             failures.witnesses.insert(node.clone());
         }
 
@@ -159,8 +159,8 @@ impl RuleTarget {
     }
 
     /// The nodes that have reported failures since the target's last answer. `None` without
-    /// failures, or once there are `MAX_WITNESSES` such nodes.
-    pub(super) fn witnesses(&self) -> Option<&BTreeSet<NodeId>> {
-        Some(&self.failures.as_ref()?.witnesses).filter(|all| all.len() < MAX_WITNESSES)
+    /// failures, or once there are `MAX_REPORTERS` such nodes.
+    pub(super) fn reporters(&self) -> Option<&BTreeSet<NodeId>> {
+        Some(&self.failures.as_ref()?.witnesses).filter(|all| all.len() < MAX_REPORTERS)
     }
 }

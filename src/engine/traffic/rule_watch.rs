@@ -11,7 +11,7 @@ use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use super::arrival::ReceivedSummary;
 use super::medians::Medians;
 use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
-use crate::places::locator::Locator;
+use crate::fault_locations::locator::Locator;
 
 /// A rule with this share of slow requests is inherently slow, so further slow requests are not an
 /// incident.

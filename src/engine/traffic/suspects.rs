@@ -26,7 +26,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
     let ids: BTreeSet<&RuleId> = targets.map(|key| &key.rule).chain(unanswered.keys()).collect();
 
     // Also suspect rules with region preferences, reported target faults or standbys in use.
-    let troubled = traffic.targets.iter().filter(|(_, row)| row.has_trouble());
+    let troubled = traffic.targets.iter().filter(|(_, row)| row.has_errors());
     let urls: BTreeSet<&str> =
         troubled.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
     let is_reported =

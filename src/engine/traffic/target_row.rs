@@ -53,7 +53,7 @@ impl TargetRow {
         self.replicas.prune(second) || self.heard + RETENTION_SECONDS >= second
     }
 
-    pub(super) fn has_trouble(&self) -> bool {
+    pub(super) fn has_errors(&self) -> bool {
         self.error.is_some() || self.stalled.is_some() || self.replicas.has_unused()
     }
 

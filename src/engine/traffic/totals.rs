@@ -8,7 +8,7 @@ use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::traffic::{Figures, Requests, TrafficSummary};
 
 use super::arrival::{ReceivedSummary, RegionIndex};
-use crate::refusals::figures::{RefusalStep, RefusedShare};
+use crate::refusals::stats::{RefusalStep, RefusedShare};
 
 /// The maximum number of refusal reasons that are kept per second.
 const MAX_REASONS: usize = 20_000;

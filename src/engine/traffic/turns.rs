@@ -26,7 +26,7 @@ use crate::times::TIMES;
 
 /// For how many summaries a rule keeps its precedence after trouble, so that its recovery is
 /// reported too.
-const TROUBLE_SUMMARIES: u64 = 10;
+const PRIORITY_SUMMARIES: u64 = 10;
 /// The head start, in summaries, that failing rules get over other rules in trouble.
 const FAILURE_LEAD: u64 = 5;
 /// A rule is in trouble once this many requests are slow or have another symptom, and they are at
@@ -54,7 +54,7 @@ pub struct Turns {
 }
 
 /// What has happened at one rule since the last summary.
-pub struct RuleNews {
+pub struct RuleUpdate {
     /// The outcomes of the rule's requests.
     pub outcomes: RuleOutcomes,
     /// The active version; none for an overlay without a rule.
@@ -67,7 +67,7 @@ pub struct RuleNews {
 
 struct PendingRule {
     /// The accumulated traffic. Its `targets` and `rejected_at` cover only the last interval.
-    news: RuleNews,
+    news: RuleUpdate,
     refusals: Option<Box<RuleRefusals>>,
     slow: u64,
     median: Option<Median>,
@@ -88,7 +88,7 @@ struct PendingTarget {
 
 impl Turns {
     /// Adds the latest traffic of a rule. Call it once before each summary.
-    pub fn add(&mut self, news: RuleNews, now: Moment) {
+    pub fn add(&mut self, news: RuleUpdate, now: Moment) {
         self.accepted += news.outcomes.outcomes.accepted();
         self.rule(&news.outcomes.rule, now).add(news, now);
     }
@@ -155,7 +155,7 @@ impl Turns {
 
     fn rule(&mut self, id: &RuleId, now: Moment) -> &mut PendingRule {
         let rule = self.rules.entry(id.clone()).or_insert_with(|| PendingRule {
-            news: RuleNews {
+            news: RuleUpdate {
                 outcomes: RuleOutcomes::new(id.clone()),
                 version: None,
                 failed_with: 0,
@@ -202,7 +202,7 @@ impl Turns {
 }
 
 impl PendingRule {
-    fn add(&mut self, new: RuleNews, now: Moment) {
+    fn add(&mut self, new: RuleUpdate, now: Moment) {
         let mut latencies = Latencies::default();
         for (_, target) in &new.targets {
             latencies += &target.latencies;
@@ -252,7 +252,7 @@ impl PendingRule {
             || self.news.targets.iter().any(|(_, it)| it.state != TargetCondition::Used)
     }
 
-    fn has_trouble(&self) -> bool {
+    fn has_errors(&self) -> bool {
         self.fails() || self.symptoms() >= MIN_SYMPTOMS.max(self.requests() / ORDINARY_RATIO)
     }
 
@@ -319,8 +319,8 @@ fn choose<'a>(
     number: u64,
     needs_rules: bool,
 ) -> Vec<&'a mut PendingRule> {
-    for rule in waiting.iter_mut().filter(|it| it.has_trouble()) {
-        rule.troubled_until = number + TROUBLE_SUMMARIES;
+    for rule in waiting.iter_mut().filter(|it| it.has_errors()) {
+        rule.troubled_until = number + PRIORITY_SUMMARIES;
     }
 
     // Take the troubled rules that have waited longest, with a head start for failing ones.

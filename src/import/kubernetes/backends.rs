@@ -12,7 +12,7 @@ use super::api::route::{BackendReference, RouteFilter};
 use super::api::service::{PortReference, ServicePort};
 use super::backend_tls::BackendTls;
 use super::cluster::{Cluster, GATEWAY_GROUP};
-use super::listeners::Surroundings;
+use super::listeners::RouteContext;
 use super::route_rules::rule_names;
 use super::{endpoints, route_filters};
 use crate::condition::RouteCondition;
@@ -68,7 +68,7 @@ impl Backends {
         references: &[BackendReference],
         scheme: &str,
         route: &Route,
-        surroundings: &Surroundings<'_>,
+        surroundings: &RouteContext<'_>,
     ) -> Backends {
         let cluster = surroundings.cluster;
         let mut backends = Backends::default();
@@ -127,8 +127,8 @@ impl Backends {
         }
     }
 
-    fn add_with_policy(&mut self, plain: &ServiceReference<'_>, surroundings: &Surroundings<'_>) {
-        let Surroundings { cluster, policies, .. } = surroundings;
+    fn add_with_policy(&mut self, plain: &ServiceReference<'_>, surroundings: &RouteContext<'_>) {
+        let RouteContext { cluster, policies, .. } = surroundings;
         let policy = policies.backend_tls(plain.namespace, plain.name, plain.port);
 
         match policy.map(|policy| BackendTls::read(policy, cluster)) {

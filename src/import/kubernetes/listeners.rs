@@ -37,7 +37,7 @@ pub struct RouteParent {
 }
 
 /// Everything outside a route that decides where and how it is served.
-pub(super) struct Surroundings<'a> {
+pub(super) struct RouteContext<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) gateways: Gateways,
     pub(super) listeners: Listeners<'a>,
@@ -66,12 +66,12 @@ struct AtListener<'a> {
     route: &'a Route,
     parent: &'a ParentGateway<'a>,
     listener: GatewayListener<'a>,
-    surroundings: &'a Surroundings<'a>,
+    surroundings: &'a RouteContext<'a>,
 }
 
 impl Attachment {
-    pub(super) fn of(route: &Route, surroundings: &Surroundings<'_>) -> Attachment {
-        let Surroundings { cluster, gateways, .. } = surroundings;
+    pub(super) fn of(route: &Route, surroundings: &RouteContext<'_>) -> Attachment {
+        let RouteContext { cluster, gateways, .. } = surroundings;
         let mut attachment = Attachment::default();
 
         for reference in &route.spec.parent_refs {
@@ -129,9 +129,9 @@ impl Attachment {
         gateway: &ParentGateway<'_>,
         reference: &ParentReference,
         route: &Route,
-        surroundings: &Surroundings<'_>,
+        surroundings: &RouteContext<'_>,
     ) {
-        let Surroundings { cluster, gateways, policies, .. } = surroundings;
+        let RouteContext { cluster, gateways, policies, .. } = surroundings;
 
         // Ignore the Gateways of other controllers, and those that a live cluster does not have.
         if !gateway.object.map_or(!cluster.is_live(), |object| cluster.has_gateway(object)) {
@@ -185,7 +185,7 @@ impl Attachment {
         owner: &Object,
         parent: &mut RouteParent,
         route: &Route,
-        surroundings: &Surroundings<'_>,
+        surroundings: &RouteContext<'_>,
     ) {
         // Select the listeners that the route refers to, and that take its kind.
         let mut referenced = surroundings.listeners.of_owner(owner).to_vec();
@@ -230,7 +230,7 @@ impl Attachment {
         ports: &mut BTreeSet<NodePort>,
     ) -> Result<(), RouteCondition> {
         let AtListener { route, listener, surroundings, .. } = *at;
-        let Surroundings { cluster, gateways, listeners, .. } = surroundings;
+        let RouteContext { cluster, gateways, listeners, .. } = surroundings;
         let port = at.port()?;
         let mut settings = at.settings();
 
@@ -357,7 +357,7 @@ impl AtListener<'_> {
     }
 
     fn is_held_back(&self) -> bool {
-        let Surroundings { cluster, gateways, .. } = self.surroundings;
+        let RouteContext { cluster, gateways, .. } = self.surroundings;
         !gateways.serves_port(self.listener.spec, self.listener.gateway, cluster)
     }
 
@@ -378,7 +378,7 @@ impl AtListener<'_> {
     /// left unset.
     fn settings(&self) -> ServedHost {
         let GatewayListener { gateway, spec, .. } = self.listener;
-        let Surroundings { cluster, policies, .. } = self.surroundings;
+        let RouteContext { cluster, policies, .. } = self.surroundings;
         let mut notes = listener_settings::notes(gateway, spec);
         notes.extend(listener_settings::policy_notes(self.parent, spec.name.as_deref(), policies));
         let mut host = ServedHost { is_tls: spec.terminates_tls(), notes, ..ServedHost::default() };

@@ -14,7 +14,7 @@ use super::gateways::Gateways;
 use super::hosts::{self, HostGroup, ServedHost, TlsHosts, intersection};
 use super::http_route::Match;
 use super::listener_sets::{GatewayListener, Listeners};
-use super::listeners::{Attachment, RouteParent, Surroundings, hostnames};
+use super::listeners::{Attachment, RouteContext, RouteParent, hostnames};
 use super::own_filters::OwnFilters;
 use super::policies::{Policies, PolicyTarget};
 use super::precedence::{self, RankedRule};
@@ -56,7 +56,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     let gateways = Gateways::of(cluster, &all.choices);
     let listeners = Listeners::of(cluster);
     let policies = Policies::of(cluster);
-    let surroundings = Surroundings { cluster, gateways, listeners, policies };
+    let surroundings = RouteContext { cluster, gateways, listeners, policies };
     let attached: Vec<(&Route, Attachment)> =
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
     let tls_hosts = tls_hosts(&attached, &surroundings);
@@ -159,9 +159,9 @@ fn variants(
 /// Returns the hosts that have an HTTPS listener, for each node port.
 fn tls_hosts(
     attached: &[(&Route, Attachment)],
-    surroundings: &Surroundings<'_>,
+    surroundings: &RouteContext<'_>,
 ) -> BTreeMap<NodePort, TlsHosts> {
-    let Surroundings { gateways, listeners, .. } = surroundings;
+    let RouteContext { gateways, listeners, .. } = surroundings;
     let mut by_port: BTreeMap<NodePort, TlsHosts> = BTreeMap::new();
     for GatewayListener { gateway, spec, .. } in listeners.all().filter(|it| it.spec.is_https()) {
         let name = gateway.full_name();
@@ -196,7 +196,7 @@ fn read_rule(
     position: [usize; 2],
     route: &Route,
     variant: &RouteVariant,
-    surroundings: &Surroundings<'_>,
+    surroundings: &RouteContext<'_>,
     state: &mut RouteState,
     all: &mut Translation,
 ) -> RankedRule {
@@ -263,7 +263,7 @@ fn read_rule(
 fn add_backends(
     rule: &RouteRule,
     route: &Route,
-    surroundings: &Surroundings<'_>,
+    surroundings: &RouteContext<'_>,
     draft: &mut Draft,
     state: &mut RouteState,
     all: &mut Translation,

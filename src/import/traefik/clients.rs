@@ -9,8 +9,8 @@ use super::durations::duration;
 use super::rules::RouteBuilder;
 use super::services::split_url;
 use super::settings::TraefikSettings;
-use crate::left_out;
 use crate::missing::{Missing, Note};
+use crate::omitted;
 use crate::syntax::fields::text_of;
 
 /// Translates `rateLimit`, which allows each client `average` requests per `period`.
@@ -148,7 +148,7 @@ pub(super) fn forward_auth(
     match settings.text("authSigninURL") {
         Some(url) if SignInUrl::parse(&url).is_ok() => login["signInUrl"] = json!(url),
         Some(_) => {
-            route.draft.note(left_out::note(&format!("{location}, authSigninURL"), "authSigninURL"))
+            route.draft.note(omitted::note(&format!("{location}, authSigninURL"), "authSigninURL"))
         }
         None => {}
     }

@@ -10,8 +10,8 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use super::durations::duration;
 use super::rules::RouteBuilder;
 use super::settings::TraefikSettings;
-use crate::left_out;
 use crate::missing::Note;
+use crate::omitted;
 use crate::weights::TargetSet;
 
 /// The check of one service of a route.
@@ -125,7 +125,7 @@ fn translate(check: &mut TraefikSettings, carried: Option<Carried>) -> Result<Va
     // Nodes check with GET. That can replace HEAD, which has the same status (RFC 9110, section
     // 9.3.2), but no other method.
     if check.text("method").is_some_and(|it| !["GET", "HEAD"].contains(&&*it.to_uppercase())) {
-        return Err(format!("method: {}", left_out::reason("method")));
+        return Err(format!("method: {}", omitted::reason("method")));
     }
 
     let rule = json!({ "targets": [{ "url": "https://a" }], "health": { "active": active } });

@@ -9,8 +9,8 @@ use super::paths::{PathEdit, variants};
 use super::redirects::{UrlRedirect, exclude};
 use super::settings::TraefikSettings;
 use crate::draft::Draft;
-use crate::left_out;
 use crate::missing::Note;
+use crate::omitted;
 use crate::order::Order;
 
 /// How deep chains and services may be nested.
@@ -60,7 +60,7 @@ impl RouteBuilder {
         location: &str,
     ) {
         for key in keys.iter().filter(|key| settings.is_set(key)) {
-            self.draft.note(left_out::note(&format!("{location}, {key}"), key));
+            self.draft.note(omitted::note(&format!("{location}, {key}"), key));
         }
     }
 

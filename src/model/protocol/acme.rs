@@ -5,4 +5,4 @@ pub const PATH: &str = "/.well-known/acme-challenge/";
 /// The prefix of the challenge tokens with which an orchestrator tests whether a name reaches the
 /// fleet. The test precedes the order of a certificate, so nodes answer these tokens for every
 /// name.
-pub const REHEARSAL: &str = "tradewind-rehearsal-";
+pub const SELF_CHECK: &str = "tradewind-rehearsal-";

@@ -3,7 +3,7 @@
 //! A digest never contains rule data. A node that finds itself behind pulls the data separately.
 
 use super::peer::PeerCard;
-use super::report_details::Sighting;
+use super::report_details::IndirectReport;
 use crate::ids::{ClusterId, RuleId, Version};
 use crate::ledger::head::{Beacon, SignedHead};
 use crate::ledger::override_buckets::OverrideBuckets;
@@ -65,7 +65,7 @@ pub struct DigestDetails {
     pub is_live: Option<bool>,
     /// The state of nodes whose own reports may not reach the orchestrator. `None` from releases
     /// that do not forward sightings.
-    pub sightings: Option<Vec<Sighting>>,
+    pub sightings: Option<Vec<IndirectReport>>,
     /// One hash for each bucket of the sender's overrides. The receiver responds by listing its own
     /// overrides in the buckets that differ.
     pub buckets: Option<OverrideBuckets>,

@@ -18,7 +18,7 @@ use crate::rule::ports::NamedPort;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportDetails {
     /// The state of other nodes whose own reports may not reach the orchestrator.
-    pub sightings: Vec<Sighting>,
+    pub sightings: Vec<IndirectReport>,
     /// Whether the node stays drained after a restart.
     pub keeps_drain: Option<bool>,
     /// How far the node's clock was ahead of the time in the orchestrator's newest heartbeat, when
@@ -122,7 +122,7 @@ pub struct TargetLink {
 /// A node's status as announced in a digest. Neighbours forward it to the orchestrator, because the
 /// node's own reports may not arrive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct IndirectReport {
     /// The node that the sighting describes.
     pub node: NodeId,
     /// The time since the node announced this status.
@@ -171,7 +171,7 @@ fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// Maximum traffic summaries in one `Sighting`. Each sighting repeats recent summaries, which would
+/// Maximum traffic summaries in one `IndirectReport`. Each sighting repeats recent summaries, which would
 /// otherwise be lost when it replaces an older sighting.
 pub const MAX_SIGHTED_SUMMARIES: usize = 3;
 /// Maximum bytes of one `SignedSummary`.
@@ -181,7 +181,7 @@ pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 pub const MAX_LINKS: usize = 32;
 /// Maximum statuses of other nodes that one message forwards.
 pub const MAX_SIGHTINGS: usize = 256;
-/// Maximum rejected rules in all sightings of one message. A `Sighting` beyond the limit loses its
+/// Maximum rejected rules in all sightings of one message. A `IndirectReport` beyond the limit loses its
 /// `rejected` list, and so does not confirm that its rules are active.
 pub const MAX_SIGHTED_REJECTIONS: usize = 64;
 /// The age after which a node's forwarded status is ignored. A node without a stream to an

@@ -13,7 +13,7 @@ use super::traffic::{Attempts, RuleTraffic};
 use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
 use crate::reports::connections::Connections;
-use crate::reports::places::{ReplicaSet, RuleSymptomPlaces};
+use crate::reports::fault_locations::{ReplicaSet, RuleFaultLocations};
 use crate::reports::rule_counts::RuleCounts;
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
 use crate::reports::tunnels::Tunnels;
@@ -122,7 +122,7 @@ pub struct OutcomeSummary {
     pub lists_all_checks: bool,
     /// The common traits of each rule's bad requests. They are sent when they change, and repeated
     /// periodically.
-    pub places: Vec<RuleSymptomPlaces>,
+    pub places: Vec<RuleFaultLocations>,
     /// The replicas of targets. Sets that have changed or have unused replicas are always listed,
     /// and the others in turns.
     pub replicas: Vec<ReplicaSet>,

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_engine::port::Changed;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::head::Position;

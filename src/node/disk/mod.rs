@@ -57,12 +57,12 @@ pub(crate) struct Disk {
     pending: Arc<Mutex<PendingWrites>>,
     /// Wakes the thread. The channel has a capacity of one, because a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
-    trouble: Trouble,
+    trouble: LastError,
     directory: Arc<Path>,
 }
 
 /// The error of the last write, or `None` if that write succeeded.
-pub(crate) type Trouble = Arc<ArcSwapOption<String>>;
+pub(crate) type LastError = Arc<ArcSwapOption<String>>;
 
 /// Why the data directory cannot be used. Nothing in the directory was changed.
 #[derive(Debug, thiserror::Error)]
@@ -214,7 +214,7 @@ fn open_with(
         .map_err(unusable("read or store the key in"))?;
 
     // Set up the writer, and start its thread.
-    let trouble = Trouble::default();
+    let trouble = LastError::default();
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(PendingWrites::default()));
     let data_directory =

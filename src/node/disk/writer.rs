@@ -27,7 +27,7 @@ use super::data_directory::DataDirectory;
 use super::file::{
     AUTHORED, DatabaseContent, FALLBACK, FORMAT, Files, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
 };
-use super::{Fallbacks, Lending, PendingWrites, Trouble, encoding};
+use super::{Fallbacks, LastError, Lending, PendingWrites, encoding};
 
 /// The state of the storing thread.
 pub(super) struct DiskWriter {
@@ -42,7 +42,7 @@ pub(super) struct DiskWriter {
     /// The newest state that is not stored yet.
     state: Option<Box<StoredState>>,
     fallbacks: BTreeMap<RuleId, Option<(Version, Bytes)>>,
-    trouble: Trouble,
+    trouble: LastError,
     retry_at: Instant,
     retry_wait: Duration,
     /// Whether another process owns the directory because of a hand-over.
@@ -55,7 +55,7 @@ impl DiskWriter {
         mut data_directory: DataDirectory,
         store: Option<Database>,
         loaded: &DatabaseContent,
-        trouble: Trouble,
+        trouble: LastError,
     ) -> DiskWriter {
         data_directory.opened(&files.path);
         DiskWriter {

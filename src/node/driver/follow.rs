@@ -167,11 +167,11 @@ impl Follow {
                     "the server accepts connections and did not answer within a second",
                 )
             }
-            StreamPhase::Opening => FollowFailure::lasting(
+            StreamPhase::Opening => FollowFailure::permanent(
                 "the server accepts connections and does not answer: check that --orchestrator has \
                  the orchestrator's gRPC port",
             ),
-            StreamPhase::Answered => FollowFailure::lasting(format!(
+            StreamPhase::Answered => FollowFailure::permanent(format!(
                 "{alarm}. Correct --orchestrator or --trust, or give the node an empty --data \
                  directory to join that cluster"
             )),

@@ -85,13 +85,13 @@ mod tests {
         let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
         let mut logged = Vec::new();
         for at in (0..130).step_by(5) {
-            if report.failed(&url, FollowFailure::lasting("wrong token"), second(at)) {
+            if report.failed(&url, FollowFailure::permanent("wrong token"), second(at)) {
                 logged.push(at);
             }
         }
         assert_eq!(logged, [0, 60, 120]);
         assert_eq!(report.text().as_deref(), Some("http://a:1: wrong token"));
-        assert!(report.failed(&url, FollowFailure::lasting("other fleet"), second(131)));
+        assert!(report.failed(&url, FollowFailure::permanent("other fleet"), second(131)));
         assert!(report.following(), "a warning was logged");
         assert_eq!(report.text(), None);
     }
@@ -100,7 +100,7 @@ mod tests {
     fn flapping_stream_does_not_flood_log() {
         let (mut report, url) = (FollowReport::default(), Arc::from("http://a:1"));
         let ends = |report: &mut FollowReport, at| {
-            let is_logged = report.failed(&url, FollowFailure::lasting("same --id"), second(at));
+            let is_logged = report.failed(&url, FollowFailure::permanent("same --id"), second(at));
             report.following();
             is_logged
         };
@@ -123,9 +123,9 @@ mod tests {
     fn status_lists_failure_reason_per_orchestrator() {
         let (mut report, now) = (FollowReport::default(), second(0));
         let [one, two] = ["http://a:1", "http://b:2"].map(Arc::from);
-        assert!(report.failed(&one, FollowFailure::lasting("wrong token"), now));
+        assert!(report.failed(&one, FollowFailure::permanent("wrong token"), now));
         assert!(!report.failed(&two, FollowFailure::transient("refused"), now));
         assert_eq!(report.text().as_deref(), Some("http://a:1: wrong token; http://b:2: refused"));
-        assert!(!report.failed(&one, FollowFailure::lasting("wrong token"), now));
+        assert!(!report.failed(&one, FollowFailure::permanent("wrong token"), now));
     }
 }

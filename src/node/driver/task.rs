@@ -348,7 +348,7 @@ impl NodeDriver {
 
         let now = self.clock.now();
         let details = ReportDetails {
-            sightings: self.engine.take_sightings(now),
+            sightings: self.engine.take_indirect_reports(now),
             keeps_drain: Some(self.kept_drain.is_set()),
             balancer: Some(self.clients.balancer),
             ports: self.clients.ports.clone(),

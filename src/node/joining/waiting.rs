@@ -37,7 +37,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// By how much each notification extends the start timeout of systemd.
 const START_EXTENSION: Duration = Duration::from_secs(30);
 /// How long a new process tries to join during a hand-over, so that a reload cannot hang.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
+const HOT_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the candidate has joined, however long that takes.
 ///
@@ -54,7 +54,8 @@ pub async fn join(
     if disk::is_in_use(&options.data) {
         // This is a hand-over, so leave health checks to the running process. Ask no seeds, because
         // a node that only a seed has admitted could do less than that process.
-        let joined = tokio::time::timeout(HAND_OVER_TIMEOUT, candidate.join(&[], &progress)).await;
+        let joined =
+            tokio::time::timeout(HOT_RESTART_TIMEOUT, candidate.join(&[], &progress)).await;
         return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));
     }
 

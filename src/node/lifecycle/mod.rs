@@ -1,7 +1,7 @@
 //! How a node starts, ends, and hands its sockets over to another process.
 
 mod downgrade;
-pub mod hand_over;
+pub mod hot_restart;
 mod ports;
 mod serving;
 pub mod shutdown;

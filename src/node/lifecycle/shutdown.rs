@@ -16,7 +16,7 @@ use tradewind_proxy::listener::quic::sockets::RunningSockets;
 use tradewind_proxy::listener::threads::{DrainCause, ProxyHandle};
 
 use super::downgrade;
-use super::hand_over::{self, NewProcess};
+use super::hot_restart::{self, NewProcess};
 use crate::Node;
 use crate::disk::Disk;
 use crate::message::{DriverMessage, EndCause};
@@ -58,7 +58,7 @@ impl Node {
         // Wait for a successor, and then start the drain below. This future never completes.
         let replaced = async {
             match handover {
-                Some(handover) => resources.hand_over(handover).await,
+                Some(handover) => resources.hot_restart(handover).await,
                 None => std::future::pending().await,
             }
             tracing::info!("another process has taken over");
@@ -142,7 +142,7 @@ struct HandedOver<'a> {
 impl HandedOver<'_> {
     /// Resolves when another process has taken over. Consumes the peer socket: an open copy would
     /// accept connections that this process never answers.
-    async fn hand_over(self, handover: &UnixListener) {
+    async fn hot_restart(self, handover: &UnixListener) {
         loop {
             let Ok((stream, _)) = handover.accept().await else {
                 // Descriptors may have run out: wait instead of retrying in a busy loop.
@@ -177,7 +177,8 @@ impl HandedOver<'_> {
         let sockets = self.sockets()?;
         let has_rules = !self.server.published.load().is_empty();
         let http3 = if serves_http3 { self.http3()? } else { None };
-        let sending = move || hand_over::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
+        let sending =
+            move || hot_restart::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
         tokio::task::spawn_blocking(sending).await?
     }
 

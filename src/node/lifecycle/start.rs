@@ -27,7 +27,7 @@ use tradewind_proxy::listener::threads::{ProxyConfig, ProxyHandle};
 use tradewind_proxy::routes::prober::first_results;
 use tradewind_proxy::routes::sites::Routes;
 
-use super::hand_over::OldProcess;
+use super::hot_restart::OldProcess;
 use super::ports::{ListeningSockets, takes_only_v6};
 use super::serving::DataPlane;
 use super::tasks::{start_tasks, start_traffic_tasks};

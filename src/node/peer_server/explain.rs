@@ -16,7 +16,7 @@ use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::ExplainingNode;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
-use tradewind_proxy::phases::explain::places::{self, round};
+use tradewind_proxy::phases::explain::localities::{self, round};
 use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
 use tradewind_routing::balance::explain::Explained;
@@ -117,7 +117,9 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
 
     if let Some(rule) = &found.rule {
         body.places = match routes.route(rule) {
-            Some(route) if !found.targets.is_empty() => places::of_rule(route, server.clock.now()),
+            Some(route) if !found.targets.is_empty() => {
+                localities::of_rule(route, server.clock.now())
+            }
             _ => Vec::new(),
         };
         add_targets(&mut body, server, rule, &found.targets);

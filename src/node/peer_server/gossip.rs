@@ -20,7 +20,7 @@ use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
-use tradewind_proxy::phases::explain::places;
+use tradewind_proxy::phases::explain::localities;
 
 use super::super::message::DriverMessage;
 use super::state::PeerState;
@@ -163,14 +163,14 @@ pub(super) async fn latency_info(
     let rows = || {
         let routes = server.routes.locked();
         let now = server.clock.now();
-        (routes.latency_rows(now), routes.address_rows(now), routes.handicaps(now))
+        (routes.latency_rows(now), routes.address_rows(now), routes.penalty_reasons(now))
     };
 
     let json = || {
         let (mut rows, addresses, handicaps) = rows();
         rows.retain(|row| named.is_empty() || named.contains(&row.target));
-        let places =
-            has_places.then(|| places::of_all_rules(&server.published.load(), server.clock.now()));
+        let places = has_places
+            .then(|| localities::of_all_rules(&server.published.load(), server.clock.now()));
         json::latency_info_to_json(&rows, &addresses, &handicaps, places)
     };
     json_bytes(server.run_expensive(json).await)

@@ -23,7 +23,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::oneshot;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_control::port::problem;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_control::wire::problem_document::ProblemDocument;

@@ -12,7 +12,7 @@ use tradewind_model::protocol::report_details::{
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::penalty_reason::PenaltyReason;
 
 use crate::view::NodeView;
 
@@ -51,7 +51,7 @@ pub(super) fn links(
 
         let cells = rule.cells();
         let cell = cells.of(&known.cell);
-        let handicap = Handicap::of_target(cell, now).map(|it| it.to_string());
+        let handicap = PenaltyReason::of_target(cell, now).map(|it| it.to_string());
         let failure = cell.is_failing().then(|| "its last attempt failed".to_owned());
 
         TargetLink {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
+use tradewind_model::reports::fault_locations::{ReplicaFault, ReplicaSet};
 use tradewind_model::rule::TargetAddress;
 
 /// The most replica addresses in one summary.

@@ -9,15 +9,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, MAX_LISTED_TARGETS, OutcomeSummary, TargetError,
 };
-use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::reports::traffic::{TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
 use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
 use tradewind_proxy::routes::route_targets::RouteTargets;
-use tradewind_routing::balance::{RuleCells, Standing};
+use tradewind_routing::balance::{Availability, RuleCells};
 
 use super::relay_problems::RelayProblems;
 use super::replica_summary::Replicas;
@@ -164,12 +164,12 @@ impl<'a> TargetReader<'a> {
                 self.health.hidden.insert(replicas[0].known.endpoint.address.clone());
             }
 
-            let has_trouble = |it: &Upstream| {
+            let has_errors = |it: &Upstream| {
                 condition(it, &roles, &cells, self.now) != TargetCondition::Used
                     || it.known.cell.is_stalled(self.now)
                     || it.has_lost_name()
             };
-            if troubled.len() < MAX_TARGETS && replicas.iter().any(has_trouble) {
+            if troubled.len() < MAX_TARGETS && replicas.iter().any(has_errors) {
                 troubled.push(indexes.start);
             }
         }
@@ -293,10 +293,10 @@ fn condition(
     now: Moment,
 ) -> TargetCondition {
     let cell = cells.of(&upstream.known.cell);
-    match upstream.standing(cells, now) {
-        Standing::Down if roles.excuses(upstream) => TargetCondition::Used,
-        Standing::Down => TargetCondition::Down,
-        Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
+    match upstream.availability(cells, now) {
+        Availability::Down if roles.excuses(upstream) => TargetCondition::Used,
+        Availability::Down => TargetCondition::Down,
+        Availability::Ejected | Availability::HalfOpen => TargetCondition::Ejected,
         _ if cell.is_reported_as_ejected(now) => TargetCondition::Ejected,
         _ if cell.is_failing() => TargetCondition::Failing,
         _ => TargetCondition::Used,
@@ -314,7 +314,7 @@ fn replica_fault(
         _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
         // Report no fault once the ejection is over, even if no request has tried the replica
         // since.
-        _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
+        _ if upstream.availability(cells, now) == Availability::HalfOpen => None,
         TargetCondition::Ejected => Some(ReplicaFault::Ejected),
         TargetCondition::Down => Some(ReplicaFault::Down),
     }

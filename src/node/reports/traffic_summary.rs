@@ -13,8 +13,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tradewind_control::wire::stream::traffic_proto::move_overflow;
-use tradewind_engine::places::sampler::Sampler;
-use tradewind_engine::traffic::turns::{RuleNews, Turns};
+use tradewind_engine::fault_locations::sampler::Sampler;
+use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::budget;
@@ -37,11 +37,11 @@ use tradewind_proxy::routes::sites::Routes;
 use super::cache_summary;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
-use super::recent_figures::RecentFigures;
+use super::recent_stats::RecentStats;
 use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
 use super::replica_summary::ReplicaSummarizer;
-use super::site_figures::{SiteFigures, StageFigures};
+use super::site_stats::{SiteStats, StageStats};
 use super::target_summary::{Hidden, TargetReader};
 use super::thread_load::ThreadLoad;
 use crate::activation::{Activator, StagedRuleState};
@@ -66,8 +66,8 @@ pub(crate) struct Summarizer {
     relay_problems: RelayProblems,
     certificates: OwnCertificates,
     hidden: Hidden,
-    recent: RecentFigures,
-    sites: SiteFigures,
+    recent: RecentStats,
+    sites: SiteStats,
     refusals: RefusalSummarizer,
     turns: Turns,
     load: ThreadLoad,
@@ -128,8 +128,8 @@ impl Summarizer {
             relay_problems,
             certificates,
             hidden: Hidden::new(),
-            recent: RecentFigures::default(),
-            sites: SiteFigures::default(),
+            recent: RecentStats::default(),
+            sites: SiteStats::default(),
             refusals: RefusalSummarizer::default(),
             turns: Turns::default(),
             load: ThreadLoad::default(),
@@ -256,7 +256,7 @@ impl Summarizer {
                 if new[Symptom::Failed] > 0 { counters.take_failed_with() } else { 0 };
             let outcomes = rule_outcomes(route, new, ended);
             self.turns.add(
-                RuleNews { outcomes, version: route.payload.version, failed_with, targets },
+                RuleUpdate { outcomes, version: route.payload.version, failed_with, targets },
                 now,
             );
         }
@@ -272,7 +272,7 @@ impl Summarizer {
 
     /// Returns the figures of all rules in a rollout, those with requests first. The order rotates
     /// with each call, because a summary may not have room for all of them.
-    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageFigures> {
+    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageStats> {
         let staged = self.node.activator.staged();
         if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
@@ -296,9 +296,9 @@ impl Summarizer {
         }
 
         let figures =
-            staged.iter().filter_map(|(rule, staged)| self.stage_figures(routes, rule, staged));
+            staged.iter().filter_map(|(rule, staged)| self.stage_stats(routes, rule, staged));
 
-        let mut figures: Vec<StageFigures> = figures.chain(of_sites).collect();
+        let mut figures: Vec<StageStats> = figures.chain(of_sites).collect();
         self.turn = (self.turn + ROLLOUTS_PER_TURN) % figures.len().max(1);
         figures.rotate_left(self.turn);
         figures.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
@@ -307,12 +307,12 @@ impl Summarizer {
 
     /// Returns the figures of one rule in a rollout. Returns `None` for a site, or if `routes` has
     /// another version of the rule.
-    fn stage_figures(
+    fn stage_stats(
         &self,
         routes: &Routes,
         rule: &RuleId,
         staged: &StagedRuleState,
-    ) -> Option<StageFigures> {
+    ) -> Option<StageStats> {
         let route = routes.route(rule)?;
         if self.sites.contains(rule) {
             return None;

@@ -37,7 +37,7 @@ pub(crate) struct FollowFailure {
 
 impl FollowFailure {
     /// Creates a failure that lasts until an operator changes something.
-    pub(crate) fn lasting(text: impl Into<String>) -> FollowFailure {
+    pub(crate) fn permanent(text: impl Into<String>) -> FollowFailure {
         FollowFailure { text: text.into(), is_transient: false, revocation: None }
     }
 
@@ -49,7 +49,7 @@ impl FollowFailure {
     /// Explains a failure to connect.
     pub(crate) fn of_connection(error: &(dyn Error + 'static)) -> FollowFailure {
         let found = causes(error).find_map(|error| error.downcast_ref::<io::Error>());
-        let Some(error) = found else { return FollowFailure::lasting(NOT_GRPC) };
+        let Some(error) = found else { return FollowFailure::permanent(NOT_GRPC) };
 
         FollowFailure::transient(match error.kind() {
             io::ErrorKind::ConnectionRefused => format!(
@@ -66,13 +66,13 @@ impl FollowFailure {
     pub(super) fn of_call(status: &Status, has_token: bool) -> FollowFailure {
         let message = status.message();
         match status.code() {
-            _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
+            _ if is_not_grpc(status) => FollowFailure::permanent(NOT_GRPC),
             Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
-            Code::Unauthenticated if has_token => FollowFailure::lasting(
+            Code::Unauthenticated if has_token => FollowFailure::permanent(
                 "the orchestrator rejected this node's token: --token-file must contain the \
                  orchestrator's token",
             ),
-            Code::Unauthenticated => FollowFailure::lasting(
+            Code::Unauthenticated => FollowFailure::permanent(
                 "the orchestrator requires a token, and this node has none: set --token-file",
             ),
             Code::Unknown | Code::Internal | Code::Cancelled | Code::Unavailable => {
@@ -87,7 +87,7 @@ impl FollowFailure {
 
     /// Explains that the orchestrator no longer accepts this node's certificate.
     pub(crate) fn revoked() -> FollowFailure {
-        let failure = FollowFailure::lasting(
+        let failure = FollowFailure::permanent(
             "an operator revoked the certificate of this node, or retired its cluster key. To let it \
              in again, make a token with `tradewind join-token --replace` or `--group`, and restart the \
              node with --join TOKEN; `tradewind serve` only needs a restart",
@@ -110,15 +110,15 @@ impl FollowFailure {
         let message = status.message();
         match status.code() {
             Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
-            Code::FailedPrecondition => FollowFailure::lasting(format!(
+            Code::FailedPrecondition => FollowFailure::permanent(format!(
                 "the orchestrator refused this node: {message}. Correct --orchestrator, or give \
                  the node an empty --data directory"
             )),
-            Code::Aborted => FollowFailure::lasting(format!(
+            Code::Aborted => FollowFailure::permanent(format!(
                 "the orchestrator closed the stream: {message}. If two nodes use the same --id, \
                  rename one of them"
             )),
-            _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
+            _ if is_not_grpc(status) => FollowFailure::permanent(NOT_GRPC),
             _ => FollowFailure::transient(format!("the stream ended: {message}")),
         }
     }

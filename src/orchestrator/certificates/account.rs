@@ -85,7 +85,7 @@ impl AccountManager {
         let credentials = AcmeCredentials::open(&account.credentials, &self.cluster.keys);
         account.directory != self.settings.directory
             || has_new_cluster_key(account, &self.cluster)
-            || self.is_of_former_key(account)
+            || self.is_of_previous_key(account)
             || !credentials.ok().flatten().is_some_and(is_current)
     }
 
@@ -156,7 +156,7 @@ impl AccountManager {
         match credentials {
             None => self.create(Some(held)).await?,
             Some(_) if held.directory != self.settings.directory => self.create(Some(held)).await?,
-            Some(mut credentials) if self.is_of_former_key(held) => {
+            Some(mut credentials) if self.is_of_previous_key(held) => {
                 let key =
                     AccountKey::generate().map_err(|error| AcmeFailure::late(error.to_string()));
                 credentials.next_keys.push(key?);
@@ -297,7 +297,7 @@ impl AccountManager {
         }
     }
 
-    fn is_of_former_key(&self, account: &AcmeAccount) -> bool {
+    fn is_of_previous_key(&self, account: &AcmeAccount) -> bool {
         account.credentials.key != SealingKey::for_account(&self.cluster.keys.key).id()
     }
 

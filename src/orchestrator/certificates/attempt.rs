@@ -17,11 +17,11 @@ use tradewind_platform::identity::sealing::SealingKey;
 
 use super::failed::{AcmeFailure, AcmeRetry};
 use super::issued::Issued;
-use super::keeper::CertificateKeeper;
 use super::names::{self, NameError, forget_unneeded};
 use super::order::{self, Solver};
 use super::permission::agrees;
-use super::rehearsal::rehearse;
+use super::reconciler::CertificateReconciler;
+use super::self_check::rehearse;
 use super::writing::{put, write};
 use crate::acme_settings::{AcmePace, AcmeSettings};
 use crate::command::DriverError;
@@ -29,7 +29,7 @@ use crate::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Returns how long all names
 /// should wait if the CA has reported a rate limit of the whole account.
-pub(super) async fn attempt(keeper: &CertificateKeeper, name: &str) -> Option<Duration> {
+pub(super) async fn attempt(keeper: &CertificateReconciler, name: &str) -> Option<Duration> {
     if is_unwanted(keeper, name).await {
         forget_unneeded(&keeper.records, name).await;
         return None;
@@ -65,7 +65,7 @@ pub(super) async fn attempt(keeper: &CertificateKeeper, name: &str) -> Option<Du
 }
 
 /// Whether the application of `--acme-ask` refuses the renewal of an on-demand certificate.
-async fn is_unwanted(keeper: &CertificateKeeper, name: &str) -> bool {
+async fn is_unwanted(keeper: &CertificateReconciler, name: &str) -> bool {
     let held = keeper.records.certificates().names.remove(name);
     let is_renewal = held.is_some_and(|held| {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
@@ -83,7 +83,10 @@ async fn is_unwanted(keeper: &CertificateKeeper, name: &str) -> bool {
 
 /// Records in the ledger that this orchestrator is ordering for the name. Returns `None` if the
 /// name is no longer due, or another orchestrator has claimed it first.
-async fn claim(keeper: &CertificateKeeper, name: &str) -> Result<Option<HeldName>, DriverError> {
+async fn claim(
+    keeper: &CertificateReconciler,
+    name: &str,
+) -> Result<Option<HeldName>, DriverError> {
     let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
     let now = keeper.records.clock.wall();
     if keeper.due(&held) > now {
@@ -104,7 +107,7 @@ async fn claim(keeper: &CertificateKeeper, name: &str) -> Result<Option<HeldName
 }
 
 async fn obtain(
-    keeper: &CertificateKeeper,
+    keeper: &CertificateReconciler,
     name: &str,
     held: &HeldName,
 ) -> Result<Issued, AcmeFailure> {
@@ -168,7 +171,7 @@ fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
 }
 
 /// Stores the order's URL, so that another orchestrator can resume the order if this one is killed.
-async fn note_order(keeper: &CertificateKeeper, name: &str, url: &str) {
+async fn note_order(keeper: &CertificateReconciler, name: &str, url: &str) {
     change(keeper, name, &format!("orders a certificate for {name}"), |state| {
         let order = state.order.clone().map(|order| OrderUnderWay { url: url.to_owned(), ..order });
         ManagedName { order, ..state.clone() }
@@ -177,7 +180,7 @@ async fn note_order(keeper: &CertificateKeeper, name: &str, url: &str) {
 }
 
 async fn note_failure(
-    keeper: &CertificateKeeper,
+    keeper: &CertificateReconciler,
     name: &str,
     attempted: Challenge,
     failed: &AcmeFailure,
@@ -203,7 +206,7 @@ async fn note_failure(
 
 /// Changes the state of a name, unless somebody has removed it.
 async fn change(
-    keeper: &CertificateKeeper,
+    keeper: &CertificateReconciler,
     name: &str,
     why: &str,
     changed: impl Fn(&ManagedName) -> ManagedName,
@@ -218,7 +221,7 @@ async fn change(
 }
 
 /// Stores a new certificate in the ledger, from which nodes receive it.
-async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issued) {
+async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &Issued) {
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let mut held = keeper.records.certificates();
         // Somebody may have removed the name meanwhile.

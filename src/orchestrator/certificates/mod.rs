@@ -6,9 +6,9 @@
 //! they need no data about the individual order. `uploads` stores the certificates that were issued
 //! elsewhere.
 
-pub(super) mod keeper;
 pub(super) mod names;
 pub(super) mod permission;
+pub(super) mod reconciler;
 pub(super) mod replacement;
 pub(super) mod uploads;
 pub(super) mod writing;
@@ -23,10 +23,10 @@ mod issued;
 mod key_change;
 mod nonce;
 mod order;
-mod rehearsal;
 mod renewal_info;
 mod revocation;
 mod rule_hosts;
+mod self_check;
 
 #[cfg(test)]
 pub(super) mod tests;

@@ -12,7 +12,7 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 
 use super::issued::identifier;
-use super::keeper::CertificateKeeper;
+use super::reconciler::CertificateReconciler;
 use super::replacement::restore_postponed;
 use super::writing::{put, write};
 use crate::indexes::certificate_records::HeldName;
@@ -22,7 +22,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// Fetches the renewal window of each certificate at least once a day, until the orchestrator
 /// stops.
-pub(super) async fn follow_windows(keeper: &CertificateKeeper) {
+pub(super) async fn follow_windows(keeper: &CertificateReconciler) {
     let settings = &keeper.authority.settings;
     let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
     loop {
@@ -54,7 +54,11 @@ pub(super) async fn follow_windows(keeper: &CertificateKeeper) {
 
 /// Stores a renewal time within the window that the CA suggests; returns when to ask again. Nothing is
 /// stored if the name has changed since `held` was read, for example because its key was exposed.
-async fn ask_window(keeper: &CertificateKeeper, name: &str, held: &HeldName) -> Option<Duration> {
+async fn ask_window(
+    keeper: &CertificateReconciler,
+    name: &str,
+    held: &HeldName,
+) -> Option<Duration> {
     let leaf = held.certificate.as_ref()?.value.chain.first()?;
     let account = keeper.account_or_log().await?;
     let (window, again) = match account.renewal_info(&identifier(leaf)?).await {

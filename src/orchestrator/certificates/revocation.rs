@@ -11,13 +11,13 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::tls::x509::X509;
 
 use super::failed::{AcmeFailure, is_of_type, is_refusal};
-use super::keeper::{CertificateKeeper, retry_delay};
 use super::names;
 use super::nonce::with_fresh_nonce;
+use super::reconciler::{CertificateReconciler, retry_delay};
 use super::writing::put;
 
 /// Revokes replaced certificates in a loop, until the orchestrator stops.
-pub(super) async fn revoke_replaced(keeper: &CertificateKeeper) {
+pub(super) async fn revoke_replaced(keeper: &CertificateReconciler) {
     let pace = keeper.authority.settings.pace;
     let mut failures = 0;
     loop {
@@ -42,7 +42,7 @@ pub(super) async fn revoke_replaced(keeper: &CertificateKeeper) {
 
 /// Revokes all certificates that await revocation. Continues after a failure, and returns the first
 /// error.
-async fn revoke_waiting(keeper: &CertificateKeeper) -> Result<(), AcmeFailure> {
+async fn revoke_waiting(keeper: &CertificateReconciler) -> Result<(), AcmeFailure> {
     let mut names = keeper.names();
     names.retain(|_, held| !held.state.value.to_revoke.is_empty());
     if names.is_empty() {
@@ -63,7 +63,7 @@ async fn revoke_waiting(keeper: &CertificateKeeper) -> Result<(), AcmeFailure> {
 }
 
 async fn revoke_and_forget(
-    keeper: &CertificateKeeper,
+    keeper: &CertificateReconciler,
     account: &Account,
     name: &str,
     der: &Bytes,

@@ -14,9 +14,9 @@ use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::document::hosts_of;
 use tradewind_rules::wire::version::RuleVersion;
 
-use super::keeper::CertificateKeeper;
 use super::names::{add, forget_unneeded, read_name};
-use super::rehearsal::rehearse;
+use super::reconciler::CertificateReconciler;
+use super::self_check::rehearse;
 use crate::acme_status::SkippedHost;
 use crate::indexes::ledger_index::LedgerIndex;
 
@@ -26,7 +26,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
 /// orchestrator stops.
-pub(super) async fn follow_rules(keeper: &CertificateKeeper) {
+pub(super) async fn follow_rules(keeper: &CertificateReconciler) {
     if !keeper.authority.settings.from_rules {
         return std::future::pending().await;
     }
@@ -75,7 +75,7 @@ fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, RulePorts)> {
 ///
 /// Another ACME client may renew that certificate. If the fleet managed the name, nodes would
 /// intercept that client's HTTP challenges.
-fn remove_uploaded(keeper: &CertificateKeeper, hosts: &mut BTreeSet<String>) {
+fn remove_uploaded(keeper: &CertificateReconciler, hosts: &mut BTreeSet<String>) {
     let now = keeper.records.clock.wall();
     let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value);
     let issued = uploads.filter(|upload| !upload.is_self_signed).map(|upload| upload.certificate);
@@ -88,7 +88,7 @@ fn remove_uploaded(keeper: &CertificateKeeper, hosts: &mut BTreeSet<String>) {
     });
 }
 
-async fn add_new(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
+async fn add_new(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) {
     let mut new = due_hosts(keeper, hosts);
     if keeper.authority.settings.rehearses && !new.is_empty() {
         new = rehearse_hosts(keeper, new).await;
@@ -109,7 +109,7 @@ async fn add_new(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
 
 /// Returns the next hosts to add as managed names. A host that was skipped is left out until its
 /// retry time.
-fn due_hosts(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) -> Vec<String> {
+fn due_hosts(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) -> Vec<String> {
     let held = keeper.records.certificates().names;
     let now = keeper.records.clock.wall();
     let is_managed = |host: &str| {
@@ -126,7 +126,7 @@ fn due_hosts(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) -> Vec<String
 }
 
 /// Returns the hosts whose DNS records point to the fleet. The others are recorded as skipped.
-async fn rehearse_hosts(keeper: &CertificateKeeper, hosts: Vec<String>) -> Vec<String> {
+async fn rehearse_hosts(keeper: &CertificateReconciler, hosts: Vec<String>) -> Vec<String> {
     let account = match keeper.authority.account().await {
         Ok(account) => account,
         Err(failed) => {
@@ -157,7 +157,7 @@ async fn rehearse_hosts(keeper: &CertificateKeeper, hosts: Vec<String>) -> Vec<S
 }
 
 /// Records why a host gets no certificate, and checks it again after a pause that doubles.
-fn skip(keeper: &CertificateKeeper, host: &str, why: &str) {
+fn skip(keeper: &CertificateReconciler, host: &str, why: &str) {
     let mut skipped = keeper.status.skipped_hosts();
     let before = skipped.get(host);
     if before.is_none_or(|before| before.why != why) {
@@ -172,7 +172,7 @@ fn skip(keeper: &CertificateKeeper, host: &str, why: &str) {
 }
 
 /// Forgets names that came from rules, once they are due for renewal and no rule has them any more.
-async fn forget_unused(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
+async fn forget_unused(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) {
     let now = keeper.records.clock.wall();
     for (name, held) in keeper.records.certificates().names {
         let state = &held.state.value;

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tradewind_engine::commits::adoption::Adoption;
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_engine::commits::recovery::{Offer, RecoverError};
 use tradewind_engine::commits::sequencer::Commits;
@@ -53,7 +53,7 @@ pub(crate) struct DecisionState {
 /// The accumulated effects of one group of commands.
 #[derive(Default)]
 pub(crate) struct GroupEffects {
-    pub(crate) filed: Vec<Filed>,
+    pub(crate) filed: Vec<RuleHistoryEntry>,
     pub(crate) answers: Vec<(WriteId, Remembered)>,
     /// How many of the oldest remembered write results are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
@@ -61,7 +61,7 @@ pub(crate) struct GroupEffects {
     /// Nodes that an operator removed, or that have left their group.
     pub(crate) dismissed: Vec<NodeId>,
     /// Archived versions that an operator discarded.
-    pub(crate) discarded: Vec<Filed>,
+    pub(crate) discarded: Vec<RuleHistoryEntry>,
     pub(crate) tick: Option<u64>,
     /// Whether there is something to store.
     pub(crate) is_dirty: bool,
@@ -229,7 +229,7 @@ impl DecisionState {
         self.note_change(&before, adopted_note(&adoption), turn);
         turn.take_adoption(&adoption);
 
-        let adopted = adoption.filed.iter().filter(|it| it.kind == FiledKind::Adopted);
+        let adopted = adoption.filed.iter().filter(|it| it.kind == HistoryKind::Adopted);
         self.index(adopted.map(|it| (&it.record.id, &it.record.body)));
         [adoption.settled, refused].concat()
     }
@@ -479,8 +479,8 @@ impl GroupEffects {
         }
     }
 
-    fn file_merge(&mut self, filed: Vec<Filed>) {
-        for lost in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
+    fn file_merge(&mut self, filed: Vec<RuleHistoryEntry>) {
+        for lost in filed.iter().filter(|filed| filed.kind == HistoryKind::Archived) {
             let rule = &lost.record.id;
             let version = lost.record.version;
             tracing::warn!(%rule, %version, "a merge has replaced a version, which is archived");
@@ -520,7 +520,7 @@ fn discard(
 /// Builds the commit note of an adoption, with the authors of all adopted overrides and the first
 /// message.
 fn adopted_note(adoption: &Adoption) -> CommitNote {
-    let adopted = adoption.filed.iter().filter(|filed| filed.kind == FiledKind::Adopted);
+    let adopted = adoption.filed.iter().filter(|filed| filed.kind == HistoryKind::Adopted);
     let authors: BTreeSet<&str> = adopted.clone().map(|filed| filed.note.author()).collect();
     let authors: Vec<&str> = authors.into_iter().collect();
     let message = adopted.map(|filed| filed.note.message()).next().unwrap_or_default();

@@ -401,7 +401,7 @@ impl Loop {
         } else {
             self.broken = Some(why.clone());
             self.refuse_waiting();
-            self.publish_trouble();
+            self.publish_store_error();
         }
         why
     }
@@ -439,16 +439,16 @@ impl Loop {
             }
         }
 
-        self.publish_trouble();
+        self.publish_store_error();
     }
 
     /// Publishes why writes are refused.
-    pub(crate) fn publish_trouble(&self) {
+    pub(crate) fn publish_store_error(&self) {
         // A missing log is not reported if the `LostStore` fence already reports it.
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
         let shared = sharing.and_then(|sharing| sharing.trouble.clone());
-        self.shared.records.set_trouble(self.broken.clone().or(shared));
+        self.shared.records.set_store_error(self.broken.clone().or(shared));
     }
 
     /// Publishes a signed heartbeat (beacon) with the next tick. Ticks are reserved on disk in

@@ -14,13 +14,13 @@ use super::log_reading::LogReading;
 use super::log_writer::Decided;
 use crate::command::{CommandReply, DriverCommand, DriverError};
 use crate::etcd::base::Whole;
-use crate::etcd::log::{LogError, LogPosition, Logged, Newer, News, Proposed};
+use crate::etcd::log::{LogError, LogEvent, LogPosition, Logged, Newer, Proposed};
 use crate::store::CommitGroup;
 use crate::store::recent_changes::RecentChanges;
 
 impl Loop {
     /// Handles the result of a read from the shared log, or of an append to it.
-    pub(crate) fn handle_log_event(&mut self, news: News) {
+    pub(crate) fn handle_log_event(&mut self, news: LogEvent) {
         self.take_news(news);
 
         if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete) {
@@ -31,12 +31,12 @@ impl Loop {
         }
     }
 
-    fn take_news(&mut self, news: News) {
+    fn take_news(&mut self, news: LogEvent) {
         let Some(sharing) = &mut self.sharing else { return };
 
         match news {
-            News::Entries(entries) => self.follow(entries, false),
-            News::Proposed(id, outcome) => {
+            LogEvent::Entries(entries) => self.follow(entries, false),
+            LogEvent::Proposed(id, outcome) => {
                 // Complete the pending append. There is none if the etcd watch has delivered the
                 // entry first.
                 if let Some(decided) = sharing.take_pending_write(id) {
@@ -45,22 +45,22 @@ impl Loop {
                     self.joined(reading, entry, outcome);
                 }
             }
-            News::Newer(outcome) => {
+            LogEvent::Newer(outcome) => {
                 sharing.was_read();
                 match outcome {
                     Ok(newer) => self.catch_up(newer),
                     Err(error) => self.fail(Vec::new(), &error),
                 }
             }
-            News::Whole(outcome) => {
+            LogEvent::Whole(outcome) => {
                 sharing.was_read();
                 match outcome {
                     Ok(whole) => self.join(whole),
                     Err(error) => self.fail(Vec::new(), &error),
                 }
             }
-            News::Begun(outcome) => self.begun(outcome),
-            News::State(state) => {
+            LogEvent::Begun(outcome) => self.begun(outcome),
+            LogEvent::State(state) => {
                 sharing.handle_state(&state);
                 if sharing.is_gone {
                     self.state.commits.lose_unread();
@@ -80,7 +80,7 @@ impl Loop {
                     });
                 }
 
-                self.publish_trouble();
+                self.publish_store_error();
             }
         }
     }
@@ -152,7 +152,7 @@ impl Loop {
             (_, Some(sharing)) => sharing.trouble = Some(why),
             (_, None) => {}
         }
-        self.publish_trouble();
+        self.publish_store_error();
     }
 
     /// Applies entries of the shared log. `checked` means that the entries are already known to
@@ -315,7 +315,7 @@ impl Loop {
         if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
             sharing.reached(position);
         }
-        self.publish_trouble();
+        self.publish_store_error();
     }
 
     /// Completes a group while etcd has no log. A recovery begins a new log, and any other group is
@@ -367,7 +367,7 @@ impl Loop {
                 for (command, reply) in waiting {
                     command.answer(reply);
                 }
-                self.publish_trouble();
+                self.publish_store_error();
             }
             Err(error) => {
                 self.fail(waiting.into_iter().map(|(command, _)| command).collect(), &error);
@@ -382,7 +382,7 @@ impl Loop {
         if sharing.lose_track(&why) {
             tracing::error!(error = %why, "writes are refused");
         }
-        self.publish_trouble();
+        self.publish_store_error();
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::RuleId;
@@ -95,7 +95,7 @@ impl LogReading {
     pub(crate) fn entry_of(
         &self,
         copy: &Commits,
-        held: &[Filed],
+        held: &[RuleHistoryEntry],
         cluster: &ClusterIdentity,
     ) -> Result<LogEntry, Refusal> {
         let before = &self.state.commits;
@@ -111,7 +111,12 @@ impl LogReading {
 
     /// Returns the rule versions that the local copy has and the log lacks. For each rule, these
     /// are the versions after the last one that both have.
-    fn lacking(&self, copy: &Ledger, held: &[Filed], after: &Ledger) -> Vec<Filed> {
+    fn lacking(
+        &self,
+        copy: &Ledger,
+        held: &[RuleHistoryEntry],
+        after: &Ledger,
+    ) -> Vec<RuleHistoryEntry> {
         let mut logged: BTreeMap<&RuleId, Vec<&Record>> = BTreeMap::new();
         for filed in self.groups.iter().flat_map(|group| &group.turn.filed) {
             logged.entry(&filed.record.id).or_default().push(&filed.record);
@@ -121,20 +126,21 @@ impl LogReading {
         for versions in held.chunk_by(|one, next| one.record.id == next.record.id) {
             let id = &versions[0].record.id;
             let known = logged.get(id).map_or(&[][..], Vec::as_slice);
-            let is_known = |one: &Filed| known.iter().any(|known| is_same(known, &one.record));
+            let is_known =
+                |one: &RuleHistoryEntry| known.iter().any(|known| is_same(known, &one.record));
             let common = versions.iter().rposition(is_known).map_or(0, |at| at + 1);
 
             let own = copy.record(id);
             let next = after.record(id);
             let stays = own.map(|record| &record.body) == next.map(|record| &record.body);
             for filed in &versions[common..] {
-                let lost = !stays && filed.was_in_force();
+                let lost = !stays && filed.was_active();
                 if !lost {
                     lacking.push(filed.clone());
                 } else if !own.is_some_and(|own| is_same(own, &filed.record)) {
                     // File an older version that the merge discards as orphaned. The copy's current
                     // version needs no entry here, because the merge archives it.
-                    lacking.push(Filed { kind: FiledKind::Orphaned, ..filed.clone() });
+                    lacking.push(RuleHistoryEntry { kind: HistoryKind::Orphaned, ..filed.clone() });
                 }
             }
         }

@@ -14,7 +14,7 @@ use tradewind_control::port::own_address::OwnAddress;
 
 use super::log_writer::POLL_INTERVAL;
 use crate::command::DriverCommand;
-use crate::etcd::log::{LogError, News, SharedLog};
+use crate::etcd::log::{LogError, LogEvent, SharedLog};
 use crate::fleet::others::OtherOrchestrators;
 use crate::identity::ClusterIdentity;
 use crate::records::LedgerRecords;
@@ -38,7 +38,7 @@ async fn poll(records: &LedgerRecords, log: &SharedLog) {
     loop {
         ticks.tick().await;
         let state = log.state().await;
-        if records.commands.send(DriverCommand::Log(News::State(state))).await.is_err() {
+        if records.commands.send(DriverCommand::Log(LogEvent::State(state))).await.is_err() {
             return;
         }
     }
@@ -117,9 +117,9 @@ async fn watch(records: &LedgerRecords, log: &SharedLog) {
 async fn watch_anew(records: &LedgerRecords, log: &SharedLog) -> Result<(), LogError> {
     let state = log.state().await?;
     let mut watch = log.watch(state.revision).await?;
-    let mut news = News::State(Ok(state));
+    let mut news = LogEvent::State(Ok(state));
     while records.commands.send(DriverCommand::Log(news)).await.is_ok() {
-        news = News::Entries(watch.next().await?);
+        news = LogEvent::Entries(watch.next().await?);
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use super::deciding::{DecisionState, GroupEffects, Newest};
 use super::log_reading::LogReading;
 use crate::command::{CommandReply, DriverCommand};
 use crate::etcd::log::{
-    LogError, LogPosition, Logged, News, SharedLog, SharedLogState as LogState,
+    LogError, LogEvent, LogPosition, Logged, SharedLog, SharedLogState as LogState,
 };
 use crate::store::Store;
 
@@ -196,7 +196,9 @@ impl Sharing {
         let log = self.log.clone();
         let key = self.key;
         let entry = encode_entry(entry).into();
-        self.send(async move { News::Proposed(id, log.propose(position, key, (id, entry)).await) });
+        self.send(
+            async move { LogEvent::Proposed(id, log.propose(position, key, (id, entry)).await) },
+        );
     }
 
     /// Begins a new log with everything that the store has.
@@ -206,7 +208,7 @@ impl Sharing {
         let log = self.log.clone();
         let key = self.key;
         self.send(async move {
-            News::Begun(match read_store(store).await {
+            LogEvent::Begun(match read_store(store).await {
                 Ok((_, entries)) => log.begin(key, Some(entries)).await,
                 Err(error) => Err(error),
             })
@@ -217,17 +219,17 @@ impl Sharing {
         self.attempt = Some(PendingLogRequest::Read);
         let log = self.log.clone();
         let position = self.position;
-        self.send(async move { News::Newer(log.newer(position).await) });
+        self.send(async move { LogEvent::Newer(log.newer(position).await) });
     }
 
     /// Reads the whole log, which is needed when no entry continues the local position.
     pub(crate) fn read_whole(&mut self) {
         self.attempt = Some(PendingLogRequest::Read);
         let log = self.log.clone();
-        self.send(async move { News::Whole(log.whole().await) });
+        self.send(async move { LogEvent::Whole(log.whole().await) });
     }
 
-    fn send(&self, request: impl Future<Output = News> + Send + 'static) {
+    fn send(&self, request: impl Future<Output = LogEvent> + Send + 'static) {
         let commands = self.commands.clone();
         self.runtime.spawn(async move {
             // Sending fails only if the driver has stopped, and then the result is not needed.

@@ -8,7 +8,7 @@ use tradewind_control::wire::log_proto::{EntryHash, LogBase, LogContent, LogId, 
 use tradewind_proto::etcd::TxnRequest;
 
 use super::log::{
-    BASE, LOG, LONG_TIMEOUT, LogError, MAX_INLINE_BYTES, Newer, SharedLog, damaged_log, entry_key,
+    BASE, LOG, LONG_TIMEOUT, LogError, MAX_INLINE_BYTES, Newer, SharedLog, corrupt_log, entry_key,
     parts_key,
 };
 use super::position::{LogPosition, Logged};
@@ -25,7 +25,7 @@ pub(crate) struct Whole {
 impl SharedLog {
     /// Reads the base and all entries after it.
     pub(crate) async fn whole(&self) -> Result<Whole, LogError> {
-        let mut failed = damaged_log("its entries do not follow each other");
+        let mut failed = corrupt_log("its entries do not follow each other");
         // The read is retried, because a concurrent rebase may delete keys that were not read yet.
         for _ in 0..MAX_READ_ATTEMPTS {
             match self.read_whole().await {
@@ -185,7 +185,7 @@ impl SharedLog {
         for part in 0..parts {
             let key = format!("{}{part:08}", parts_key(kind, number, value.id));
             let found = self.read(&key).await?;
-            joined.extend_from_slice(&found.ok_or_else(|| damaged_log("a part is missing"))?.value);
+            joined.extend_from_slice(&found.ok_or_else(|| corrupt_log("a part is missing"))?.value);
         }
         Ok(joined.into())
     }

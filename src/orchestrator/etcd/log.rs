@@ -59,7 +59,7 @@ pub(crate) struct SharedLogState {
 }
 
 /// An event of the shared log, which the driver receives.
-pub(crate) enum News {
+pub(crate) enum LogEvent {
     /// Entries from the watch, which the driver may already have.
     Entries(Vec<Logged>),
     /// The result of appending the entry with this id.
@@ -307,7 +307,7 @@ impl SharedLog {
     pub(super) async fn read_entry(&self, found: KeyValue) -> Result<Logged, LogError> {
         let number = std::str::from_utf8(&found.key).ok().and_then(|key| key.rsplit('/').next());
         let number = number.and_then(|number| number.parse().ok());
-        let number = number.ok_or_else(|| damaged_log("the number of an entry"))?;
+        let number = number.ok_or_else(|| corrupt_log("the number of an entry"))?;
 
         let value = LogValue::decode(found.value)?;
         let LogValue { id, previous, .. } = value;
@@ -368,7 +368,7 @@ pub(super) fn parts_key(kind: &str, number: u64, id: LogId) -> String {
     format!("{kind}/{number:020}/{:032x}/", u128::from_be_bytes(id))
 }
 
-pub(super) fn damaged_log(what: &str) -> LogError {
+pub(super) fn corrupt_log(what: &str) -> LogError {
     LogError::Damaged(what.to_owned())
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
-use tradewind_engine::problems::colleagues::Colleagues;
+use tradewind_engine::problems::peer_orchestrators::PeerOrchestrators;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 
@@ -30,7 +30,7 @@ pub(crate) struct OtherOrchestrators {
     pub(crate) tick: AtomicU64,
     /// The highest tick received from other orchestrators, whose beacons may be ahead of ours.
     seen: AtomicU64,
-    colleagues: Mutex<Colleagues>,
+    colleagues: Mutex<PeerOrchestrators>,
 }
 
 impl OtherOrchestrators {
@@ -57,7 +57,7 @@ impl OtherOrchestrators {
     }
 
     /// Which of the other orchestrators answer, and the trouble that they report.
-    pub(crate) fn colleagues(&self) -> MutexGuard<'_, Colleagues> {
+    pub(crate) fn colleagues(&self) -> MutexGuard<'_, PeerOrchestrators> {
         self.colleagues.locked()
     }
 

@@ -29,7 +29,7 @@ use super::{incident, problems, tap};
 use crate::fleet_document;
 use crate::records::LedgerRecords;
 use crate::service::fleet;
-use crate::service::rights::CallerRights;
+use crate::service::permissions::CallerPermissions;
 use crate::shared::OrchestratorContext;
 use crate::store::history::HistoryEntry;
 use crate::store::recent_changes::Period;
@@ -239,7 +239,7 @@ async fn rollback(
 
     // Check that the caller may write this version.
     let body = without_rollout(body);
-    let rights = CallerRights::new(Some(caller.clone()));
+    let rights = CallerPermissions::new(Some(caller.clone()));
     let claim = match rights.check_rollback(&shared.records, &id, &body).await {
         Ok(claim) => claim,
         Err(refusal) => {

@@ -28,7 +28,7 @@ use crate::earlier_rules::{ChangedSince, ChangedSinceQuery, RuleAtRevision, chan
 use crate::fleet_document;
 use crate::host_claim::HostClaim;
 use crate::service::checked_write::write_and_warn;
-use crate::service::rights::CallerRights;
+use crate::service::permissions::CallerPermissions;
 use crate::shared::OrchestratorContext;
 
 #[derive(Default, Deserialize)]
@@ -44,7 +44,8 @@ pub(super) async fn write(
     intents: Vec<Intent>,
     message: &str,
 ) -> Response {
-    match CallerRights::new(Some(caller.clone())).check_write(&shared.records, &intents).await {
+    match CallerPermissions::new(Some(caller.clone())).check_write(&shared.records, &intents).await
+    {
         Ok(claim) => commit(shared, intents, claim, note(caller, message)).await,
         Err(refusal) => problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message()),
     }

@@ -14,8 +14,8 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_engine::rollout::decision::{Decision, Situation};
-use tradewind_engine::rollout::figures::NodeFigures;
 use tradewind_engine::rollout::stages::{Member, Step};
+use tradewind_engine::rollout::stats::NodeStats;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
@@ -87,7 +87,7 @@ pub(crate) fn situation(
     fleet: &FleetState,
     group: &RolloutRules,
     now: Moment,
-) -> (Situation, Vec<Vec<NodeFigures>>) {
+) -> (Situation, Vec<Vec<NodeStats>>) {
     // Find the nodes at which the rules apply.
     let selectors: Vec<NodeSelector> =
         group.0.iter().flat_map(|staged| staged.nodes.clone()).collect();

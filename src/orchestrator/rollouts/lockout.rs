@@ -2,7 +2,7 @@
 //! person decides.
 
 use tradewind_engine::rollout::decision::lockout;
-use tradewind_engine::rollout::figures::NodeFigures;
+use tradewind_engine::rollout::stats::NodeStats;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::version::RuleVersion;
 
@@ -15,7 +15,7 @@ use crate::store::history::OWN_AUTHOR;
 pub(super) fn reason(
     records: &LedgerRecords,
     group: &RolloutRules,
-    nodes: &[Vec<NodeFigures>],
+    nodes: &[Vec<NodeStats>],
 ) -> Option<String> {
     if group.rollout().paused
         && let Some(why) = pause_message(records, group, 1)

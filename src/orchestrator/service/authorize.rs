@@ -14,7 +14,7 @@ use tonic::server::NamedService;
 use tower::Service;
 use tradewind_control::port::access::is_proxied;
 use tradewind_control::port::caller::{Caller, required};
-use tradewind_control::port::lasting::{Lasting, MayRead};
+use tradewind_control::port::revocable_body::{MayRead, RevocableBody};
 use tradewind_control::port::token::{BadCredential, PortAuthenticator};
 
 use super::grpc_connection::GrpcConnectInfo;
@@ -119,7 +119,8 @@ where
 
                     let end = Status::unauthenticated("the credential was revoked or has expired");
                     let end = end.into_http::<Body>().headers().clone();
-                    Ok(response.map(|body| Body::new(Lasting::new(body, may_read, Some(end)))))
+                    Ok(response
+                        .map(|body| Body::new(RevocableBody::new(body, may_read, Some(end)))))
                 })
             }
             Err(status) => Box::pin(std::future::ready(Ok(status.into_http()))),

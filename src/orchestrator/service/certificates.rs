@@ -22,7 +22,7 @@ use tradewind_proto::v1::{
 use tradewind_rules::schema::text::host_pattern;
 
 use super::grpc_connection::GrpcConnectInfo;
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::uploads::refused;
 use super::{Reply, status, uploads};
 use crate::acme_settings::AcmeSettings;
@@ -48,7 +48,7 @@ impl CertificateCalls {
     /// Normalises the names, and checks that the caller may manage their certificates.
     async fn allowed_names(
         &self,
-        rights: CallerRights,
+        rights: CallerPermissions,
         names: &[String],
     ) -> Result<Vec<String>, Status> {
         let names: Result<Vec<String>, NameError> =
@@ -128,7 +128,7 @@ impl CertificateCalls {
     }
 
     /// Normalises a name, and checks that the caller may manage its certificate.
-    async fn allowed_name(&self, rights: CallerRights, name: &str) -> Result<String, Status> {
+    async fn allowed_name(&self, rights: CallerPermissions, name: &str) -> Result<String, Status> {
         Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
     }
 }
@@ -150,7 +150,7 @@ impl CertificateService for CertificateCalls {
             return Err(Status::invalid_argument("give at least one name"));
         }
 
-        let mut names = self.allowed_names(CallerRights::of(&request), names).await?;
+        let mut names = self.allowed_names(CallerPermissions::of(&request), names).await?;
         names.sort_unstable();
         names.dedup();
         for name in &names {
@@ -192,7 +192,8 @@ impl CertificateService for CertificateCalls {
         request: Request<RenewCertificateRequest>,
     ) -> Reply<RenewCertificateResponse> {
         let author = author(&request);
-        let name = self.allowed_name(CallerRights::of(&request), &request.get_ref().name).await?;
+        let name =
+            self.allowed_name(CallerPermissions::of(&request), &request.get_ref().name).await?;
         let renewed = names::renew(&self.records, &name, &author).await;
         renewed.map_err(|error| refused(&error))?;
         Ok(Response::new(RenewCertificateResponse {}))
@@ -203,7 +204,8 @@ impl CertificateService for CertificateCalls {
         request: Request<RemoveCertificateRequest>,
     ) -> Reply<RemoveCertificateResponse> {
         let author = author(&request);
-        let name = self.allowed_name(CallerRights::of(&request), &request.get_ref().name).await?;
+        let name =
+            self.allowed_name(CallerPermissions::of(&request), &request.get_ref().name).await?;
         let removed = names::forget(&self.records, &name, &author).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(RemoveCertificateResponse {}))

@@ -22,7 +22,7 @@ use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
 use crate::command::DriverCommand;
@@ -72,7 +72,7 @@ impl ControlService for ControlCalls {
         &self,
         request: Request<ListArchivedRequest>,
     ) -> Reply<ListArchivedResponse> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
         let ListArchivedRequest { rule, page_size, page_token } = request.into_inner();
         let size = match page_size as usize {
             0 => MAX_PAGE_SIZE,
@@ -120,8 +120,9 @@ impl ControlService for ControlCalls {
         // Write it again, if the caller may.
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
-        let claim =
-            CallerRights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
+        let claim = CallerPermissions::new(Some(caller))
+            .check_write(&self.shared.records, &intents)
+            .await?;
 
         let write = Write { intents, note, ..Write::default() };
         let written = write_and_warn(&self.shared.records, &self.shared.fleet, write, claim).await;
@@ -143,7 +144,7 @@ impl ControlService for ControlCalls {
         &self,
         request: Request<DiscardArchivedRequest>,
     ) -> Reply<DiscardArchivedResponse> {
-        let rights = CallerRights::of(&request);
+        let rights = CallerPermissions::of(&request);
         let DiscardArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
@@ -217,7 +218,7 @@ fn recovery_node(follower: &Follower) -> RecoveryNode {
     }
 }
 
-fn archived_rule(archived: &Archived, reader: &CallerRights) -> ArchivedRule {
+fn archived_rule(archived: &Archived, reader: &CallerPermissions) -> ArchivedRule {
     let mut version = words::historic_rule(&archived.filed);
     if let Some(rule) = &mut version.rule {
         reader.hide(rule);

@@ -33,7 +33,7 @@ use tradewind_proto::v1::{
 pub(crate) use self::progress::propagation;
 use super::group_identity::group_name;
 use super::grpc_connection::local_ip;
-use super::{Reply, colleague, status};
+use super::{Reply, peer_orchestrator, status};
 use crate::command::{DriverCommand, DriverError};
 use crate::fleet::document_cache::DocumentReader;
 use crate::fleet::groups::forget_all;
@@ -177,7 +177,9 @@ pub(crate) async fn drain(
     let done = async {
         let sent = match via {
             Some(url) => {
-                colleague::order(&shared.cluster, &shared.others, &url, node, order).await.is_ok()
+                peer_orchestrator::order(&shared.cluster, &shared.others, &url, node, order)
+                    .await
+                    .is_ok()
             }
             None => shared.fleet.orders.send(stream, vec![drain_frame(order)]).await,
         };

@@ -3,22 +3,22 @@
 
 mod certified_names;
 pub(crate) mod checked_write;
-pub(super) mod colleague;
 pub(super) mod control;
 pub(super) mod fleet;
 pub(super) mod follow;
 mod group_identity;
 pub(super) mod grpc_connection;
 pub(super) mod identity;
+pub(super) mod peer_orchestrator;
+pub(super) mod permissions;
 pub(super) mod port;
 pub(super) mod problems;
-pub(super) mod rights;
 pub(super) mod rollouts;
 pub(super) mod rules;
 
+mod adoption_checks;
 mod authorize;
 mod certificates;
-mod handed_in;
 mod node_reports;
 mod purges;
 mod revocation;

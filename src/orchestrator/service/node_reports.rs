@@ -89,7 +89,7 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
         let message = tokio::select! {
             message = messages.recv() => message,
             _ = ticks.tick() => {
-                let trouble = own_trouble(&shared.records, &shared.dependencies);
+                let trouble = own_error(&shared.records, &shared.dependencies);
                 let state = state_message(shared.clock.wall(), trouble.unwrap_or_default());
                 if out.send(Ok(state)).await.is_err() {
                     return;
@@ -168,7 +168,7 @@ async fn send_paging(on_call: &OnCall, out: &Out) {
 }
 
 /// Describes a failed store or a full disk at this orchestrator.
-fn own_trouble(records: &LedgerRecords, dependencies: &Dependencies) -> Option<String> {
+fn own_error(records: &LedgerRecords, dependencies: &Dependencies) -> Option<String> {
     match &records.view().fence {
         Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
         _ => dependencies.full_disk(),

@@ -15,7 +15,7 @@ use tradewind_proto::v1::{
 };
 
 use super::fleet::read_node;
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::rules::read_id;
 use super::{Reply, status};
 use crate::on_call::state::SilenceError;
@@ -117,7 +117,7 @@ fn check_subject(
         Some(SilenceScope::Rule) => {
             let id = read_id(&request.name)?;
             let view = shared.records.view();
-            CallerRights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
+            CallerPermissions::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
             if is_new && view.ledger.record(&id).is_none() {
                 return Err(status::no_rule(&id));
             }

@@ -9,7 +9,7 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::write::Write;
-use tradewind_engine::rollout::figures::Group as Nodes;
+use tradewind_engine::rollout::stats::Group as Nodes;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::reports::traffic::{Figures, Requests};
 use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
@@ -24,7 +24,7 @@ use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::rules::{RuleCalls, WriteContext, read_large};
 use super::status::{self, WriteMethod};
 use crate::fleet::state::FleetState;
@@ -117,7 +117,7 @@ impl RolloutService for RolloutCalls {
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
 
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
-        let claim = CallerRights::new(caller).check_changes(&self.records, changes).await?;
+        let claim = CallerPermissions::new(caller).check_changes(&self.records, changes).await?;
 
         // Describe the action in the commit note.
         let done = match action.as_str() {

@@ -44,7 +44,7 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 use self::watch::{WatchSession, Watched};
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
 use crate::command::DriverError;
@@ -96,7 +96,8 @@ impl RuleCalls {
     ) -> Result<Result<ApplyRulesResponse, DriverError>, Status> {
         let WriteContext { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
-        let claim = CallerRights::new(caller).check_write(&self.records, &write.intents).await?;
+        let claim =
+            CallerPermissions::new(caller).check_write(&self.records, &write.intents).await?;
 
         // Remember the running rollouts, to report those that this write ends.
         let author = note.author().to_owned();
@@ -139,7 +140,7 @@ impl RuleCalls {
 }
 
 /// A rule without the password hashes that its reader may not see.
-fn visible_rule(record: &Record, reader: &CallerRights) -> proto::StoredRule {
+fn visible_rule(record: &Record, reader: &CallerPermissions) -> proto::StoredRule {
     let mut rule = words::stored_rule(record);
     reader.hide(&mut rule);
     rule
@@ -197,7 +198,7 @@ impl RuleService for RuleCalls {
     }
 
     async fn get_rule(&self, request: Request<GetRuleRequest>) -> Reply<GetRuleResponse> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
         let id = read_id(&request.into_inner().id)?;
         let view = self.records.view();
         match view.ledger.record(&id) {
@@ -209,7 +210,7 @@ impl RuleService for RuleCalls {
     }
 
     async fn list_rules(&self, request: Request<ListRulesRequest>) -> Reply<ListRulesResponse> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
         list::page(&self.records.view(), request.get_ref(), &reader).map(Response::new)
     }
 
@@ -219,7 +220,7 @@ impl RuleService for RuleCalls {
         &self,
         request: Request<WatchRulesRequest>,
     ) -> Reply<Self::WatchRulesStream> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
 
         let permit = self.watchers.clone().try_acquire_owned();
         let permit =
@@ -270,7 +271,7 @@ impl RuleService for RuleCalls {
         &self,
         request: Request<GetRuleHistoryRequest>,
     ) -> Reply<GetRuleHistoryResponse> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
         let request = request.into_inner();
         let id = read_id(&request.id)?;
         let after = match request.page_token.as_str() {
@@ -300,7 +301,7 @@ impl RuleService for RuleCalls {
         &self,
         request: Request<ListRulesChangedSinceRequest>,
     ) -> Reply<ListRulesChangedSinceResponse> {
-        let reader = CallerRights::of(&request);
+        let reader = CallerPermissions::of(&request);
         let ListRulesChangedSinceRequest { revision, prefix, next_only, page_token } =
             request.into_inner();
         let newest = self.records.view().ledger.head().revision.0;

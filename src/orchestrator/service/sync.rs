@@ -7,7 +7,7 @@ use tradewind_model::protocol::sync_source::Marker;
 use tradewind_proto::v1::sync_service_server::SyncService;
 use tradewind_proto::v1::{SendHeartbeatRequest, SendHeartbeatResponse};
 
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::{Reply, status};
 use crate::fleet::state::FleetState;
 use crate::records::LedgerRecords;
@@ -23,7 +23,7 @@ impl SyncService for SyncHeartbeats {
         &self,
         request: Request<SendHeartbeatRequest>,
     ) -> Reply<SendHeartbeatResponse> {
-        let rights = CallerRights::of(&request);
+        let rights = CallerPermissions::of(&request);
         let report = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
         let owner = Marker::Owner.id(&report.heartbeat.prefix);
         let owner = owner.ok_or_else(|| Status::invalid_argument("the prefix is not valid"))?;

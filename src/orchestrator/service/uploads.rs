@@ -15,7 +15,7 @@ use tradewind_proto::v1::{PutCertificateRequest, RemoveUploadsRequest, UploadSta
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::schema::text::host_pattern;
 
-use super::rights::CallerRights;
+use super::permissions::CallerPermissions;
 use super::status;
 use crate::certificates::names::NameError;
 use crate::certificates::uploads;
@@ -58,7 +58,7 @@ pub(super) async fn put(
     }
 
     let (names, patterns) = read_names(&names)?;
-    CallerRights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+    CallerPermissions::new(Some(caller.clone())).check_certificates(records, patterns).await?;
 
     // Check that the certificate is well-formed, covers the names and has not expired.
     let mut pair = CertificatePair::of_der(chain, key);
@@ -96,7 +96,7 @@ pub(super) async fn remove(
     let is_own = source != MANUAL_SOURCE
         && caller.limited_to_hosts().is_some_and(Identity::has_unclaimed_hosts);
     if !is_own {
-        CallerRights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+        CallerPermissions::new(Some(caller.clone())).check_certificates(records, patterns).await?;
     }
 
     let author = caller.author().unwrap_or_default();

@@ -10,7 +10,7 @@ use redb::{
     StorageError, TableDefinition, WriteTransaction,
 };
 use tradewind_control::wire::ledger_proto as coding;
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::known_heads::{KnownHeads, Line};
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::{NodeId, RuleId};
@@ -18,12 +18,12 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::storage::format::open_table;
 
 use super::error::StoreError;
-use super::{Store, damaged};
+use super::{Store, corrupt};
 
 /// An archived version, with its number among the archived versions of its rule.
 pub(crate) struct Archived {
     pub(crate) number: u64,
-    pub(crate) filed: Filed,
+    pub(crate) filed: RuleHistoryEntry,
 }
 
 impl Store {
@@ -46,12 +46,12 @@ impl Store {
         &self,
         rule: &RuleId,
         number: Option<u64>,
-    ) -> Result<Vec<Filed>, StoreError> {
+    ) -> Result<Vec<RuleHistoryEntry>, StoreError> {
         let archived = self.archived_of(rule)?.into_iter();
         let conflict = self.conflict_of(rule)?;
 
         let named = archived.filter(|version| number.is_none_or(|number| version.number == number));
-        let mut versions: Vec<Filed> = named.map(|version| version.filed).collect();
+        let mut versions: Vec<RuleHistoryEntry> = named.map(|version| version.filed).collect();
         if number.is_none() {
             versions.extend(conflict.map(|conflict| conflict.lost));
         }
@@ -66,7 +66,7 @@ impl Store {
     }
 }
 
-pub(crate) fn read_all(read: &ReadTransaction) -> Result<Vec<Filed>, StoreError> {
+pub(crate) fn read_all(read: &ReadTransaction) -> Result<Vec<RuleHistoryEntry>, StoreError> {
     let Some(table) = open_table(read, ARCHIVE)? else { return Ok(Vec::new()) };
     table.iter()?.map(|line| Ok(read_line(line)?.filed)).collect()
 }
@@ -74,14 +74,14 @@ pub(crate) fn read_all(read: &ReadTransaction) -> Result<Vec<Filed>, StoreError>
 /// Removes these versions from the archive.
 pub(crate) fn discard(
     transaction: &WriteTransaction,
-    discarded: &[Filed],
+    discarded: &[RuleHistoryEntry],
 ) -> Result<(), redb::Error> {
     if discarded.is_empty() {
         return Ok(());
     }
 
     let mut table = transaction.open_table(ARCHIVE)?;
-    for Filed { record, node, .. } in discarded {
+    for RuleHistoryEntry { record, node, .. } in discarded {
         let id = record.id.as_str();
         let encoded = coding::encode_record(record);
         let node = node.as_ref().map_or("", NodeId::as_str);
@@ -97,10 +97,10 @@ pub(crate) fn clear(transaction: &WriteTransaction) -> Result<(), redb::Error> {
 /// Archives the versions that lost a merge, skipping duplicates.
 pub(crate) fn write_archived(
     transaction: &WriteTransaction,
-    filed: &[Filed],
+    filed: &[RuleHistoryEntry],
 ) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(ARCHIVE)?;
-    for filed in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
+    for filed in filed.iter().filter(|filed| filed.kind == HistoryKind::Archived) {
         let id = filed.record.id.as_str();
         let record = coding::encode_record(&filed.record);
         let mut next = 1;
@@ -171,10 +171,10 @@ type ArchivedLine<'a> = Result<
 fn read_line(line: ArchivedLine<'_>) -> Result<Archived, StoreError> {
     let (key, value) = line?;
     let (node, record) = value.value();
-    let record = coding::decode_record(record).map_err(damaged("an archived version"))?;
+    let record = coding::decode_record(record).map_err(corrupt("an archived version"))?;
     let node = NodeId::parse(node);
     let note = CommitNote::default();
-    let filed = Filed { record, kind: FiledKind::Archived, node, note };
+    let filed = RuleHistoryEntry { record, kind: HistoryKind::Archived, node, note };
     Ok(Archived { number: key.value().1, filed })
 }
 

@@ -4,7 +4,7 @@
 //! releases do not update the table, so each entry is checked against the history when it is read.
 
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
@@ -17,8 +17,8 @@ use super::{CommitGroup, Store};
 
 /// Two concurrent edits of one rule.
 pub(crate) struct EditConflict {
-    in_force: Filed,
-    pub(crate) lost: Filed,
+    in_force: RuleHistoryEntry,
+    pub(crate) lost: RuleHistoryEntry,
 }
 
 impl Store {
@@ -39,8 +39,9 @@ impl Store {
 
         let history = self.history(id)?;
         let versions = history.iter().map(|entry| &entry.filed);
-        let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
-        let has_lost = |it: &&Filed| it.needs_decision() && it.record.body != in_force.record.body;
+        let Some(in_force) = versions.clone().find(|it| it.was_active()) else { return Ok(None) };
+        let has_lost =
+            |it: &&RuleHistoryEntry| it.needs_decision() && it.record.body != in_force.record.body;
         let lost = versions.take_while(|it| !ends_conflict(it)).find(has_lost);
         Ok(lost.map(|lost| EditConflict { in_force: in_force.clone(), lost: lost.clone() }))
     }
@@ -66,7 +67,7 @@ impl EditConflict {
 }
 
 /// Describes a version, such as `v3 from node sin1`.
-fn name(Filed { record, node, .. }: &Filed) -> String {
+fn name(RuleHistoryEntry { record, node, .. }: &RuleHistoryEntry) -> String {
     let written_at =
         node.as_ref().map_or("the orchestrator".to_owned(), |node| format!("node {node}"));
     let kind = if record.body.is_retired() { "the deletion " } else { "" };
@@ -75,8 +76,8 @@ fn name(Filed { record, node, .. }: &Filed) -> String {
 
 /// Whether this version resolves a conflict, which only a write or deletion at the orchestrator
 /// does. The author of an edit at a node may still be cut off, and not know of the conflict.
-fn ends_conflict(filed: &Filed) -> bool {
-    matches!(filed.kind, FiledKind::Written | FiledKind::Retired)
+fn ends_conflict(filed: &RuleHistoryEntry) -> bool {
+    matches!(filed.kind, HistoryKind::Written | HistoryKind::Retired)
 }
 
 /// Records the conflicts that a group of commits opens and resolves.
@@ -98,7 +99,7 @@ pub(super) fn write(
         }
     }
 
-    for accepted in group.discarded.iter().filter(|it| it.kind == FiledKind::Conflict) {
+    for accepted in group.discarded.iter().filter(|it| it.kind == HistoryKind::Conflict) {
         table.remove(accepted.record.id.as_str())?;
     }
     Ok(())

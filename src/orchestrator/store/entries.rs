@@ -3,7 +3,7 @@
 
 use redb::ReadableTable;
 use tradewind_control::wire::log_proto::encode_entry;
-use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_engine::commits::log_entry::LogEntry;
 
 use super::error::StoreError;
@@ -13,7 +13,7 @@ use crate::etcd::log::LogPosition;
 
 impl Store {
     /// The histories of all rules, each oldest first, and then all archived versions.
-    pub(crate) fn filed(&self) -> Result<Vec<Filed>, StoreError> {
+    pub(crate) fn filed(&self) -> Result<Vec<RuleHistoryEntry>, StoreError> {
         let reader = self.reader()?;
         let table = reader.transaction.open_table(HISTORY)?;
         let lines = table.iter()?.map(|line| {
@@ -21,7 +21,7 @@ impl Store {
             let (kind, node, record) = value.value();
             read_filed(kind, node, record)
         });
-        let mut filed = lines.collect::<Result<Vec<Filed>, StoreError>>()?;
+        let mut filed = lines.collect::<Result<Vec<RuleHistoryEntry>, StoreError>>()?;
 
         filed.extend(archive::read_all(&reader.transaction)?);
         Ok(filed)
@@ -46,8 +46,8 @@ impl Store {
         let mut entries = vec![encode_entry(&first)];
 
         // Pack the histories and the archive into further entries.
-        let mut filed: Vec<Filed> = Vec::new();
-        let mut flush_above = |filed: &mut Vec<Filed>, least: usize| {
+        let mut filed: Vec<RuleHistoryEntry> = Vec::new();
+        let mut flush_above = |filed: &mut Vec<RuleHistoryEntry>, least: usize| {
             if filed.len() > least {
                 let filed = std::mem::take(filed);
                 entries.push(encode_entry(&LogEntry { filed, ..LogEntry::default() }));

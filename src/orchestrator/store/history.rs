@@ -15,7 +15,7 @@ use std::sync::Arc;
 use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
 use tradewind_control::wire::ledger_proto::decode_record;
-use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -24,12 +24,12 @@ use tradewind_model::limits;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::error::StoreError;
-use super::{RECORDS, Store, damaged};
+use super::{RECORDS, Store, corrupt};
 
 /// A remembered version of a rule.
 pub(crate) struct HistoryEntry {
     pub(crate) cursor: HistoryCursor,
-    pub(crate) filed: Filed,
+    pub(crate) filed: RuleHistoryEntry,
 }
 
 /// Where a version is in the history of its rule: the greatest cursor is shown first.
@@ -59,8 +59,8 @@ impl Store {
 
         // Add the current version if it came with a merge, because it is then only in the ledger.
         let held = held.map(|record| decode_record(&record)).transpose();
-        let held = held.map_err(damaged("a rule"))?;
-        let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
+        let held = held.map_err(corrupt("a rule"))?;
+        let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_active());
         if let Some(held) = held.filter(|held| !is_filed(held, newest.map(|newest| &newest.record)))
         {
             let number = filed.first().map_or(0, |newest| newest.cursor.number + 1);
@@ -84,10 +84,10 @@ impl Store {
 pub(crate) fn write(
     transaction: &WriteTransaction,
     replaced: Option<(&Ledger, &[Arc<Record>])>,
-    filed: &[Filed],
+    filed: &[RuleHistoryEntry],
 ) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(HISTORY)?;
-    let mut histories: BTreeMap<RuleId, Filing> = BTreeMap::new();
+    let mut histories: BTreeMap<RuleId, HistoryState> = BTreeMap::new();
 
     if let Some((before, changed)) = replaced {
         for after in changed {
@@ -96,21 +96,21 @@ pub(crate) fn write(
                 continue;
             }
 
-            let history = Filing::of(&held.id, &table, &mut histories)?;
+            let history = HistoryState::of(&held.id, &table, &mut histories)?;
             if !is_filed(held, history.in_force.as_ref()) {
                 history.add(&taken_over((**held).clone()), &mut table)?;
             }
         }
     }
 
-    for filed in filed.iter().filter(|filed| filed.kind != FiledKind::Archived) {
-        Filing::of(&filed.record.id, &table, &mut histories)?.add(filed, &mut table)?;
+    for filed in filed.iter().filter(|filed| filed.kind != HistoryKind::Archived) {
+        HistoryState::of(&filed.record.id, &table, &mut histories)?.add(filed, &mut table)?;
     }
     Ok(())
 }
 
 /// The facts about a rule's history that are needed to append a version.
-struct Filing {
+struct HistoryState {
     /// The numbers of the stored versions, oldest first.
     numbers: VecDeque<u64>,
     next: u64,
@@ -120,17 +120,17 @@ struct Filing {
     in_force: Option<Record>,
 }
 
-impl Filing {
+impl HistoryState {
     /// Returns the state of a rule's history from `known`, and reads it from the table on first
     /// use.
     fn of<'a>(
         id: &RuleId,
         table: &Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
-        known: &'a mut BTreeMap<RuleId, Filing>,
-    ) -> Result<&'a mut Filing, redb::Error> {
+        known: &'a mut BTreeMap<RuleId, HistoryState>,
+    ) -> Result<&'a mut HistoryState, redb::Error> {
         if !known.contains_key(id) {
             let mut read =
-                Filing { numbers: VecDeque::new(), next: 0, rollout: None, in_force: None };
+                HistoryState { numbers: VecDeque::new(), next: 0, rollout: None, in_force: None };
             for line in table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev() {
                 let (key, value) = line?;
                 if read.numbers.is_empty() || read.in_force.is_none() {
@@ -140,7 +140,7 @@ impl Filing {
                         read.next = key.value().1 + 1;
                         read.rollout = filed.as_ref().and_then(replaceable_stage);
                     }
-                    let in_force = filed.filter(Filed::was_in_force);
+                    let in_force = filed.filter(RuleHistoryEntry::was_active);
                     read.in_force = read.in_force.or(in_force.map(|filed| filed.record));
                 }
 
@@ -154,7 +154,7 @@ impl Filing {
 
     fn add(
         &mut self,
-        filed: &Filed,
+        filed: &RuleHistoryEntry,
         table: &mut Table<'_, (&'static str, u64), (u8, &'static str, &'static [u8])>,
     ) -> Result<(), redb::Error> {
         let id = filed.record.id.as_str();
@@ -174,7 +174,7 @@ impl Filing {
         self.numbers.push_back(self.next);
         self.next += 1;
         self.rollout = replaceable_stage(filed);
-        if filed.was_in_force() {
+        if filed.was_active() {
             self.in_force = Some(filed.record.clone());
         }
 
@@ -190,14 +190,14 @@ impl Filing {
 }
 
 /// The rollout that a version is in.
-fn rollout_in(filed: &Filed) -> Option<String> {
+fn rollout_in(filed: &RuleHistoryEntry) -> Option<String> {
     Some(rollout_of(filed.record.body.data()?)?.id)
 }
 
 /// Returns the id of a version's rollout, if the next stage may overwrite that version in the
 /// history. An automatic pause is never overwritten. It shows that a person was already asked, so
 /// that a resumed rollout is not paused again.
-fn replaceable_stage(filed: &Filed) -> Option<String> {
+fn replaceable_stage(filed: &RuleHistoryEntry) -> Option<String> {
     if filed.note.author() == OWN_AUTHOR {
         return None;
     }
@@ -214,8 +214,8 @@ fn is_filed(held: &Record, newest: Option<&Record>) -> bool {
 }
 
 /// Builds the history entry for a version that was merged from the ledger of a node.
-fn taken_over(record: Record) -> Filed {
-    Filed { record, kind: FiledKind::Merged, node: None, note: CommitNote::default() }
+fn taken_over(record: Record) -> RuleHistoryEntry {
+    RuleHistoryEntry { record, kind: HistoryKind::Merged, node: None, note: CommitNote::default() }
 }
 
 /// Whether two records of a rule are the same version. Revisions are not compared, because a merge
@@ -225,10 +225,14 @@ pub(crate) fn is_same(one: &Record, other: &Record) -> bool {
 }
 
 /// Decodes one row of the history table.
-pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, StoreError> {
-    let known = FiledKind::ALL.get(usize::from(kind)).copied();
-    let (record, note) = decode_noted(record).map_err(damaged("a rule's history"))?;
-    Ok(Filed {
+pub(crate) fn read_filed(
+    kind: u8,
+    node: &str,
+    record: &[u8],
+) -> Result<RuleHistoryEntry, StoreError> {
+    let known = HistoryKind::ALL.get(usize::from(kind)).copied();
+    let (record, note) = decode_noted(record).map_err(corrupt("a rule's history"))?;
+    Ok(RuleHistoryEntry {
         record,
         kind: known.ok_or_else(|| StoreError::Damaged("a rule's history".to_owned()))?,
         node: NodeId::parse(node),

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tradewind_control::wire::certificate_proto::{
-    decode_former_account_key, encode_former_account_key,
+    decode_previous_account_key, encode_previous_account_key,
 };
 use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
 use tradewind_model::ids::ClusterId;
@@ -167,7 +167,7 @@ fn parse(text: &str) -> Option<ClusterKeys> {
         match word {
             "link" => {
                 let link = decode_key_link(&value).ok()?;
-                let account_key = SealingKey::read(&decode_former_account_key(&value));
+                let account_key = SealingKey::read(&decode_previous_account_key(&value));
                 keys.former_account_keys.extend(account_key.map(|key| (link.serial, key)));
                 keys.links.push(link);
             }
@@ -192,7 +192,7 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
         // The account key is stored inside the link, because earlier releases refuse unknown lines
         // but ignore unknown fields.
         if let Some(key) = keys.former_account_keys.get(&link.serial) {
-            bytes.extend(encode_former_account_key(&key.bytes()));
+            bytes.extend(encode_previous_account_key(&key.bytes()));
         }
         writeln!(file, "link {}", hex(&bytes))?;
     }

@@ -14,7 +14,7 @@ use tradewind_model::limits;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_platform::storage::format::open_table;
 
-use super::damaged;
+use super::corrupt;
 use super::error::StoreError;
 
 /// A change to the stored data of a node.
@@ -85,7 +85,7 @@ pub(crate) fn read_nodes(transaction: &ReadTransaction) -> Result<StoredNodes, S
     let table = transaction.open_table(NODES)?;
     for line in table.iter()? {
         let (_, hello) = line?;
-        stored.hellos.push(decode_hello(hello.value()).map_err(damaged("a node"))?);
+        stored.hellos.push(decode_hello(hello.value()).map_err(corrupt("a node"))?);
     }
 
     if let Some(table) = open_table(transaction, FORGOTTEN_RELAYS)? {

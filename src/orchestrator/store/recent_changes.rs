@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -85,12 +85,16 @@ impl RecentChange {
 
 impl RecentChange {
     /// Summarises each commit in another orchestrator's log entry.
-    pub(crate) fn filed(before: &Ledger, after: &Ledger, filed: &[Filed]) -> Vec<RecentChange> {
-        let in_force = |filed: &&Filed| filed.was_in_force();
+    pub(crate) fn filed(
+        before: &Ledger,
+        after: &Ledger,
+        filed: &[RuleHistoryEntry],
+    ) -> Vec<RecentChange> {
+        let in_force = |filed: &&RuleHistoryEntry| filed.was_active();
         let mut versions: BTreeMap<&RuleId, Option<u64>> = BTreeMap::new();
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
 
-        for Filed { record, note, .. } in filed.iter().filter(in_force) {
+        for RuleHistoryEntry { record, note, .. } in filed.iter().filter(in_force) {
             let to = live_version(record);
             let held = || before.record(&record.id).and_then(|record| live_version(record));
             let from = versions.insert(&record.id, to).unwrap_or_else(held);
@@ -149,7 +153,8 @@ impl Store {
                 break;
             }
 
-            for (Filed { record: version, note, .. }, from) in in_force(&self.history(&record.id)?)
+            for (RuleHistoryEntry { record: version, note, .. }, from) in
+                active_versions(&self.history(&record.id)?)
             {
                 if version.changed < since || before.is_some_and(|end| version.revision >= end) {
                     continue;
@@ -226,9 +231,9 @@ impl RecentChanges {
 
 /// Returns the versions that were in force, newest first. Each comes with the version number of its
 /// predecessor, or 0 if the rule did not exist.
-fn in_force(history: &[HistoryEntry]) -> Vec<(&Filed, u64)> {
-    let all: Vec<&Filed> =
-        history.iter().map(|it| &it.filed).filter(|it| it.was_in_force()).collect();
+fn active_versions(history: &[HistoryEntry]) -> Vec<(&RuleHistoryEntry, u64)> {
+    let all: Vec<&RuleHistoryEntry> =
+        history.iter().map(|it| &it.filed).filter(|it| it.was_active()).collect();
     let before = |at: usize, record: &Record| match all.get(at + 1) {
         Some(earlier) => live_version(&earlier.record).unwrap_or(0),
         None if record.created == record.changed => 0,

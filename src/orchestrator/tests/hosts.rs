@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
-use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::{ClusterId, NodeId, RuleId, Version};
@@ -27,7 +27,7 @@ use crate::command::DriverError;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::rules_by_host::RulesByHost;
 use crate::service::checked_write::write_and_warn;
-use crate::service::rights::CallerRights;
+use crate::service::permissions::CallerPermissions;
 
 /// The rights of a token with `--prefix NAME-`.
 fn team(name: &str) -> WriterCertificate {
@@ -67,7 +67,7 @@ async fn claim(
     let shared = orchestrator.shared();
     let intents =
         vec![intent(&format!("{name}-{number}"), &app(&format!("h{number}.example"), name))];
-    let rights = CallerRights::new(Some(Caller::Known(Identity::from(&team(name)))));
+    let rights = CallerPermissions::new(Some(Caller::Known(Identity::from(&team(name)))));
     let claim = rights.check_write(&shared.records, &intents).await.unwrap();
     let write = Write { intents, ..Write::default() };
     async move { write_and_warn(&shared.records, &shared.fleet, write, claim).await.map(drop) }

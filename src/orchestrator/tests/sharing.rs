@@ -27,7 +27,7 @@ use crate::certificates::tests::authority::Authority;
 use crate::certificates::tests::{NAME, settings, until};
 use crate::etcd::address::EtcdOptions;
 use crate::etcd::log::{LogPosition, Newer, SharedLog};
-use crate::keeping::{move_from_etcd, move_to_etcd};
+use crate::offline_admin::{move_from_etcd, move_to_etcd};
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// A single member of etcd, at free ports.

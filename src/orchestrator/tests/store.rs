@@ -239,6 +239,6 @@ fn store_and_backups_are_readable_only_by_owner() {
     Store::open(home.path(), home.path()).unwrap().store.close();
     assert_eq!(mode(&path), 0o600);
     let copy = home.path().join("backup");
-    crate::keeping::back_up(home.path(), &copy).unwrap();
+    crate::offline_admin::back_up(home.path(), &copy).unwrap();
     assert_eq!(mode(&copy), 0o600);
 }

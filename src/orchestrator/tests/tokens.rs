@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tonic::{Code, Status};
 use tradewind_control::port::caller::{Caller, Right};
-use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_control::wire::token_proto::token_records;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_writer;
@@ -98,7 +98,7 @@ fn random_request(rng: &mut ChaCha8Rng) -> CreateTokenRequest {
 }
 
 /// The probes that a token may write, and `operate` if it may change the whole fleet.
-fn rights(grant: &Grant) -> BTreeSet<String> {
+fn permissions(grant: &Grant) -> BTreeSet<String> {
     let caller = Caller::Known(grant.identity.clone());
     let probes = rules_from_yaml_or_json(PROBES).unwrap();
     let allowed = probes.iter().filter(|rule| {
@@ -158,7 +158,7 @@ impl Model {
         let mut lineage = vec![self.tokens.len()];
         if let Some(issuer) = issuer.filter(|token| token.grant.identity.is_limited()) {
             let both = (&grant.identity, &issuer.grant.identity);
-            assert!(rights(&grant).is_subset(&rights(&issuer.grant)), "{both:?}");
+            assert!(permissions(&grant).is_subset(&permissions(&issuer.grant)), "{both:?}");
             assert!(grant.expires <= issuer.grant.expires, "{both:?}");
             lineage.extend(&issuer.lineage);
         }

@@ -1,6 +1,6 @@
 //! The hosts that a token is limited to, and comparisons between host patterns.
 //!
-//! `control/port/host_rights.rs` compares a token's hosts with the rules.
+//! `control/port/host_permissions.rs` compares a token's hosts with the rules.
 
 use tradewind_model::rule::HostPattern;
 

@@ -87,7 +87,7 @@ pub async fn accept(
         }
         Ok((ServerStream::Plain(stream), None))
     };
-    tokio::time::timeout(PATIENCE, accepting).await?
+    tokio::time::timeout(TIMEOUT, accepting).await?
 }
 
 /// Closes a connection whose handshake has failed, in such a way that the client reads the alert.
@@ -114,7 +114,7 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     let name = ServerName::try_from(CLUSTER_SERVER_NAME).map_err(io::Error::other)?;
     let connecting = TlsConnector::from(tls.client()).connect(name, stream);
     let stream =
-        tokio::time::timeout(PATIENCE, connecting).await?.map_err(explain_handshake_error)?;
+        tokio::time::timeout(TIMEOUT, connecting).await?.map_err(explain_handshake_error)?;
 
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = tls.peer(chain).ok_or(io::ErrorKind::PermissionDenied)?;
@@ -235,7 +235,7 @@ const NO_TLS: &str = "the server has no TLS, as those of the fleet of this token
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). No HTTP method begins with this byte.
 const HANDSHAKE: u8 = 0x16;
 /// The time that a new connection has to complete its TLS handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a refused client has to read the alert and close the connection.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many bytes from a refused client are discarded before closing. This is more than an HTTP/2

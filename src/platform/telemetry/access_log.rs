@@ -137,12 +137,12 @@ impl AccessLog {
         self.reopen.store(true, Relaxed);
     }
 
-    /// Waits until the writer has written all batches sent so far, but at most `FLUSH_PATIENCE`.
+    /// Waits until the writer has written all batches sent so far, but at most `FLUSH_TIMEOUT`.
     pub fn flush(&self) {
         let (done, written) = sync_channel(1);
         if self.messages.send(WriterMessage::Flush(done)).is_ok() {
             // A hanging disk must not keep the process from exiting.
-            let _ = written.recv_timeout(FLUSH_PATIENCE);
+            let _ = written.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -235,7 +235,7 @@ const BATCHES: usize = 2;
 /// The maximum number of text buffers that are kept for reuse.
 const SPARE_TEXTS: usize = 64;
 /// How long `flush` waits for the writer.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

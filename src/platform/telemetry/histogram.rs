@@ -64,7 +64,7 @@ impl<const N: usize> Histogram<N> {
     }
 
     /// Adds the counts of another histogram.
-    pub(crate) fn take_in(&self, other: &Histogram<N>) {
+    pub(crate) fn merge(&self, other: &Histogram<N>) {
         for (sum, count) in self.within.iter().zip(&other.within) {
             sum.add(count.get());
         }

@@ -21,7 +21,7 @@ pub fn begin(default_level: &str) {
 
 /// Maps the log targets of version 0.2.0, without their prefix `tradewind::`, to the current
 /// targets.
-const FORMER_TARGETS: [(&str, &str); 12] = [
+const OLD_TARGETS: [(&str, &str); 12] = [
     ("cli::serve", "tradewind::cli::servers::serve"),
     ("cli::node", "tradewind::cli::servers::node"),
     ("cli::joining", "tradewind::cli::servers::joining"),
@@ -43,7 +43,7 @@ fn with_current_targets(directives: &str) -> String {
 }
 
 fn with_current_target(directive: &str) -> String {
-    let translated = FORMER_TARGETS.iter().find_map(|(former, current)| {
+    let translated = OLD_TARGETS.iter().find_map(|(former, current)| {
         let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(former)?;
         // Only whole names match, so that `cli::servers` is not taken for `cli::serve`.
         (!rest.starts_with(char::is_alphabetic)).then(|| format!("{current}{rest}"))

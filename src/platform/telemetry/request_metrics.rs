@@ -217,8 +217,8 @@ impl RequestMetrics {
 
             sum.idle_target_connections.add(tally.idle_target_connections.get());
             sum.evicted_target_connections.add(tally.evicted_target_connections.get());
-            sum.duration.take_in(&tally.duration);
-            sum.overhead.take_in(&tally.overhead);
+            sum.duration.merge(&tally.duration);
+            sum.overhead.merge(&tally.overhead);
         }
         sum
     }

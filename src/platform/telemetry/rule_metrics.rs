@@ -352,7 +352,7 @@ impl RuleCounters {
                 sum.fetch_add(count, Relaxed);
             }
             if let Some(own) = self.own_exchanges(&at) {
-                self.others().former_exchanges.get_or_init(Box::default).take_in(own);
+                self.others().former_exchanges.get_or_init(Box::default).merge(own);
             }
         }
     }
@@ -388,7 +388,7 @@ impl RuleCounters {
     }
 
     /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
-    pub fn add_figures(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
+    pub fn add_stats(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
         let targets = self.targets.locked();
         for target in targets.list.iter().filter(|target| wanted(&target.address)) {
             if let Some(exchanges) = self.own_exchanges(&target.at) {
@@ -437,13 +437,13 @@ impl RuleCounters {
 
         let all = Exchanges::default();
         for (_, exchanges) in held {
-            all.take_in(&exchanges);
+            all.merge(&exchanges);
         }
         if let Some(shared) = self.shared_exchanges() {
-            all.take_in(shared);
+            all.merge(shared);
         }
         if let Some(former) = self.others.get().and_then(|others| others.former_exchanges.get()) {
-            all.take_in(former);
+            all.merge(former);
         }
 
         vec![("_all".to_string(), Arc::new(all))]

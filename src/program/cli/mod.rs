@@ -6,13 +6,13 @@ mod arguments;
 mod author;
 mod completion;
 mod connection;
-mod habits;
 mod help;
 mod json;
 mod places;
 #[cfg(test)]
 mod reference;
 mod settings_file;
+mod syntax_hints;
 mod values;
 
 mod access;
@@ -58,7 +58,7 @@ fn parse(
     variable: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Arguments, CommandFailure> {
     let command = values::ignore_empty_variables(help::grouped(Arguments::command()), variable);
-    let words = habits::rewrite(words, &command)?;
+    let words = syntax_hints::rewrite(words, &command)?;
     let words = settings_file::expand(words, &command, variable)?;
     let mut matches = command.get_matches_from(words);
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))

@@ -11,7 +11,7 @@ pub mod auth_problems {
 }
 
 pub mod cache_figures {
-    pub use tradewind_engine::traffic::cache_figures::{CacheSums, RuleCacheSums};
+    pub use tradewind_engine::traffic::cache_stats::{CacheSums, RuleCacheSums};
 }
 
 pub mod certificate_states {
@@ -25,12 +25,13 @@ pub mod clocks {
 }
 
 pub mod colleagues {
-    pub use tradewind_engine::problems::colleagues::Colleagues;
+    pub use tradewind_engine::problems::peer_orchestrators::PeerOrchestrators as Colleagues;
 }
 
 pub mod commits {
     pub use tradewind_engine::commits::sequencer::{
-        Answer, Commits, Decision, Filed, FiledKind, Intent, IntentResult, Outcome, Write,
+        Answer, Commits, Decision, HistoryKind as FiledKind, Intent, IntentResult, Outcome,
+        RuleHistoryEntry as Filed, Write,
     };
 }
 
@@ -56,7 +57,9 @@ pub mod fence {
 }
 
 pub mod filed {
-    pub use tradewind_engine::commits::filed::{Filed, FiledKind};
+    pub use tradewind_engine::commits::history_entry::{
+        HistoryKind as FiledKind, RuleHistoryEntry as Filed,
+    };
 }
 
 pub mod fleet_certificates {
@@ -240,7 +243,7 @@ pub mod refusals {
 
     pub mod figures {
         pub use tradewind_engine::compat::traffic::RefusalFigures;
-        pub use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
+        pub use tradewind_engine::refusals::stats::{RefusalStep, RefusalSums, RefusedShare};
     }
 
     pub mod history {
@@ -316,7 +319,7 @@ pub mod rollout {
     }
 
     pub mod figures {
-        pub use tradewind_engine::rollout::figures::{
+        pub use tradewind_engine::rollout::stats::{
             FEW, Group, Groups, Others, RolloutTraffic, Single,
         };
     }

@@ -54,7 +54,7 @@ impl Orchestrator {
 }
 
 pub mod keeping {
-    pub use tradewind_orchestrator::keeping::{
+    pub use tradewind_orchestrator::offline_admin::{
         RecoverFailure, RecoverOptions, RecoverReport, back_up, move_from_etcd, move_to_etcd,
         recover, rotate_keys, show_key,
     };

@@ -67,7 +67,7 @@ pub mod captures {
 }
 
 pub mod cell {
-    pub use tradewind_routing::balance::{Standing, TTL};
+    pub use tradewind_routing::balance::{Availability as Standing, TTL};
     pub use tradewind_routing::compat::{Attempt, TargetCell, Witness};
 }
 

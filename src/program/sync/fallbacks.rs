@@ -77,7 +77,7 @@ impl RuleRefusal {
         RuleRefusal { why: why.to_owned(), fallback: RuleFallback::Absent }
     }
 
-    pub(super) fn is_left_out(&self) -> bool {
+    pub(super) fn is_excluded(&self) -> bool {
         self.fallback == RuleFallback::Absent
     }
 
@@ -185,7 +185,7 @@ impl Denied {
         }
 
         // If no host is allowed, keep an equally protected former version, or delete the rule.
-        let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
+        let can_stay = change.previous_rule().is_some_and(|former| protects_alike(&former, &rule));
         if allowed.is_empty() {
             return if can_stay {
                 change.keep(why)
@@ -223,7 +223,7 @@ impl Gaps {
             return;
         }
 
-        let former = change.former_rule();
+        let former = change.previous_rule();
         let new = change.new_rule();
         let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
 
@@ -278,7 +278,7 @@ impl PlannedWrite<'_> {
         self.set(self.former.cloned(), fallback, why);
     }
 
-    fn former_rule(&self) -> Option<Rule> {
+    fn previous_rule(&self) -> Option<Rule> {
         route_or_site(self.former?)
     }
 
@@ -291,7 +291,7 @@ impl PlannedWrite<'_> {
         if self.refusal.as_ref()?.fallback != RuleFallback::Unchanged {
             return None;
         }
-        self.former_rule()
+        self.previous_rule()
     }
 }
 

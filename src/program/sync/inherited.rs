@@ -31,9 +31,9 @@ use crate::console::client::FetchedRule;
 /// A snapshot of the rules from when the source became incomplete. Holds `None` while the source is
 /// complete.
 #[derive(Default)]
-pub(super) struct InheritedRules(Option<Vec<FormerRule>>);
+pub(super) struct InheritedRules(Option<Vec<PreviousRule>>);
 
-struct FormerRule {
+struct PreviousRule {
     id: RuleId,
     data: Bytes,
     /// The decoded route or site, or `None` for a pool.
@@ -67,8 +67,9 @@ impl InheritedRules {
         }
 
         // Take the snapshot if there is none yet, and index its routes by host.
-        let formers =
-            self.0.get_or_insert_with(|| held.iter().filter_map(|it| FormerRule::of(it)).collect());
+        let formers = self
+            .0
+            .get_or_insert_with(|| held.iter().filter_map(|it| PreviousRule::of(it)).collect());
         let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
         for (index, former) in formers.iter().enumerate() {
             for host in former.route().into_iter().flat_map(hosts) {
@@ -83,8 +84,8 @@ impl InheritedRules {
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
             let mut beside: BTreeSet<usize> =
                 hosts(one.rule).filter_map(|it| by_host.get(&it)).flatten().copied().collect();
-            let has_moved = |it: &FormerRule| !ids.contains(&it.id) && it.is_at_other_port(one);
-            let has_port = |it: &FormerRule| it.route().and_then(port_of) == port_of(one.rule);
+            let has_moved = |it: &PreviousRule| !ids.contains(&it.id) && it.is_at_other_port(one);
+            let has_port = |it: &PreviousRule| it.route().and_then(port_of) == port_of(one.rule);
             beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
 
             let mut versions = beside.clone();
@@ -121,11 +122,11 @@ impl InheritedRules {
     }
 }
 
-impl FormerRule {
-    fn of(stored: &FetchedRule) -> Option<FormerRule> {
+impl PreviousRule {
+    fn of(stored: &FetchedRule) -> Option<PreviousRule> {
         let id = RuleId::parse(&stored.id)?;
         let data = stored.data.clone()?;
-        Some(FormerRule {
+        Some(PreviousRule {
             id,
             rule: route_or_site(&data),
             data,
@@ -150,7 +151,7 @@ impl FormerRule {
 
 /// The former rules that the translation lacks, and that may still be needed.
 fn remaining(
-    formers: &mut [FormerRule],
+    formers: &mut [PreviousRule],
     input: &InputState,
     wanted: &[WantedRule<'_>],
 ) -> Vec<(RuleId, Bytes)> {
@@ -164,13 +165,13 @@ fn remaining(
     let filters = formers
         .iter()
         .filter(|it| !it.is_explained)
-        .flat_map(FormerRule::route)
+        .flat_map(PreviousRule::route)
         .flat_map(|it| &it.filters);
     let auth_services: BTreeSet<&RuleId> =
         filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
 
     // Keep pools without their addresses, and rules that are in use or may merely be unreadable.
-    let kept = |former: &FormerRule| {
+    let kept = |former: &PreviousRule| {
         let Some(rule) = &former.rule else {
             return without_addresses(&former.id, &former.data).map(|it| it.data);
         };

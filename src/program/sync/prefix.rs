@@ -26,10 +26,10 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{CommitPlan, RuleRefusal};
-use super::former_prefixes;
 use super::health::SyncHealth;
 use super::inherited::{InheritedRules, WantedRule, published};
 use super::node_writer::{Documents, NodeWriter};
+use super::previous_prefixes;
 use super::refusals::{RefusalTracker, is_refusal};
 use super::releases::Releases;
 use super::stored_input;
@@ -307,7 +307,7 @@ impl PrefixWriter {
 
         // After the first success, start to remove the rules of former prefixes.
         if written.is_ok() && self.moving.is_empty() {
-            self.moving.spawn(former_prefixes::remove(self.shared.clone()));
+            self.moving.spawn(previous_prefixes::remove(self.shared.clone()));
         }
 
         match written {
@@ -515,7 +515,7 @@ impl PrefixWriter {
     }
 
     /// Whether all connected nodes have the newest rules in force.
-    pub(crate) async fn is_in_force(&self) -> Result<bool, CommandFailure> {
+    pub(crate) async fn is_active(&self) -> Result<bool, CommandFailure> {
         let client = &self.shared.client;
         let state = while_answering(client, self.nodes.is_some(), client.propagation(0, "")).await;
         let state = state.ok_or_else(|| CommandFailure::failed(NO_ORCHESTRATOR))??;

@@ -195,11 +195,11 @@ impl Releases {
     pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, RuleRefusal> {
         let why = "named ports and TCP need the current release at the orchestrator and at all \
                    nodes; upgrade them, or `tradewind forget` nodes that are gone";
-        let is_left_out = |one: &&Imported| {
+        let is_excluded = |one: &&Imported| {
             self.for_rule(one).lacks(PORTS_FORMAT)
                 && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
         };
-        let rules = import.rules.iter().filter(is_left_out);
+        let rules = import.rules.iter().filter(is_excluded);
         rules.map(|one| (one.rule.id.clone(), RuleRefusal::left_out(why))).collect()
     }
 

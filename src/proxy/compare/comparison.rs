@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::{sleep_until, timeout};
-use tradewind_routing::balance::{SECOND_CHANCE, Stake};
+use tradewind_routing::balance::{FailoverCost, SECOND_CHANCE};
 use tradewind_routing::evidence::ComparisonResult;
 
 use super::tester::{Tester, Via};
@@ -37,7 +37,7 @@ impl Tester {
         target: usize,
         via: &Via,
         alternatives: &[usize],
-        of_path: Stake,
+        of_path: FailoverCost,
     ) -> ComparisonResult {
         let first = self.start(target, via, MAX_TEST_AGE);
         let finding = tokio::select! {
@@ -63,7 +63,7 @@ impl Tester {
 
             let clock = self.worker.clock;
             let begun = clock.now();
-            let finding = self.compare(target, &via, &alternatives, Stake::Steering).await;
+            let finding = self.compare(target, &via, &alternatives, FailoverCost::Steering).await;
             if matches!(finding, ComparisonResult::OtherTarget(_) | ComparisonResult::Untestable) {
                 let cells = self.route.payload.cells();
                 cells.of(&self.upstream(target).known.cell).lose_comparison(begun, clock.now());
@@ -96,7 +96,7 @@ impl Tester {
         target: usize,
         via: &Via,
         alternatives: &[usize],
-        of_path: Stake,
+        of_path: FailoverCost,
     ) -> ComparisonResult {
         let net_ms = self.upstream(target).known.cell.net_ms();
         let round_trips = Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(SECOND_CHANCE);
@@ -124,7 +124,7 @@ impl Tester {
         tokio::select! {
             biased;
             result = second.unless_failed() => return of_suspect(result),
-            Some(_) = Test::first_answer(&of_paths), if of_path == Stake::Steering => {}
+            Some(_) = Test::first_answer(&of_paths), if of_path == FailoverCost::Steering => {}
             () = sleep_until(second.begins + SECOND_CHANCE + round_trips) => {}
         }
 

@@ -5,7 +5,7 @@ use std::rc::{self, Rc};
 use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
-use tradewind_routing::balance::Stake;
+use tradewind_routing::balance::FailoverCost;
 use tradewind_routing::evidence::ComparisonResult;
 
 use super::tester::{TestQuestion, TestedPaths, Tester, Via};
@@ -89,7 +89,7 @@ impl OtherWays for WaysOfRule {
         let via = self.via.clone();
         Box::pin(async move {
             tester
-                .compare(target, &via, &tester.alternatives(target, |_| true), Stake::Moving)
+                .compare(target, &via, &tester.alternatives(target, |_| true), FailoverCost::Moving)
                 .await
         })
     }

@@ -99,11 +99,11 @@ impl DrainSignal<()> {
     pub(crate) fn new(
         phase: watch::Receiver<TrafficPhase>,
     ) -> DrainSignal<impl Future<Output = bool>> {
-        DrainSignal::with_hand_over_grace(phase, ACCEPT_GRACE)
+        DrainSignal::with_hot_restart_grace(phase, ACCEPT_GRACE)
     }
 
     /// Like `new`, but the grace period lasts for `grace` if a hand-over causes the drain.
-    pub(crate) fn with_hand_over_grace(
+    pub(crate) fn with_hot_restart_grace(
         phase: watch::Receiver<TrafficPhase>,
         grace: Duration,
     ) -> DrainSignal<impl Future<Output = bool>> {

@@ -47,7 +47,8 @@ pub(crate) async fn serve<T>(
     T: TunnelEnd + 'static,
 {
     let bounds = &service.pipeline.worker.bounds;
-    let mut drain = pin!(DrainSignal::with_hand_over_grace(phase.clone(), bounds.hand_over_grace));
+    let mut drain =
+        pin!(DrainSignal::with_hot_restart_grace(phase.clone(), bounds.hand_over_grace));
     let check_after = bounds.rest.min(bounds.head);
     let mut check = Timer::new(Instant::now() + check_after);
     let mut stream = ClientStream::new(stream, service.client.activity.clone());

@@ -10,7 +10,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_routing::balance::{
-    Attempt, Ejected, HangStep, RequestTraits, Stake, TargetCell, Witness,
+    AffectedClient, Attempt, Ejected, FailoverCost, HangStep, RequestTraits, TargetCell,
 };
 
 use crate::exchange::worker::Worker;
@@ -24,7 +24,7 @@ pub(crate) struct AttemptObservation {
     /// Otherwise the `TargetCell` that all rules share is used.
     own: Option<TargetCell>,
     /// The client and URL path of the response, and whether its status is 2xx.
-    response: Option<(Witness, bool)>,
+    response: Option<(AffectedClient, bool)>,
 }
 
 impl AttemptObservation {
@@ -69,7 +69,7 @@ impl AttemptObservation {
     }
 
     /// Records the client and URL path (`witness`) for which the target has responded.
-    pub(crate) fn witnessed(&mut self, witness: Witness, is_2xx: bool) {
+    pub(crate) fn witnessed(&mut self, witness: AffectedClient, is_2xx: bool) {
         self.response = Some((witness, is_2xx));
         self.attempt.witnessed(witness);
     }
@@ -84,7 +84,7 @@ impl AttemptObservation {
     pub(crate) fn note_departure(
         &mut self,
         rule: &ActiveRule,
-        request: (Witness, RequestTraits<'_>),
+        request: (AffectedClient, RequestTraits<'_>),
         now: Moment,
     ) {
         let (cell, attempt) = self.at_cell(rule);
@@ -148,10 +148,10 @@ impl AttemptObservation {
 /// Returns what ejecting a target would cost. The cost is low (`Steering`) only if both hold:
 /// - The target's set has less weight than the other sets together, as with a canary.
 /// - The rule does not bind requests to targets.
-fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
+fn stake_of_ejection(rule: &ActiveRule, index: usize) -> FailoverCost {
     let upstreams = &rule.upstreams;
     if upstreams[index].set.is_none() || rule.binds_requests() {
-        return Stake::Moving;
+        return FailoverCost::Moving;
     }
 
     let cells = rule.cells();
@@ -168,7 +168,7 @@ fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
         }
     }
 
-    if own_weight < other_weight { Stake::Steering } else { Stake::Moving }
+    if own_weight < other_weight { FailoverCost::Steering } else { FailoverCost::Moving }
 }
 
 /// Describes a target's fault for the log, as a phrase that can follow the target's name.
@@ -212,9 +212,9 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
 /// Reports a success at target `index` to all targets of the rule. If a similar request has failed
 /// at another target, the success may confirm that the target was at fault and not the client.
 /// Returns whether any errors or departures are still unconfirmed.
-fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
+fn compare_errors(rule: &ActiveRule, index: usize, success: AffectedClient) -> bool {
     let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
-    let stake = if is_costly { Stake::Moving } else { Stake::Steering };
+    let stake = if is_costly { FailoverCost::Moving } else { FailoverCost::Steering };
 
     let cells = rule.cells();
     let targets = rule.upstreams.iter().map(|upstream| &upstream.known.cell);

@@ -25,8 +25,8 @@ use crate::exchange::body::open::{OpenBody, Undecided};
 use crate::exchange::observation::AttemptObservation;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, grpc, outcome};
+use crate::forward::affected_clients;
 use crate::forward::target_path::TargetPath;
-use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
 use crate::transport::bodies::body::BodyProgress;
 use crate::transport::failure::RequestFailure;
@@ -281,7 +281,7 @@ impl<'r> TargetAttempt<'r> {
     /// Records that the client has stopped waiting for the response.
     pub(super) fn note_departure(&mut self, exchange: &Exchange) {
         if let Some(observation) = &mut self.observation {
-            let request = (witness::of(exchange), witness::traits_of(exchange));
+            let request = (affected_clients::of(exchange), affected_clients::traits_of(exchange));
             observation.note_departure(&self.route.payload, request, self.worker.clock.now());
         }
     }
@@ -336,15 +336,15 @@ impl<'r> TargetAttempt<'r> {
         }
         let Some(observation) = &mut self.observation else { return };
 
-        observation.witnessed(witness::of(exchange), head.status().is_success());
+        observation.witnessed(affected_clients::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
             RequestOutcome::Good => {
                 let rule = &self.route.payload;
                 if rule.stats.doubts.load(Relaxed)
                     && head.status().is_success()
-                    && !witness::replaces_session(exchange, *head.body())
+                    && !affected_clients::replaces_session(exchange, *head.body())
                 {
-                    observation.note_success(rule, witness::traits_of(exchange), at);
+                    observation.note_success(rule, affected_clients::traits_of(exchange), at);
                 }
                 self.accept_head(at);
             }

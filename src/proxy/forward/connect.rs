@@ -1,9 +1,9 @@
 //! Finds or opens the connection to the next hop: the target, a relay or a parent.
 
 pub(super) mod large_head;
+pub(super) mod late_connection;
 mod late_replica;
 mod overflow;
-pub(super) mod patience;
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tradewind_model::rule::Scheme;
 use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{ConnectionReuse, Plan, RequestDelivery, SendFailure};
 
-use self::patience::WaitEnd;
+use self::late_connection::WaitEnd;
 use crate::compare::TestQuestion;
 use crate::exchange::{grpc, url};
 use crate::forward::sender::Sender;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rand::RngExt;
 use tradewind_model::rule::Balance;
-use tradewind_routing::balance::Standing;
+use tradewind_routing::balance::Availability;
 use tradewind_routing::balance::levels::Level;
 use tradewind_routing::path_health::{AffectedRequests, ForwardingPath};
 use tradewind_routing::plan::{
@@ -47,8 +47,8 @@ impl Environment for Sender<'_> {
 
     fn is_in_service(&self, target: usize) -> bool {
         let cells = self.attempt.route.payload.cells();
-        let standing = self.upstream(target).standing(&cells, self.exchange.worker.clock.now());
-        matches!(standing, Standing::Ready | Standing::Unknown)
+        let standing = self.upstream(target).availability(&cells, self.exchange.worker.clock.now());
+        matches!(standing, Availability::Ready | Availability::Unknown)
     }
 
     fn shares_locality(&self, one: usize, other: usize) -> bool {
@@ -111,7 +111,7 @@ impl Environment for Sender<'_> {
                 is_reachable: relay.is_reachable(),
                 is_reserve: relay.is_detour() && !relay.is_taken(),
                 fails_check: upstream.check.as_ref().is_some_and(|it| it.fails_at(relay, now)),
-                standing: endpoint.learned.paths.standing(
+                standing: endpoint.learned.paths.availability(
                     AffectedRequests::Target,
                     relay.path,
                     now,

@@ -16,7 +16,7 @@ use crate::compare::TestQuestion;
 use crate::exchange::Exchange;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::forward::attempt::TargetResponse;
-use crate::forward::connect::patience::WaitEnd;
+use crate::forward::connect::late_connection::WaitEnd;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
 use crate::transport::failure::RequestFailure;

@@ -4,6 +4,7 @@
 //! `Sender` carries them out. `attempts` enters that loop for a client's request, and `for_node`
 //! for another node's.
 
+pub(super) mod affected_clients;
 pub(super) mod attempt;
 pub(super) mod attempts;
 mod connect;
@@ -17,12 +18,11 @@ mod hello;
 pub(crate) mod messages;
 pub(crate) mod paths;
 mod plan_loop;
+mod request_buffering;
 mod retry;
 pub(super) mod selection;
 mod send;
 mod sender;
-mod take_in;
 pub(super) mod target_path;
 mod target_wait;
 mod waiting;
-pub(super) mod witness;

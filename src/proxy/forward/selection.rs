@@ -11,12 +11,12 @@ use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::balance::{Standing, pick};
+use tradewind_routing::balance::{Availability, pick};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
+use crate::forward::affected_clients;
 use crate::forward::distances::measure_distance;
-use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
 use crate::routes::steering::RuleSteering;
 use crate::transport::failure::RequestFailure;
@@ -76,7 +76,8 @@ pub(super) fn first_target(
     };
 
     let all = 0..route.payload.upstreams.len();
-    let Some(avoided) = witness::avoided_for_trial(&route.payload, exchange, chosen, all) else {
+    let Some(avoided) = affected_clients::avoided_for_trial(&route.payload, exchange, chosen, all)
+    else {
         return Some(chosen);
     };
     pick_target(route, exchange, &avoided, now).or(Some(chosen))
@@ -110,7 +111,7 @@ pub(super) async fn first_replica(
 
     // Divert the request if similar requests keep failing at this replica.
     let replicas = rule.upstreams.replicas_of(index);
-    if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
+    if let Some(avoided) = affected_clients::avoided_for_trial(rule, exchange, index, replicas) {
         return pick_replica(route, exchange, index, &avoided, now);
     }
 
@@ -131,12 +132,12 @@ pub(super) async fn first_replica(
 fn may_get_requests(rule: &ActiveRule, index: usize, now: Moment) -> bool {
     let cells = rule.cells();
     let replica = rule.upstreams[index].candidate(&cells);
-    match replica.standing(now) {
-        Standing::Down => false,
+    match replica.availability(now) {
+        Availability::Down => false,
         _ if rule.policy.outlier.max_ejected <= 0.0 => true,
-        Standing::Ejected => !replica.fails_for_everybody(now),
-        Standing::HalfOpen => !replica.cell.hangs(now),
-        Standing::Ready | Standing::Unknown => true,
+        Availability::Ejected => !replica.fails_for_everybody(now),
+        Availability::HalfOpen => !replica.cell.hangs(now),
+        Availability::Ready | Availability::Unknown => true,
     }
 }
 
@@ -281,7 +282,7 @@ pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> b
 
 /// The failure of a request for which no target is available.
 pub(crate) fn no_target(route: &ActiveRoute) -> RequestFailure {
-    if route.payload.upstreams.steering().is_some_and(RuleSteering::has_left_out) {
+    if route.payload.upstreams.steering().is_some_and(RuleSteering::has_excluded) {
         RequestFailure::NoAllowedTarget
     } else {
         RequestFailure::NoTarget
@@ -332,7 +333,7 @@ fn primary_on_trial(
     let tester = Tester::new(exchange, route, TestQuestion::Answers);
     let primaries = tester.alternatives(named, |index| {
         upstreams.level(index).priority < upstreams.level(named).priority
-            && upstreams[index].standing(&cells, now) == Standing::HalfOpen
+            && upstreams[index].availability(&cells, now) == Availability::HalfOpen
     });
     primaries.into_iter().find(|primary| tester.has_passed_lately(*primary))
 }

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response};
-use tradewind_model::protocol::acme::{PATH, REHEARSAL};
+use tradewind_model::protocol::acme::{PATH, SELF_CHECK};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::LocalReply;
@@ -58,7 +58,7 @@ impl Challenges {
     /// Returns the answer to a challenge, or `None` if it is not for the fleet: the host's target
     /// may run its own ACME client.
     pub(crate) fn answer(&self, host: &str, token: &str) -> Option<String> {
-        let is_own = self.names.contains(host) || token.starts_with(REHEARSAL);
+        let is_own = self.names.contains(host) || token.starts_with(SELF_CHECK);
         let answers = is_own && !self.thumbprint.is_empty() && is_token(token);
         answers.then(|| format!("{token}.{}", self.thumbprint))
     }
@@ -84,7 +84,7 @@ mod tests {
         let answer = |host: &str, token: &str| challenges.answer(host, token);
         assert_eq!(answer("shop.example", "a-Z_9").as_deref(), Some("a-Z_9.thumb"));
         assert_eq!(answer("blog.example", "a-Z_9"), None, "its target answers");
-        let rehearsal = format!("{REHEARSAL}1");
+        let rehearsal = format!("{SELF_CHECK}1");
         assert_eq!(answer("blog.example", &rehearsal), Some(format!("{rehearsal}.thumb")));
         for bad in ["", "a/b", "a%2F", "<script>", &"a".repeat(513)] {
             assert_eq!(answer("shop.example", bad), None, "{bad}");

@@ -5,7 +5,7 @@ use http::header::HeaderValue;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
 use tradewind_model::rule::{Alternative, PathMatch, Rewrite, Rule};
-use tradewind_routing::matching::protection::readings;
+use tradewind_routing::matching::protection::interpretations;
 use tradewind_rules::filters::kinds::rewrite::{changes_host, path_for, removes_prefix};
 
 use crate::exchange::url::BadRequest;
@@ -80,9 +80,9 @@ pub(super) fn check_published(
 ) -> Result<(), RequestFailure> {
     let is_regex = |it: &Alternative| matches!(it.path, Some(PathMatch::Regex(_)));
     let leaves = match prefix {
-        Some(prefix) => readings::leaves_prefix(path, prefix),
+        Some(prefix) => interpretations::leaves_prefix(path, prefix),
         // A regular expression has no prefix to stay within, so every `..` is refused.
-        None => rule.alternatives.iter().any(is_regex) && readings::climbs(path),
+        None => rule.alternatives.iter().any(is_regex) && interpretations::climbs(path),
     };
     if leaves { Err(RequestFailure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
 }
@@ -120,7 +120,7 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
 
     // Refuse `..` if the prefix is replaced. A path such as `/public/..;/admin` could otherwise
     // leave the new prefix at the target.
-    if removes_prefix(&rewrite) && readings::climbs(&url.path) {
+    if removes_prefix(&rewrite) && interpretations::climbs(&url.path) {
         return Err(RequestFailure::BadRequest(BadRequest::BadPath.as_str()));
     }
 

@@ -14,7 +14,7 @@ use tradewind_model::rule::{
 };
 use tradewind_routing::matching::condition::first_parameter;
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::readings;
+use tradewind_routing::matching::protection::interpretations;
 use tradewind_rules::filters::{FilterInput, TemplateHeaders};
 
 use crate::exchange::url;
@@ -130,7 +130,7 @@ impl Filler<'_> {
         let (without_query, _) = path.split_once('?').unwrap_or((&path, ""));
         // Two adjacent parts may combine into `..`, so the whole path is checked.
         let is_valid =
-            url::normal_path(without_query).is_ok_and(|normal| !readings::climbs(&normal));
+            url::normal_path(without_query).is_ok_and(|normal| !interpretations::climbs(&normal));
         if !is_valid || without_query.starts_with("//") {
             return Err(INVALID);
         }

@@ -26,7 +26,9 @@ use tradewind_routing::balance::levels::{Level, keeps_client};
 use tradewind_routing::balance::pick::{Candidate, LastResortScope};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
-use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, Standing, TargetCell};
+use tradewind_routing::balance::{
+    Availability, RuleCells, RuleGroup, Selector, Shortlist, TargetCell,
+};
 use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
@@ -290,7 +292,7 @@ pub trait RouteTraffic {
     fn observed(&self) -> ObservedTraffic;
 
     /// The latencies and responses of the targets that have left the rule's pools.
-    fn departed_figures(&self) -> Figures;
+    fn departed_stats(&self) -> Figures;
 }
 
 impl RouteTraffic for ActiveRoute {
@@ -301,8 +303,8 @@ impl RouteTraffic for ActiveRoute {
     fn observed(&self) -> ObservedTraffic {
         let counters = &self.payload.stats.counters;
         let outcomes = counters.outcomes();
-        let mut figures = Figures { requests: outcomes.answered(), ..self.departed_figures() };
-        counters.add_figures(&mut figures, |_| true);
+        let mut figures = Figures { requests: outcomes.answered(), ..self.departed_stats() };
+        counters.add_stats(&mut figures, |_| true);
         if let Some(shared) = counters.shared_exchanges() {
             shared.add_to(&mut figures);
         }
@@ -313,7 +315,7 @@ impl RouteTraffic for ActiveRoute {
         ObservedTraffic { figures, outcomes }
     }
 
-    fn departed_figures(&self) -> Figures {
+    fn departed_stats(&self) -> Figures {
         let departed = self.rule.pools.as_ref().and_then(|pools| pools.departed.as_deref());
         departed.copied().unwrap_or_default()
     }
@@ -396,9 +398,9 @@ impl ActiveRule {
         let cells = self.cells();
         let row = |upstream: &Upstream| {
             let cell = cells.of(&upstream.known.cell);
-            let standing = match upstream.standing(&cells, now) {
-                Standing::Down => Standing::Down,
-                _ if cell.is_reported_as_ejected(now) => Standing::Ejected,
+            let standing = match upstream.availability(&cells, now) {
+                Availability::Down => Availability::Down,
+                _ if cell.is_reported_as_ejected(now) => Availability::Ejected,
                 standing => standing,
             };
 
@@ -464,9 +466,9 @@ impl Upstream {
     }
 
     /// The target's standing for the rule that owns `cells`, such as down or ejected.
-    pub fn standing(&self, cells: &RuleCells, now: Moment) -> Standing {
+    pub fn availability(&self, cells: &RuleCells, now: Moment) -> Availability {
         Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }
-            .standing(now)
+            .availability(now)
     }
 
     /// Whether the target has `via: fallback`, and this node does not reach it directly.

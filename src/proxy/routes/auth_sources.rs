@@ -12,7 +12,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::login::{AuthFault, AuthProblem, KeySource, User};
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::Standing;
+use tradewind_routing::balance::Availability;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
 use super::active::Upstream;
@@ -285,7 +285,7 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     let cells = rule.cells();
     let fails = |target: &Upstream| {
         let cell = cells.of(&target.known.cell);
-        !matches!(target.standing(&cells, now), Standing::Ready | Standing::Unknown)
+        !matches!(target.availability(&cells, now), Availability::Ready | Availability::Unknown)
             || cell.failures_in_a_row() >= OUTAGE_FAILURES
     };
 

@@ -16,8 +16,8 @@ use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::{Matched, Table};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
-use crate::routes::former::FormerRules;
 use crate::routes::policy::RulePolicy;
+use crate::routes::previous_rules::PreviousRules;
 use crate::routes::protection::{ActiveProtection, FurtherProtection};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
@@ -28,7 +28,7 @@ pub struct Routes {
     protection: ActiveProtection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
     /// The rule versions that were recently deleted, or whose `match` has changed.
-    pub(crate) former: FormerRules,
+    pub(crate) former: PreviousRules,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
     /// The state behind the answers of `ready` rules. All snapshots share it.
@@ -50,7 +50,7 @@ impl Routes {
     pub(super) fn new(
         table: Table<ActiveRule>,
         protection: ActiveProtection,
-        former: FormerRules,
+        former: PreviousRules,
         relay_routes: Option<Arc<RelayRoutes>>,
         readiness: Arc<Readiness>,
     ) -> Routes {

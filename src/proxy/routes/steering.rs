@@ -57,7 +57,7 @@ impl RuleSteering {
     }
 
     /// Whether `balance.regions` leaves any target out at this node.
-    pub(crate) fn has_left_out(&self) -> bool {
+    pub(crate) fn has_excluded(&self) -> bool {
         self.placed.iter().any(Result::is_err)
     }
 }

@@ -40,8 +40,8 @@ use crate::routes::active::{
 };
 use crate::routes::auth_sources::AuthSources;
 use crate::routes::checks::{Checks, PendingChecks, TargetCheck};
-use crate::routes::former::FormerRulesState;
 use crate::routes::policy::RecentPolicies;
+use crate::routes::previous_rules::PreviousRulesState;
 use crate::routes::protection::{ActiveProtection, RejectedVersion};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
@@ -61,7 +61,7 @@ pub struct RouteChange {
 pub struct RoutesState {
     table: Table<ActiveRule>,
     protection: ActiveProtection,
-    former: FormerRulesState,
+    former: PreviousRulesState,
     pools: PoolState,
     names: NameState,
     targets: BTreeMap<TargetKey, Weak<KnownTarget>>,
@@ -94,7 +94,7 @@ impl RoutesState {
         let table = Table::new(rand::random());
         let protection = ActiveProtection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
-        let former = FormerRulesState::new();
+        let former = PreviousRulesState::new();
 
         RoutesState {
             targets: BTreeMap::new(),

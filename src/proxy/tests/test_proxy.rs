@@ -35,7 +35,7 @@ use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
 
 /// The timeout for every wait. It is long enough for a loaded machine, and rarely reached.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A proxy with one rule, `one`, and its counters.
 pub(super) struct TestProxy {
@@ -235,9 +235,10 @@ impl TestProxy {
     }
 
     /// Drains on another thread, as after a hot restart. Returns once the listener is closed.
-    pub(super) fn hand_over(self) -> std::thread::JoinHandle<()> {
+    pub(super) fn hot_restart(self) -> std::thread::JoinHandle<()> {
         let address = self.handle.addresses()[0];
-        let drain = self.handle.drain(DrainCause::HandOver, PATIENCE * 3, CancellationToken::new());
+        let drain =
+            self.handle.drain(DrainCause::HandOver, TEST_TIMEOUT * 3, CancellationToken::new());
         let draining = std::thread::spawn(move || block_on(drain));
         eventually("the listener is closed", || TcpStream::connect(address).is_err());
         draining
@@ -251,7 +252,7 @@ impl TestProxy {
         let named = self.handle.named_ports().iter().find(|it| it.name == port);
         let stream =
             TcpStream::connect(named.map_or(self.handle.addresses()[0], |it| it.address)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         stream
     }
 
@@ -268,7 +269,7 @@ impl TestProxy {
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 1, client], 0)).into()).unwrap();
         socket.connect(&self.handle.addresses()[0].into()).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         (&socket).write_all(bytes.as_bytes()).unwrap();
         read_all(&mut &socket)
     }
@@ -348,7 +349,7 @@ impl Origin {
     }
 
     pub(super) fn next(&self) -> (usize, String) {
-        self.heads.recv_timeout(PATIENCE).expect("a request reaches the origin")
+        self.heads.recv_timeout(TEST_TIMEOUT).expect("a request reaches the origin")
     }
 
     /// Returns the next recorded request without waiting.
@@ -362,7 +363,7 @@ impl Origin {
 }
 
 fn serve(mut stream: TcpStream, number: usize, said: &Sender<(usize, String)>, answer: Answering) {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     while let Some(head) = read_until(&mut stream, "\r\n\r\n") {
         if said.send((number, head.clone())).is_err() || !answer(&head, &mut stream) {
             return;
@@ -440,11 +441,11 @@ pub(super) fn with_runtime<F: Future>(future: F) -> F::Output {
     runtime.worker_threads(2).enable_all().build().unwrap().block_on(future)
 }
 
-/// Polls a condition until it holds, and panics after `PATIENCE`.
+/// Polls a condition until it holds, and panics after `TEST_TIMEOUT`.
 pub(crate) fn eventually(what: &str, mut claim: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !claim() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

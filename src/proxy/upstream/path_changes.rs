@@ -18,7 +18,7 @@ pub(crate) struct PathToTarget<'a> {
 
 impl PathToTarget<'_> {
     pub(crate) fn is_avoided(&self, now: Moment) -> bool {
-        self.target.learned.paths.standing(self.subject, self.path(), now).is_avoided()
+        self.target.learned.paths.availability(self.subject, self.path(), now).is_avoided()
     }
 
     pub(crate) fn failed(&self, evidence: PathFailure, now: Moment) {

@@ -42,7 +42,7 @@ impl TargetPaths {
         self.avoids_direct.load(Relaxed)
     }
 
-    pub(crate) fn standing(
+    pub(crate) fn availability(
         &self,
         subject: AffectedRequests,
         path: ForwardingPath,
@@ -51,7 +51,7 @@ impl TargetPaths {
         if !self.has_failures() {
             return PathStanding::Clear;
         }
-        self.health.locked().standing(subject, path, now)
+        self.health.locked().availability(subject, path, now)
     }
 
     pub(crate) fn avoided(&self, subject: AffectedRequests, now: Moment) -> Vec<ForwardingPath> {

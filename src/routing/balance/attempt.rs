@@ -20,14 +20,14 @@ pub(crate) use self::hangs::LASTING_HANG;
 pub use self::stuck::RequestTraits;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
 use super::estimate::history::{SampleIndex, Time};
+use super::estimate::locality::{Locality, LocalityKey};
 use super::estimate::path_times::PathKeys;
-use super::estimate::place::{Place, PlaceLocation};
 use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
+use super::state::affected_clients::AffectedClient;
 use super::state::cell::TargetCell;
 use super::state::ejection::{Ejected, EjectionState};
 use super::state::selector::{Selector, SetNumber};
-use super::state::witnesses::Witness;
 
 /// One attempt of a request at a target.
 ///
@@ -50,7 +50,7 @@ pub struct Attempt {
     /// The rule's usual response times when the attempt began.
     profile: Profile,
     /// The target's place (its group of equally distant targets), if the rule chooses by latency.
-    place: Option<PlaceLocation>,
+    place: Option<LocalityKey>,
     /// The attempt's entry in the history of its place, if it was sampled.
     entry: Option<SampleIndex>,
     /// The same in the history of the rule's group.
@@ -63,7 +63,7 @@ pub struct Attempt {
     /// Whether the rule has other targets.
     has_choice: bool,
     /// The client that receives the response, and the path that it requested.
-    pub(crate) witness: Option<Witness>,
+    pub(crate) witness: Option<AffectedClient>,
     /// Whether the attempt is sampled for the rule's distribution of service times.
     is_measured: bool,
     /// Whether another attempt answered the request first. If so, this attempt's time is recorded
@@ -108,7 +108,7 @@ impl Attempt {
 
     /// Records which client receives the response, so that an error can be attributed to that
     /// client.
-    pub fn witnessed(&mut self, witness: Witness) {
+    pub fn witnessed(&mut self, witness: AffectedClient) {
         self.witness = Some(witness);
     }
 
@@ -202,7 +202,7 @@ impl TargetCell {
     /// target.
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
-            let place = selector.place_at(attempt.place);
+            let place = selector.locality_at(attempt.place);
             self.stop_waiting(attempt, selector, place.as_deref(), Time::Unknown);
             self.excuse(attempt, place.as_deref());
 
@@ -224,14 +224,14 @@ impl TargetCell {
         attempt.stage = AttemptStage::Waiting;
         attempt.begun = since.max(attempt.begun);
 
-        let place = selector.place_at(attempt.place);
+        let place = selector.locality_at(attempt.place);
         if let Some(place) = &place {
             self.add_to_history(attempt, place, selector);
         }
         self.start_waiting(attempt, place.as_deref());
     }
 
-    fn start_waiting(&self, attempt: &Attempt, place: Option<&Place>) {
+    fn start_waiting(&self, attempt: &Attempt, place: Option<&Locality>) {
         for health in self.healths() {
             health.begin(attempt.begun);
         }
@@ -242,7 +242,13 @@ impl TargetCell {
         }
     }
 
-    fn stop_waiting(&self, attempt: &Attempt, rule: &Selector, place: Option<&Place>, time: Time) {
+    fn stop_waiting(
+        &self,
+        attempt: &Attempt,
+        rule: &Selector,
+        place: Option<&Locality>,
+        time: Time,
+    ) {
         if attempt.stage == AttemptStage::Sending {
             for health in self.healths() {
                 health.ejection.sending.fetch_sub(1, Relaxed);
@@ -279,7 +285,7 @@ impl TargetCell {
         }
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
 
-        let place = selector.place_at(attempt.place);
+        let place = selector.locality_at(attempt.place);
 
         // End the wait for the head. If the rule streams, a bound of 0 lets the sampled time grow
         // until the body ends. In other rules, that growth might only measure a slow client.
@@ -340,7 +346,7 @@ impl TargetCell {
         outlier: &Outlier,
         unit: f64,
     ) -> Option<Ejected> {
-        let place = selector.place_at(attempt.place);
+        let place = selector.locality_at(attempt.place);
 
         // If the caller gave up, decide whether that is the target's failure.
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
@@ -429,7 +435,7 @@ impl TargetCell {
 /// The circumstances in which an attempt ends.
 struct Ending<'a> {
     selector: &'a Selector,
-    place: Option<&'a Place>,
+    place: Option<&'a Locality>,
     outcome: RequestOutcome,
     outlier: &'a Outlier,
     unit: f64,

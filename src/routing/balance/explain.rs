@@ -9,11 +9,11 @@ use tradewind_model::rule::Balance;
 use super::choose::by_latency::Cheapest;
 use super::choose::eligible::{Eligible, answering};
 use super::choose::levels::Levels;
+use super::choose::localities::Localities;
 use super::choose::narrow::BalanceChoice;
 use super::choose::pick::{Candidate, Criteria};
-use super::choose::places::Places;
 use super::estimate::Cost;
-use super::state::cell::Standing;
+use super::state::cell::Availability;
 use super::state::selector::Selector;
 
 /// The current costs and traffic shares of a rule's targets and places.
@@ -23,12 +23,12 @@ pub struct BalanceExplanation {
     pub targets: Vec<Explained>,
     /// The places of the eligible targets. Empty unless the rule chooses among several targets by
     /// latency.
-    pub places: Vec<ExplainedPlace>,
+    pub places: Vec<ExplainedLocality>,
 }
 
 /// The current cost and traffic share of a place.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ExplainedPlace {
+pub struct ExplainedLocality {
     /// The indexes of the place's targets.
     pub targets: Vec<usize>,
     /// The sum of the targets' shares.
@@ -47,7 +47,7 @@ pub struct ExplainedPlace {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Explained {
     /// Whether the target may receive requests.
-    pub standing: Standing,
+    pub standing: Availability,
     /// The target's share of the requests, from 0.0 to 1.0. It is 0 while the target is not in use.
     ///
     /// Under the latency policy, this is the recently measured share, or the expected share if
@@ -72,7 +72,7 @@ pub fn explain(
 ) -> BalanceExplanation {
     // Describe each target, at first without a share.
     let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
-        let standing = candidate.standing(now);
+        let standing = candidate.availability(now);
         let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
         Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
@@ -82,7 +82,8 @@ pub fn explain(
 
     // Leave out the targets on trial by passing them as already tried. A trial is a single request,
     // and not a share of the traffic.
-    let is_on_trial = |index: &usize| explanation.targets[*index].standing == Standing::HalfOpen;
+    let is_on_trial =
+        |index: &usize| explanation.targets[*index].standing == Availability::HalfOpen;
     let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
     let Ok(choice) = BalanceChoice::new(criteria, levels, candidates, &on_trial, now) else {
         return explanation;
@@ -93,7 +94,7 @@ pub fn explain(
     for (set, share) in choice.shares() {
         let eligible = choice.narrow(set, false);
         if *criteria.balance == Balance::Latency && candidates.len() > 1 {
-            explanation.add_places(&eligible, selector, share);
+            explanation.add_localities(&eligible, selector, share);
             continue;
         }
 
@@ -114,10 +115,10 @@ impl BalanceExplanation {
     ///
     /// The share of each target blends its recent requests with its expected share, which weighs as
     /// much as one request.
-    fn add_places(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
+    fn add_localities(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
         let now = eligible.now;
         let cell = |index: usize| eligible.candidates[index].cell;
-        let places = Places::survey(eligible, selector, |all, factors| {
+        let places = Localities::survey(eligible, selector, |all, factors| {
             all.iter().copied().min_by_key(|&index| {
                 (cell(index).errors(now).certain > 0.0, factors.of(index) > 1.0, cell(index).open())
             })
@@ -155,7 +156,7 @@ impl BalanceExplanation {
                 self.targets[*index].cost = places.estimate(*index, at).cost();
             }
 
-            self.places.push(ExplainedPlace {
+            self.places.push(ExplainedLocality {
                 share: targets.iter().map(|index| self.targets[*index].share).sum(),
                 cost: offer.estimate.cost(),
                 open_requests: offer.estimate.in_flight,

@@ -19,7 +19,7 @@ use super::choose::speeds::SlowFactors;
 use super::estimate::distance::is_nearby;
 use super::estimate::durations::{JITTER_MS, MIN_SERVICE_MS, TOLERANCE};
 use super::estimate::shared::millis;
-use super::state::cell::{Standing, TargetCell};
+use super::state::cell::{Availability, TargetCell};
 use super::state::selector::{HedgeState, Selector};
 
 /// How many responses a rule must have seen before it hedges, so that it knows its usual times.
@@ -109,7 +109,7 @@ impl Hedging<'_> {
                 && levels.is_none_or(|levels| levels.of_target[*index] == levels.of_target[first])
                 && other.cell.location(None).region == cell.location(None).region
                 && is_nearby(other.cell.net_ms(), cell.net_ms())
-                && other.standing(now) == Standing::Ready
+                && other.availability(now) == Availability::Ready
                 && Fitness::in_service(other.cell, now) == Fitness::Open
         };
 

@@ -57,7 +57,7 @@
 //! # How estimates decay
 //!
 //! - The samples of a place expire after 30 s, or later for slow and quiet rules. A place without
-//!   samples is assumed to have the rule's mean service time (`estimate/place.rs`).
+//!   samples is assumed to have the rule's mean service time (`estimate/locality.rs`).
 //! - A slow target is tested again after a number of requests that grows with its slowness
 //!   (`estimate/slowness.rs`).
 //! - The round trip is the minimum of the last two one-minute windows that had a measurement
@@ -159,8 +159,8 @@ pub(crate) mod state;
 pub mod budget;
 pub mod distance_hints;
 pub mod explain;
-pub mod handicap;
 pub mod hedge;
+pub mod penalty_reason;
 pub mod sticky;
 
 #[cfg(test)]
@@ -171,11 +171,11 @@ pub use self::attempt::{Attempt, HangStep, RequestTraits, remaining_work};
 pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};
-pub use self::state::cell::{Standing, TargetCell};
+pub use self::state::affected_clients::{AffectedClient, FailoverCost, SECOND_CHANCE};
+pub use self::state::cell::{Availability, TargetCell};
 pub use self::state::ejection::Ejected;
 pub use self::state::group::RuleGroup;
 pub use self::state::prior;
 pub use self::state::readings::Readings;
 pub use self::state::rule_cells::RuleCells;
 pub use self::state::selector::{Selector, SetNumber};
-pub use self::state::witnesses::{SECOND_CHANCE, Stake, Witness};

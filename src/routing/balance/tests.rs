@@ -12,7 +12,7 @@ use tradewind_model::rule::{Balance, HashKey, Outlier};
 
 use super::pick::{Candidate, Criteria, NoneReady, Picked, Steering};
 use super::prior::{PeerReport, triangulate};
-use super::{Attempt, Selector, Standing, TargetCell};
+use super::{Attempt, Availability, Selector, TargetCell};
 use crate::samples::{FAILURE, SUCCESS, exchange, ms, seen_by};
 
 mod by_rule;
@@ -133,13 +133,16 @@ fn client_deadline_penalises_target_only_if_response_is_overdue() {
     }
     let after = cell.readings(now).unwrap();
     assert_eq!((after.net_ms, after.latency_ms), (before.net_ms, before.latency_ms));
-    assert_eq!((after.err, seen_by(&selector, &cell).standing(now)), (0.0, Standing::Ready));
+    assert_eq!(
+        (after.err, seen_by(&selector, &cell).availability(now)),
+        (0.0, Availability::Ready)
+    );
 
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 2_000.0, CUT_SHORT);
     }
     assert!(cell.readings(now).unwrap().err > 0.1, "nobody else waits longer: it hangs");
-    assert_eq!(seen_by(&selector, &cell).standing(now), Standing::Ejected);
+    assert_eq!(seen_by(&selector, &cell).availability(now), Availability::Ejected);
 }
 
 #[test]
@@ -164,7 +167,7 @@ fn assert_priors_fade(rows: &[(LatencyInfoRow, Duration)]) {
     if let Some(prior) = triangulate(&reports) {
         cell.import(&prior, now);
         selector.import(prior.svc_ms);
-        assert!(cell.standing(now) != Standing::Ejected, "a peer never ejects");
+        assert!(cell.availability(now) != Availability::Ejected, "a peer never ejects");
         let cost = cell.own_estimate(now).cost().total;
         assert!(cost.is_finite() && cost > 0.0);
     }
@@ -353,10 +356,10 @@ fn exploration_finds_recovered_target_with_little_traffic() {
 #[test]
 fn latency_estimate_expires_after_ttl() {
     let (cell, _, now) = trained(&[10.0, 10.0]);
-    assert_eq!(cell.standing(now), Standing::Ready);
-    assert_eq!(cell.standing(now + super::TTL), Standing::Unknown);
+    assert_eq!(cell.availability(now), Availability::Ready);
+    assert_eq!(cell.availability(now + super::TTL), Availability::Unknown);
     let hinted = TargetCell::new(Some(Duration::from_millis(4)));
-    assert_eq!(hinted.standing(now), Standing::Ready);
+    assert_eq!(hinted.availability(now), Availability::Ready);
 }
 
 #[test]
@@ -366,14 +369,18 @@ fn ejection_backoff_doubles_after_failed_trial() {
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 1.0, FAILURE);
     }
-    assert_eq!(cell.standing(now), Standing::Ejected);
+    assert_eq!(cell.availability(now), Availability::Ejected);
     now = now + Duration::from_millis(1_300);
-    assert_eq!(cell.standing(now), Standing::HalfOpen);
+    assert_eq!(cell.availability(now), Availability::HalfOpen);
     exchange(&cell, &selector, &mut now, 1.0, FAILURE);
-    assert_eq!(cell.standing(now + Duration::from_millis(1_300)), Standing::Ejected, "doubled");
+    assert_eq!(
+        cell.availability(now + Duration::from_millis(1_300)),
+        Availability::Ejected,
+        "doubled"
+    );
     now = now + Duration::from_millis(2_600);
     exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
-    assert_eq!(cell.standing(now), Standing::Ready);
+    assert_eq!(cell.availability(now), Availability::Ready);
 }
 
 #[test]
@@ -386,7 +393,7 @@ fn ejection_backoff_stays_short_while_exploration_budget_lasts() {
 
         for _ in 0..60 {
             let begun = now;
-            while cell.standing(now) == Standing::Ejected {
+            while cell.availability(now) == Availability::Ejected {
                 now = now + ms(250.0);
             }
             pauses.push(now.since(begun).as_secs());
@@ -498,8 +505,8 @@ fn busy_half_open_target_is_preferred_to_ejected_one() {
 
     let [dead, healed] = [dead, healed].map(|cell| seen_by(&selector, &cell));
     now = now + Duration::from_secs(2);
-    assert_eq!(dead.standing(now), Standing::Ejected);
-    assert_eq!(healed.standing(now), Standing::HalfOpen);
+    assert_eq!(dead.availability(now), Availability::Ejected);
+    assert_eq!(healed.availability(now), Availability::HalfOpen);
 
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let policies = [Balance::First, Balance::RoundRobin, Balance::LeastRequests, Balance::Latency];
@@ -540,9 +547,9 @@ fn latency_hint_can_be_updated_before_first_measurement() {
     cell.hint(ms(80.0));
     assert!((cell.net_ms() - 80.0).abs() < 1e-9);
     let late = TargetCell::new(None);
-    assert_eq!(late.standing(now), Standing::Unknown);
+    assert_eq!(late.availability(now), Availability::Unknown);
     late.hint(ms(80.0));
-    assert_eq!(late.standing(now), Standing::Ready);
+    assert_eq!(late.availability(now), Availability::Ready);
     let mut now = now;
     exchange(&late, &Selector::default(), &mut now, 9.0, SUCCESS);
     now = now + Duration::from_secs(601);

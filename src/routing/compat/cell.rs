@@ -15,7 +15,7 @@ use super::outcome::Outcome;
 use super::selector::Selector;
 use super::snapshot::Snapshot;
 use crate::balance::prior::Prior;
-use crate::balance::{self, Readings, SetNumber, Standing};
+use crate::balance::{self, Availability, Readings, SetNumber};
 
 /// The live latency, load and health of one target.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ type IsSpared = bool;
 
 /// Identifies the client and the path that received an error from a target, by their hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Witness(balance::Witness);
+pub struct Witness(balance::AffectedClient);
 
 impl TargetCell {
     /// Creates the cell of an unmeasured target, with an optional hint for its network round trip.
@@ -132,8 +132,8 @@ impl TargetCell {
     }
 
     /// Whether the target may receive requests.
-    pub fn standing(&self, now: Moment) -> Standing {
-        self.inner.standing(now)
+    pub fn standing(&self, now: Moment) -> Availability {
+        self.inner.availability(now)
     }
 
     /// Whether the last attempt failed.
@@ -154,7 +154,7 @@ impl TargetCell {
     /// The hash of a path whose application errors are unconfirmed, because only one client has
     /// seen them.
     pub fn doubted_path(&self) -> Option<u32> {
-        self.inner.doubted_error().map(balance::Witness::path)
+        self.inner.doubted_error().map(balance::AffectedClient::path)
     }
 
     /// Attributes the unconfirmed errors to this target, because the same path works at another
@@ -283,6 +283,6 @@ impl Attempt {
 impl Witness {
     /// Creates a witness from the hashes of a client and a path.
     pub fn new(client: u64, path: u32) -> Witness {
-        Witness(balance::Witness::new(client, path))
+        Witness(balance::AffectedClient::new(client, path))
     }
 }

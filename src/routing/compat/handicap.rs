@@ -6,7 +6,7 @@ use tradewind_model::moment::Moment;
 
 use super::cell::TargetCell;
 use crate::balance::explain::Explained;
-use crate::balance::handicap::Handicap as Inner;
+use crate::balance::penalty_reason::PenaltyReason as Inner;
 
 /// The main reason why a target is avoided.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -9,7 +9,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 
 use super::*;
-use crate::balance::Standing;
+use crate::balance::Availability;
 use crate::balance::pick::{Criteria, Picked};
 use crate::samples::ms;
 
@@ -58,7 +58,7 @@ fn legacy_api_ejects_target_after_five_failures() {
     for outcome in failures.into_iter().chain([Outcome::TimedOut]) {
         let (cells, selector, now) = regions();
         for _ in 0..5 {
-            assert_eq!(cells[0].standing(now), Standing::Ready);
+            assert_eq!(cells[0].standing(now), Availability::Ready);
             let attempt = cells[0].begin_for(&selector, now);
             cells[0].finish(attempt, now, outcome, &selector, &Outlier::default(), 0.5);
         }

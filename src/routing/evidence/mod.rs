@@ -16,9 +16,9 @@
 
 mod finding;
 mod overload;
-mod patience;
 mod silence;
+mod wait_decision;
 
 pub use self::finding::ComparisonResult;
-pub use self::patience::{MAX_CONNECT_WAIT, Patience};
 pub use self::silence::{ConnectionSilence, MAX_SILENCE, Signs};
+pub use self::wait_decision::{MAX_CONNECT_WAIT, WaitDecision};

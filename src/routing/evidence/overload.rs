@@ -10,7 +10,7 @@ use tradewind_model::moment::Moment;
 
 use super::MAX_CONNECT_WAIT;
 use crate::balance::state::departures::{Departure, are_of_many_clients};
-use crate::balance::{LASTING_HANG, TargetCell, Witness};
+use crate::balance::{AffectedClient, LASTING_HANG, TargetCell};
 
 /// How many prompt connections in a row end an overload. A busy node would otherwise prolong it
 /// forever, with each lost packet.
@@ -33,7 +33,12 @@ impl TargetCell {
     }
 
     /// Records that a client has given up on a connection that has been `late_since` that moment.
-    pub fn note_abandoned_connection(&self, client: Witness, late_since: Moment, now: Moment) {
+    pub fn note_abandoned_connection(
+        &self,
+        client: AffectedClient,
+        late_since: Moment,
+        now: Moment,
+    ) {
         if !self.has_answered_others(late_since, now) {
             return;
         }
@@ -118,7 +123,11 @@ mod tests {
             let cell = TargetCell::new(None);
             for &(client, second) in departures {
                 cell.health().answer(at(second));
-                cell.note_abandoned_connection(Witness::new(client, 0), at(second - 5), at(second));
+                cell.note_abandoned_connection(
+                    AffectedClient::new(client, 0),
+                    at(second - 5),
+                    at(second),
+                );
             }
 
             assert_eq!(cell.is_overloaded(at(103)), expected, "{departures:?}");
@@ -132,7 +141,7 @@ mod tests {
 
         cell.note_expired_connection(at(93), at(100));
         for client in 1..10 {
-            cell.note_abandoned_connection(Witness::new(client, 0), at(93), at(100));
+            cell.note_abandoned_connection(AffectedClient::new(client, 0), at(93), at(100));
         }
 
         assert!(!cell.is_overloaded(at(100)));

@@ -10,7 +10,7 @@ use tradewind_model::login::{KeySource, User};
 use tradewind_model::rule::Rule;
 
 use super::sign_in::SignInUrl;
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::text;
 
 /// An authentication method. A request has to pass all methods of its rule and sites.
@@ -161,31 +161,31 @@ impl AuthMethod {
 }
 
 /// Reads the name of a header that authentication sets for the target.
-pub(super) fn header(text: &str) -> Result<String, Flaw> {
+pub(super) fn header(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     if RESERVED_HEADERS.contains(&&*name) {
-        return Err(Flaw::new(format!("{} is set by the proxy", quoted(&name))));
+        return Err(InvalidValue::new(format!("{} is set by the proxy", quoted(&name))));
     }
     Ok(name)
 }
 
 /// Reads a header value that must not be blank.
-pub(super) fn non_blank_text(text: &str) -> Result<String, Flaw> {
+pub(super) fn non_blank_text(text: &str) -> Result<String, InvalidValue> {
     match text.trim() {
-        "" => Err(Flaw::new("is empty").hint("leave the key out")),
+        "" => Err(InvalidValue::new("is empty").hint("leave the key out")),
         _ => text::header_value(text),
     }
 }
 
 /// Reads the name of a file in the directory `logins` of a node's data.
-pub(super) fn file_name(text: &str) -> Result<String, Flaw> {
+pub(super) fn file_name(text: &str) -> Result<String, InvalidValue> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if !text.is_empty() && text.len() <= 100 && !text.starts_with('.') && text.bytes().all(is_plain)
     {
         return Ok(text.to_owned());
     }
 
-    let flaw = Flaw::new(format!("{} is not the name of a file", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not the name of a file", quoted(text)));
     Err(flaw
         .hint("put the file into the directory `logins` of the node's --data, and name it here"))
 }

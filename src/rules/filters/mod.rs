@@ -59,7 +59,7 @@ pub(crate) use self::template::has_named_value;
 pub use self::template::show as shown;
 pub use self::vary::{vary_by, vary_by_templates};
 use crate::schema::conditions;
-use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
@@ -85,7 +85,7 @@ pub(crate) fn read(
             findings,
         );
         if section.has_empty_list("when") {
-            let flaw = Flaw::new("has no condition, so that the filter never applies");
+            let flaw = InvalidValue::new("has no condition, so that the filter never applies");
             findings.add(&section.pointer_to("when"), flaw.hint("leave it out for all requests"));
         }
 
@@ -99,14 +99,15 @@ pub(crate) fn read(
 
         // Add the filter, unless it is misplaced or a duplicate.
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
-            let flaw = Flaw::new(format!("{} applies to all connections of one rule", kind.name));
+            let flaw =
+                InvalidValue::new(format!("{} applies to all connections of one rule", kind.name));
             let hint = "write it without `when`, in the rule that has the targets";
             findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
         } else if unconditional.contains(&kind.name) && !kind.repeats {
             let detail = format!("there is a {} filter already", kind.name);
-            let flaw = Flaw::new(detail).code(ProblemCode::Duplicate);
+            let flaw = InvalidValue::new(detail).code(ProblemCode::Duplicate);
             findings.add(&section.at, flaw.hint("put both into one, or give one of them `when`"));
         } else {
             unconditional.push(kind.name);
@@ -118,7 +119,7 @@ pub(crate) fn read(
 }
 
 /// Returns the key of the filter in an entry of `filters`, which must have exactly one.
-fn key_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
+fn key_of(entry: &Section<'_>) -> Result<&'static str, InvalidValue> {
     entry.chosen(&Vec::from_iter(names())).map_err(|flaw| match flaw.code {
         ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
         _ if entry.has("when") => flaw.hint("write `when` in the same entry as its filter"),

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::section::Normal;
 use crate::schema::text;
 
@@ -31,13 +31,14 @@ pub(crate) fn is_app_origin(text: &str) -> bool {
 
 impl OriginPattern {
     /// Parses an origin such as `https://shop.example`, or a wildcard. A default port is dropped.
-    pub(super) fn parse(text: &str) -> Result<OriginPattern, Flaw> {
+    pub(super) fn parse(text: &str) -> Result<OriginPattern, InvalidValue> {
         if text == "*" {
             return Ok(OriginPattern::Any);
         }
 
         // Split off the scheme. If there is none, suggest `https://`.
-        let wrong = |why: &str| Flaw::new(format!("{} is not an origin: {why}", quoted(text)));
+        let wrong =
+            |why: &str| InvalidValue::new(format!("{} is not an origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
             let flaw = wrong("it has no scheme");
             let meant = format!("https://{text}");
@@ -101,7 +102,7 @@ impl Normal for OriginPattern {
 }
 
 /// Reads a scheme (RFC 3986, section 3.1) into lower case.
-fn read_scheme(text: &str) -> Result<String, Flaw> {
+fn read_scheme(text: &str) -> Result<String, InvalidValue> {
     let scheme = text.to_ascii_lowercase();
     let is_valid = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
         && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
@@ -110,7 +111,8 @@ fn read_scheme(text: &str) -> Result<String, Flaw> {
         && text::client_scheme(&scheme).is_err();
 
     if !is_valid || is_misspelt_http || SCHEMES_WITHOUT_PAGES.contains(&scheme.as_str()) {
-        let flaw = Flaw::new(format!("{} is not the scheme of a page or an app", quoted(text)));
+        let flaw =
+            InvalidValue::new(format!("{} is not the scheme of a page or an app", quoted(text)));
         return Err(flaw.hint("write http, https, or the app's own scheme, such as capacitor"));
     }
     Ok(scheme)

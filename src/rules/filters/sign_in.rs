@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::section::Normal;
 use crate::schema::text;
 
@@ -20,12 +20,14 @@ pub struct SignInUrl(String);
 
 impl SignInUrl {
     /// Reads a template for an absolute URL, or for a path of the requested host.
-    pub fn parse(template: &str) -> Result<SignInUrl, Flaw> {
+    pub fn parse(template: &str) -> Result<SignInUrl, InvalidValue> {
         let url = SignInUrl(text::header_value(template)?);
         let example = url.fill("GET", "https", "a.example", "/");
         if example.contains(['{', '}', '$']) {
-            let flaw =
-                Flaw::new(format!("{} has a value that cannot be filled in", quoted(template)));
+            let flaw = InvalidValue::new(format!(
+                "{} has a value that cannot be filled in",
+                quoted(template)
+            ));
             return Err(
                 flaw.hint("it can contain {scheme} and {host}, and in its query {url}, {uri}, {path} and {method}")
             );
@@ -38,7 +40,8 @@ impl SignInUrl {
             None => example.starts_with('/') && !example.starts_with("//"),
         };
         if !has_start || !example.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let flaw = Flaw::new(format!("{} is neither a URL nor a path", quoted(template)));
+            let flaw =
+                InvalidValue::new(format!("{} is neither a URL nor a path", quoted(template)));
             return Err(flaw.hint("write it like https://login.example.com/oauth2/start?rd={url}"));
         }
 

@@ -11,12 +11,15 @@ use tradewind_routing::matching::condition::first_parameter;
 
 use super::kind::RuleMatch;
 use super::received_request::ReceivedRequest;
-use crate::schema::problems::{Flaw, closest, quoted};
+use crate::schema::problems::{InvalidValue, closest, quoted};
 use crate::schema::section::Normal;
 use crate::schema::{text, variable};
 
 /// Parses a template. `matching` lists the captured groups that it may use.
-pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<TemplatePart>, Flaw> {
+pub(super) fn parse(
+    template: &str,
+    matching: &RuleMatch,
+) -> Result<Vec<TemplatePart>, InvalidValue> {
     let template = text::header_value(template)?;
 
     let mut parts = Vec::new();
@@ -36,8 +39,10 @@ pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<Template
         // Any other brace must open a placeholder.
         let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
         let Some((name, after)) = inside else {
-            let flaw =
-                Flaw::new(format!("{} has a brace without its other one", quoted(&template)));
+            let flaw = InvalidValue::new(format!(
+                "{} has a brace without its other one",
+                quoted(&template)
+            ));
             return Err(flaw.hint("a brace itself is written twice: {{ or }}"));
         };
 
@@ -53,7 +58,11 @@ pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<Template
         parts.push(TemplatePart::Text(text));
     }
 
-    if parts.is_empty() { Err(Flaw::new("an empty template gives no value")) } else { Ok(parts) }
+    if parts.is_empty() {
+        Err(InvalidValue::new("an empty template gives no value"))
+    } else {
+        Ok(parts)
+    }
 }
 
 impl Normal for Vec<TemplatePart> {
@@ -118,7 +127,7 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
     text.trim_ascii().to_vec()
 }
 
-fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
+fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, InvalidValue> {
     let captures = &matching.captures;
     if let Some((_, value)) = VALUES.iter().find(|(known, _)| *known == name) {
         return Ok(TemplatePart::Value(*value));
@@ -140,7 +149,7 @@ fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, F
 
     let names = VALUES.iter().map(|(name, _)| *name).chain(["header.NAME", "query.NAME"]);
     let names: Vec<&str> = names.chain(captures.iter().map(|it| unscoped(it))).collect();
-    let flaw = Flaw::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
+    let flaw = InvalidValue::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
 
     let captured = "a part that is captured needs a named group, (?<name>…), in every alternative \
                     of `match` or of the filter's `when`";
@@ -154,18 +163,19 @@ fn unscoped(name: &str) -> &str {
     name.split_once(' ').map_or(name, |(name, _)| name)
 }
 
-fn header_part(name: &str) -> Result<TemplatePart, Flaw> {
+fn header_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = Flaw::new("requests over HTTP/2 and HTTP/3 have no header \"host\"");
+        let flaw = InvalidValue::new("requests over HTTP/2 and HTTP/3 have no header \"host\"");
         return Err(flaw.hint("did you mean {host}?"));
     }
     Ok(TemplatePart::Header(name))
 }
 
-fn parameter_part(name: &str) -> Result<TemplatePart, Flaw> {
+fn parameter_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     if name.is_empty() || name.contains(['&', '=', '%', '{']) {
-        let flaw = Flaw::new(format!("{} is not the name of a query parameter", quoted(name)));
+        let flaw =
+            InvalidValue::new(format!("{} is not the name of a query parameter", quoted(name)));
         return Err(flaw.hint("write one name, without percent-encoding, such as {query.page}"));
     }
     Ok(TemplatePart::Parameter(name.to_owned()))

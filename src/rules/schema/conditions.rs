@@ -14,7 +14,7 @@ use tradewind_model::rule::{Alternative, PathMatch};
 use tradewind_routing::matching::expression;
 use tradewind_routing::matching::expression::RegexRefused;
 
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::{never_matches, text};
@@ -63,12 +63,12 @@ pub(crate) fn alternative(
     }
 }
 
-fn method(text: &str, is_new_rule: bool) -> Result<String, Flaw> {
+fn method(text: &str, is_new_rule: bool) -> Result<String, InvalidValue> {
     if is_new_rule {
         never_matches::method(text)?;
     }
     if text == "CONNECT" || text == "TRACE" {
-        let flaw = Flaw::new("the proxy answers CONNECT and TRACE itself");
+        let flaw = InvalidValue::new("the proxy answers CONNECT and TRACE itself");
         return Err(flaw.code(ProblemCode::Unsupported));
     }
     text::method(text)
@@ -108,7 +108,7 @@ fn further(
         let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
         further.add_networks(party, networks);
         if state.is_new() && section.has_empty_list(key) {
-            let flaw = Flaw::new("has no address, so that it would match every client");
+            let flaw = InvalidValue::new("has no address, so that it would match every client");
             let hint = "list the addresses, or leave it out for all clients";
             findings.add(&section.pointer_to(key), flaw.hint(hint));
         }
@@ -124,7 +124,7 @@ fn further(
 }
 
 /// Reads the name of a header or of a parameter.
-type ReadName = fn(&str) -> Result<String, Flaw>;
+type ReadName = fn(&str) -> Result<String, InvalidValue>;
 
 /// Reads the conditions in `headerText` or `queryText`.
 fn texts(
@@ -175,7 +175,7 @@ fn text_condition(
 
 /// Reads a regular expression for paths. In a new rule, an expression that can never match is
 /// refused.
-fn path_regex(text: &str, state: &mut ReadState) -> Result<String, Flaw> {
+fn path_regex(text: &str, state: &mut ReadState) -> Result<String, InvalidValue> {
     let is_new = state.is_new();
     let never = |text: &str| if is_new { never_matches::regex(text) } else { Ok(()) };
     checked_regex(text, state, expression::compiled_bytes, never)
@@ -186,7 +186,7 @@ fn regex(
     text: &str,
     state: &mut ReadState,
     size: impl Fn(&str) -> Result<usize, RegexRefused>,
-) -> Result<String, Flaw> {
+) -> Result<String, InvalidValue> {
     checked_regex(text, state, size, |_| Ok(()))
 }
 
@@ -196,14 +196,14 @@ fn checked_regex(
     text: &str,
     state: &mut ReadState,
     size: impl Fn(&str) -> Result<usize, RegexRefused>,
-    never_matches: impl Fn(&str) -> Result<(), Flaw>,
-) -> Result<String, Flaw> {
+    never_matches: impl Fn(&str) -> Result<(), InvalidValue>,
+) -> Result<String, InvalidValue> {
     if text.len() > REGEX_BYTES {
-        let flaw = Flaw::new(format!("an expression has at most {REGEX_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!("an expression has at most {REGEX_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     if text.is_empty() {
-        return Err(Flaw::new("an empty expression is no condition"));
+        return Err(InvalidValue::new("an empty expression is no condition"));
     }
 
     if state.is_exceeded() {
@@ -217,12 +217,16 @@ fn checked_regex(
     Ok(text.to_owned())
 }
 
-fn regex_flaw(text: &str, refused: &RegexRefused) -> Flaw {
+fn regex_flaw(text: &str, refused: &RegexRefused) -> InvalidValue {
     if refused.too_large {
-        let flaw = Flaw::new(format!("{} is too large once compiled", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is too large once compiled", quoted(text)));
         return flaw.code(ProblemCode::TooLarge);
     }
-    Flaw::new(format!("{} is not a valid regular expression: {}", quoted(text), refused.reason))
+    InvalidValue::new(format!(
+        "{} is not a valid regular expression: {}",
+        quoted(text),
+        refused.reason
+    ))
 }
 
 impl Normal for Network {
@@ -232,52 +236,52 @@ impl Normal for Network {
 }
 
 /// Reads a network or a single address.
-pub(crate) fn network(text: &str) -> Result<Network, Flaw> {
+pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
     let wrong = || {
-        let flaw = Flaw::new(format!("{} is not an address or a network", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not an address or a network", quoted(text)));
         flaw.hint("such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
     };
 
     if text.to_ascii_lowercase().starts_with("::ffff:") {
-        let flaw = Flaw::new(format!("{} is an IPv4 address in IPv6 form", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is an IPv4 address in IPv6 form", quoted(text)));
         return Err(flaw.hint("write it as IPv4: clients are compared in that form"));
     }
     Network::parse(text).ok_or_else(wrong)
 }
 
-fn header_name(text: &str) -> Result<String, Flaw> {
+fn header_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     if name == "host" {
-        let flaw = Flaw::new("the Host header is matched by match.hosts");
+        let flaw = InvalidValue::new("the Host header is matched by match.hosts");
         return Err(flaw.hint("or by hostRegex"));
     }
     Ok(name)
 }
 
-fn parameter_name(text: &str) -> Result<String, Flaw> {
+fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() || text.contains('=') {
-        return Err(Flaw::new("a query parameter has a name without \"=\""));
+        return Err(InvalidValue::new("a query parameter has a name without \"=\""));
     }
     text::query_part(text)
 }
 
 /// Reads the name of a query parameter that is written without percent-encoding.
-fn decoded_name(text: &str) -> Result<String, Flaw> {
-    if text.is_empty() { Err(Flaw::new("is empty")) } else { compared_text(text) }
+fn decoded_name(text: &str) -> Result<String, InvalidValue> {
+    if text.is_empty() { Err(InvalidValue::new("is empty")) } else { compared_text(text) }
 }
 
 /// Reads the text with which a condition compares a header or a query parameter.
-fn compared_text(text: &str) -> Result<String, Flaw> {
+fn compared_text(text: &str) -> Result<String, InvalidValue> {
     let text = text::bounded_value(text)?;
     if text.chars().any(char::is_control) {
-        return Err(Flaw::new(format!("{} contains a control character", quoted(&text))));
+        return Err(InvalidValue::new(format!("{} contains a control character", quoted(&text))));
     }
     Ok(text)
 }
 
-fn part_of_text(text: &str) -> Result<String, Flaw> {
+fn part_of_text(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() {
-        return Err(Flaw::new("is part of every text").hint("write present: true"));
+        return Err(InvalidValue::new("is part of every text").hint("write present: true"));
     }
     compared_text(text)
 }

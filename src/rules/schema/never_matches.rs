@@ -6,27 +6,30 @@
 
 use tradewind_routing::matching::expression;
 
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 
 /// Refuses `_`, which other proxies use for any host.
-pub(crate) fn host(text: &str) -> Result<(), Flaw> {
+pub(crate) fn host(text: &str) -> Result<(), InvalidValue> {
     match text {
-        "_" => Err(Flaw::new("\"_\" is the name of no host").hint("leave hosts out for any host")),
+        "_" => {
+            Err(InvalidValue::new("\"_\" is the name of no host")
+                .hint("leave hosts out for any host"))
+        }
         _ => Ok(()),
     }
 }
 
 /// Refuses the words that other proxies use for any method.
-pub(crate) fn method(text: &str) -> Result<(), Flaw> {
+pub(crate) fn method(text: &str) -> Result<(), InvalidValue> {
     match text {
-        "*" | "ANY" | "ALL" => Err(Flaw::new(format!("{text:?} is the name of no method"))
+        "*" | "ANY" | "ALL" => Err(InvalidValue::new(format!("{text:?} is the name of no method"))
             .hint("leave methods out for any method")),
         _ => Ok(()),
     }
 }
 
 /// Refuses a prefix or an exact path that has a wildcard or a `{parameter}` as a segment.
-pub(crate) fn path(text: &str) -> Result<(), Flaw> {
+pub(crate) fn path(text: &str) -> Result<(), InvalidValue> {
     let stands_for_any = |segment: &str| {
         let is_parameter = segment.starts_with('{') && segment.ends_with('}');
         segment.starts_with('*') || segment.ends_with('*') || is_parameter
@@ -34,7 +37,7 @@ pub(crate) fn path(text: &str) -> Result<(), Flaw> {
     let Some(index) = text.split('/').position(stands_for_any) else { return Ok(()) };
 
     let segments: Vec<&str> = text.split('/').collect();
-    let flaw = Flaw::new(format!("{} would match only these characters", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} would match only these characters", quoted(text)));
     if index + 1 == segments.len() && matches!(segments[index], "*" | "**") {
         let prefix = segments[..index].join("/");
         let prefix = if prefix.is_empty() { "/" } else { &prefix };
@@ -45,9 +48,9 @@ pub(crate) fn path(text: &str) -> Result<(), Flaw> {
 
 /// Refuses an expression that matches no path, or that was written to match only the start of a
 /// path.
-pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
+pub(crate) fn regex(text: &str) -> Result<(), InvalidValue> {
     if !expression::can_match_a_path(text) {
-        let flaw = Flaw::new(format!("{} matches no path", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} matches no path", quoted(text)));
         return Err(flaw.hint("it has to match the whole path: begin it with / or .*"));
     }
 
@@ -55,7 +58,7 @@ pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
     // a repetition is assumed to be meant for the whole path.
     let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
     if is_open {
-        let flaw = Flaw::new(format!("{} has to match the whole path", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} has to match the whole path", quoted(text)));
         let longer = format!("{}.*", &text[1..]);
         return Err(flaw.hint(format!("write {longer} for all paths that begin so")));
     }

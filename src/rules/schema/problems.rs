@@ -149,27 +149,27 @@ impl std::error::Error for Problems {}
 
 /// Why a single value is invalid. It becomes a `Problem` once its location is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Flaw {
+pub struct InvalidValue {
     pub(crate) code: ProblemCode,
     pub detail: String,
     pub hint: Option<String>,
     meant: Option<String>,
 }
 
-impl Flaw {
+impl InvalidValue {
     /// Creates a flaw with the code `Invalid`.
-    pub fn new(detail: impl Into<String>) -> Flaw {
-        Flaw { code: ProblemCode::Invalid, detail: detail.into(), hint: None, meant: None }
+    pub fn new(detail: impl Into<String>) -> InvalidValue {
+        InvalidValue { code: ProblemCode::Invalid, detail: detail.into(), hint: None, meant: None }
     }
 
-    pub(crate) fn code(self, code: ProblemCode) -> Flaw {
-        Flaw { code, ..self }
+    pub(crate) fn code(self, code: ProblemCode) -> InvalidValue {
+        InvalidValue { code, ..self }
     }
 
     /// Suggests a valid value in place of the written one.
-    pub(crate) fn did_you_mean(self, value: &str) -> Flaw {
+    pub(crate) fn did_you_mean(self, value: &str) -> InvalidValue {
         let hint = format!("did you mean {}?", quoted(value));
-        Flaw { meant: Some(value.to_owned()), ..self.hint(hint) }
+        InvalidValue { meant: Some(value.to_owned()), ..self.hint(hint) }
     }
 
     /// Suggests the valid word that `written` probably means, if any. `other_words` maps known
@@ -180,7 +180,7 @@ impl Flaw {
         written: &str,
         words: &[&str],
         other_words: &[(&str, &str)],
-    ) -> Flaw {
+    ) -> InvalidValue {
         let other = other_words.iter().find(|(other, _)| plain_key(other) == plain_key(written));
         match other.map(|(_, word)| *word).or_else(|| closest(written, words)) {
             Some(word) => self.did_you_mean(word),
@@ -188,8 +188,8 @@ impl Flaw {
         }
     }
 
-    pub(crate) fn hint(self, hint: impl Into<String>) -> Flaw {
-        Flaw { hint: Some(hint.into()), ..self }
+    pub(crate) fn hint(self, hint: impl Into<String>) -> InvalidValue {
+        InvalidValue { hint: Some(hint.into()), ..self }
     }
 }
 
@@ -202,9 +202,9 @@ pub struct Findings {
 
 impl Findings {
     /// Records a flaw at the JSON pointer `at`, with password hashes removed.
-    pub(crate) fn add(&mut self, at: &str, flaw: Flaw) {
+    pub(crate) fn add(&mut self, at: &str, flaw: InvalidValue) {
         if self.listed.len() < PROBLEMS {
-            let Flaw { code, detail, hint, meant } = flaw;
+            let InvalidValue { code, detail, hint, meant } = flaw;
             let pointer = without_hashes(at.to_owned());
             let detail = without_hashes(detail);
             let hint = hint.map(without_hashes);
@@ -221,11 +221,11 @@ impl Findings {
 
     /// Records a problem without a hint.
     pub fn note(&mut self, at: &str, code: ProblemCode, detail: impl Into<String>) {
-        self.add(at, Flaw::new(detail).code(code));
+        self.add(at, InvalidValue::new(detail).code(code));
     }
 
     /// Returns the value of `read`, or records its flaw and returns `None`.
-    pub fn take<T>(&mut self, at: &str, read: Result<T, Flaw>) -> Option<T> {
+    pub fn take<T>(&mut self, at: &str, read: Result<T, InvalidValue>) -> Option<T> {
         read.map_err(|flaw| self.add(at, flaw)).ok()
     }
 
@@ -233,7 +233,7 @@ impl Findings {
     pub fn absorb(&mut self, problems: Problems) {
         for problem in problems.listed {
             let Problem { pointer, code, detail, hint, meant } = problem;
-            self.add(&pointer, Flaw { code, detail, hint, meant });
+            self.add(&pointer, InvalidValue { code, detail, hint, meant });
         }
         self.more += problems.more;
     }

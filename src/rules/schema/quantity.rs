@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::section::Normal;
 
 impl Normal for Duration {
@@ -22,7 +22,7 @@ impl Normal for Duration {
 pub(crate) struct Size(pub(crate) u64);
 
 impl Size {
-    pub(crate) fn parse(text: &str) -> Result<Size, Flaw> {
+    pub(crate) fn parse(text: &str) -> Result<Size, InvalidValue> {
         parse_size(text).map(Size)
     }
 }
@@ -38,7 +38,7 @@ impl Normal for Size {
 ///
 /// It also takes `d` for 24 hours. That unit is never printed, because earlier releases do not read
 /// it.
-pub fn parse_duration(text: &str) -> Result<Duration, Flaw> {
+pub fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
     parse_duration_for(text, |_| true)
 }
 
@@ -47,7 +47,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, Flaw> {
 pub(crate) fn parse_duration_for(
     text: &str,
     fits: impl Fn(Duration) -> bool,
-) -> Result<Duration, Flaw> {
+) -> Result<Duration, InvalidValue> {
     read_duration(text).ok_or_else(|| duration_flaw(text, &fits))
 }
 
@@ -75,7 +75,7 @@ fn read_duration(text: &str) -> Option<Duration> {
 }
 
 /// Explains why a text is not a duration, and suggests the intended duration if possible.
-fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
+fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> InvalidValue {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let with_unit = |unit: &str| spell_duration(digits, unit, fits);
     let usage = duration_usage(fits);
@@ -88,14 +88,16 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
             .collect();
         let hint =
             if readings.is_empty() { usage } else { format!("write {}", readings.join(" or ")) };
-        return Flaw::new(format!("{} has no unit", quoted(text))).hint(hint);
+        return InvalidValue::new(format!("{} has no unit", quoted(text))).hint(hint);
     }
 
     // If the unit is valid, the number may only be too long.
     match with_unit(unit) {
-        Some(meant) => Flaw::new(format!("{} has a number of more than 5 digits", quoted(text)))
-            .hint(format!("write {meant}")),
-        None => Flaw::new(format!("{} is not a duration", quoted(text))).hint(usage),
+        Some(meant) => {
+            InvalidValue::new(format!("{} has a number of more than 5 digits", quoted(text)))
+                .hint(format!("write {meant}"))
+        }
+        None => InvalidValue::new(format!("{} is not a duration", quoted(text))).hint(usage),
     }
 }
 
@@ -132,15 +134,15 @@ pub fn show_duration(duration: Duration) -> String {
 }
 
 /// Reads a size in bytes: `64KiB`, `1GiB`, `512B`.
-pub fn parse_size(text: &str) -> Result<u64, Flaw> {
+pub fn parse_size(text: &str) -> Result<u64, InvalidValue> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (amount, unit) = text.split_at(digits);
     let shift = SIZE_UNITS.into_iter().find(|(name, _)| *name == unit).map(|(_, shift)| shift);
 
     match (amount.parse::<u64>(), shift) {
-        (Ok(amount), Some(shift)) => amount
-            .checked_mul(1 << shift)
-            .ok_or_else(|| Flaw::new(format!("{} is more than a size can be", quoted(text)))),
+        (Ok(amount), Some(shift)) => amount.checked_mul(1 << shift).ok_or_else(|| {
+            InvalidValue::new(format!("{} is more than a size can be", quoted(text)))
+        }),
         _ => Err(size_flaw(text, amount, unit)),
     }
 }
@@ -158,9 +160,9 @@ pub(crate) struct Percent(u32);
 
 impl Percent {
     /// Reads `20%` or `12.5%`, at most two decimals.
-    pub(crate) fn parse(text: &str) -> Result<Percent, Flaw> {
+    pub(crate) fn parse(text: &str) -> Result<Percent, InvalidValue> {
         let wrong = || {
-            Flaw::new(format!("{} is not a percentage from 0% to 100%", quoted(text)))
+            InvalidValue::new(format!("{} is not a percentage from 0% to 100%", quoted(text)))
                 .hint("write it such as 20%")
         };
 
@@ -205,8 +207,8 @@ impl Normal for Percent {
     }
 }
 
-fn size_flaw(text: &str, amount: &str, unit: &str) -> Flaw {
-    let flaw = Flaw::new(format!("{} is not a size", quoted(text)));
+fn size_flaw(text: &str, amount: &str, unit: &str) -> InvalidValue {
+    let flaw = InvalidValue::new(format!("{} is not a size", quoted(text)));
     let wanted = match unit.trim().to_ascii_lowercase().as_str() {
         "k" | "kb" | "ki" | "kib" => Some("KiB"),
         "m" | "mb" | "mi" | "mib" => Some("MiB"),

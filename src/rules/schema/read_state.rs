@@ -11,7 +11,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 
 use crate::schema::empty_list::EmptyList;
-use crate::schema::problems::{Flaw, ProblemCode, Problems};
+use crate::schema::problems::{InvalidValue, ProblemCode, Problems};
 
 /// The budget for checking the hints of one document, in bytes of rules that are validated again.
 /// Each guess for an ordinary rule takes 1 KiB. The limit keeps a hostile document from costing
@@ -134,7 +134,7 @@ impl ReadState {
     }
 
     /// Counts a compiled expression against the memory limits of the rule and of all rules.
-    pub(crate) fn take_regex(&mut self, bytes: usize) -> Result<(), Flaw> {
+    pub(crate) fn take_regex(&mut self, bytes: usize) -> Result<(), InvalidValue> {
         self.regex_bytes_in_rule += bytes;
         self.regex_bytes += bytes;
 
@@ -151,7 +151,7 @@ impl ReadState {
             limit >> 20
         );
         let hint = "use prefix or exact where they do, and [A-Za-z] instead of \\p{L}";
-        Err(Flaw::new(detail).code(ProblemCode::TooLarge).hint(hint))
+        Err(InvalidValue::new(detail).code(ProblemCode::TooLarge).hint(hint))
     }
 
     fn rule_limit(&self) -> usize {

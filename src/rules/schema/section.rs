@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tradewind_model::limits::SECTION_KEYS;
 
 use crate::schema::descriptor::MessageType;
-use crate::schema::problems::{Findings, Flaw, ProblemCode, did_you_mean, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, did_you_mean, quoted};
 use crate::schema::tree::Tree;
 
 /// A value with a canonical spelling, its normal form.
@@ -85,14 +85,14 @@ impl<'a> Section<'a> {
 
     /// Returns which of `keys` is present, or a flaw unless it is exactly one. Unlike `choice`, it
     /// reports nothing.
-    pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, Flaw> {
+    pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, InvalidValue> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
         let (code, detail) = match given[..] {
             [key] => return Ok(key),
             [] => (ProblemCode::Missing, format!("needs one of {}", keys.join(", "))),
             _ => (ProblemCode::Conflict, format!("only one of {} may be given", given.join(", "))),
         };
-        Err(Flaw::new(detail).code(code))
+        Err(InvalidValue::new(detail).code(code))
     }
 
     /// Returns which field of the message is present, and reports a problem unless it is exactly
@@ -163,7 +163,7 @@ impl<'a> Section<'a> {
     pub(crate) fn read<T: Normal>(
         &mut self,
         key: &str,
-        parse: impl FnOnce(&str) -> Result<T, Flaw>,
+        parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
         findings: &mut Findings,
     ) -> Option<T> {
         let (name, tree) = self.entries.iter_mut().find(|(name, _)| name == key)?;
@@ -199,7 +199,7 @@ impl<'a> Section<'a> {
             .and_then(|number| u32::try_from(number).ok())
             .filter(|number| range.contains(number))
             .ok_or_else(|| {
-                Flaw::new(format!("{number} is not a whole number from {least} to {most}"))
+                InvalidValue::new(format!("{number} is not a whole number from {least} to {most}"))
             });
         findings.take(&self.pointer_to(key), read)
     }
@@ -218,7 +218,7 @@ impl<'a> Section<'a> {
     /// Reads a flag that must be `true` if it is present.
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
-        let flaw = Flaw::new("can only be true").hint("leave the key out");
+        let flaw = InvalidValue::new("can only be true").hint("leave the key out");
         findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(flaw))
     }
 
@@ -264,7 +264,7 @@ impl<'a> Section<'a> {
         &mut self,
         key: &str,
         most: usize,
-        parse: impl Fn(&str) -> Result<T, Flaw>,
+        parse: impl Fn(&str) -> Result<T, InvalidValue>,
         findings: &mut Findings,
     ) -> Vec<T> {
         read_items(self.list(key, most, findings), &parse, findings)
@@ -275,7 +275,7 @@ impl<'a> Section<'a> {
         &mut self,
         key: &str,
         most: usize,
-        parse: impl Fn(&str) -> Result<T, Flaw>,
+        parse: impl Fn(&str) -> Result<T, InvalidValue>,
         findings: &mut Findings,
     ) -> Vec<T> {
         if let Some(Tree::List(items)) = self.tree_mut(key) {
@@ -298,7 +298,7 @@ impl<'a> Section<'a> {
         key: &str,
         most_lists: usize,
         most_items: usize,
-        parse: impl Fn(&str) -> Result<T, Flaw>,
+        parse: impl Fn(&str) -> Result<T, InvalidValue>,
         findings: &mut Findings,
     ) -> Vec<Vec<T>> {
         let Some(message) = self.message_of(key) else { return Vec::new() };
@@ -333,7 +333,7 @@ impl<'a> Section<'a> {
             }
 
             if matches!(tree, Tree::List(items) if items.is_empty()) {
-                findings.add(&at, Flaw::new("this list is empty").hint("leave it out"));
+                findings.add(&at, InvalidValue::new("this list is empty").hint("leave it out"));
             }
             lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
         }
@@ -417,7 +417,7 @@ impl<'a> Element<'a> {
 }
 
 /// Reads a text into its normal form.
-pub(crate) type Parser = fn(&str) -> Result<String, Flaw>;
+pub(crate) type Parser = fn(&str) -> Result<String, InvalidValue>;
 
 /// Appends a key to a JSON pointer (RFC 6901).
 pub(crate) fn pointer_to(at: &str, key: &str) -> String {
@@ -451,7 +451,7 @@ fn items_of<'t>(
 /// Parses and normalises each item, and reports duplicates.
 fn read_items<T: PartialEq + Normal>(
     items: Vec<(String, &mut Tree)>,
-    parse: &impl Fn(&str) -> Result<T, Flaw>,
+    parse: &impl Fn(&str) -> Result<T, InvalidValue>,
     findings: &mut Findings,
 ) -> Vec<T> {
     let mut values = Vec::new();
@@ -499,9 +499,9 @@ fn checked_entries<'a>(
     Some(entries)
 }
 
-fn unknown_key(key: &str, keys: &[&str]) -> Flaw {
-    let flaw =
-        Flaw::new(format!("{} is not a key here", quoted(key))).code(ProblemCode::UnknownKey);
+fn unknown_key(key: &str, keys: &[&str]) -> InvalidValue {
+    let flaw = InvalidValue::new(format!("{} is not a key here", quoted(key)))
+        .code(ProblemCode::UnknownKey);
     if keys.is_empty() {
         return flaw.hint("this mapping has no keys: write {}");
     }
@@ -522,7 +522,7 @@ fn normalise(tree: &mut Tree, value: &impl Normal) {
 fn parsed<T>(
     tree: &Tree,
     at: &dyn Fn() -> String,
-    parse: impl FnOnce(&str) -> Result<T, Flaw>,
+    parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
     findings: &mut Findings,
 ) -> Option<T> {
     if let Tree::Number(_) | Tree::Flag(_) = tree {
@@ -552,12 +552,13 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
     None
 }
 
-fn wrong_type(wanted: &str, found: &Tree) -> Flaw {
-    let flaw = Flaw::new(format!("expected {wanted}, found {}", found.describe()))
+fn wrong_type(wanted: &str, found: &Tree) -> InvalidValue {
+    let flaw = InvalidValue::new(format!("expected {wanted}, found {}", found.describe()))
         .code(ProblemCode::WrongType);
     if *found == Tree::Null { flaw.hint("leave the key out, or give a value") } else { flaw }
 }
 
-fn too_many(found: usize, most: usize) -> Flaw {
-    Flaw::new(format!("{found} entries; at most {most} are allowed")).code(ProblemCode::TooLarge)
+fn too_many(found: usize, most: usize) -> InvalidValue {
+    InvalidValue::new(format!("{found} entries; at most {most} are allowed"))
+        .code(ProblemCode::TooLarge)
 }

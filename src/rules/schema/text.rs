@@ -1,6 +1,6 @@
 //! Parsers for the text values of a rule: host names, paths, header names and values, and labels.
 //!
-//! Each parser returns the normal form of its text or a `Flaw`, and does not know the text's
+//! Each parser returns the normal form of its text or a `InvalidValue`, and does not know the text's
 //! location. Invariant: parsing a normal form returns it unchanged.
 
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ use tradewind_model::rule::pool::{POOL_NAME_BYTES, PoolName};
 use tradewind_model::rule::{ClientScheme, HostPattern};
 use tradewind_routing::matching::matcher;
 
-use crate::schema::problems::{Flaw, ProblemCode, quoted};
+use crate::schema::problems::{InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Normal;
 use crate::schema::variable;
 
@@ -30,8 +30,8 @@ pub(crate) enum UrlHost {
 
 impl UrlHost {
     /// Parses a DNS name, an IPv4 address, or an IPv6 address in brackets.
-    pub(crate) fn parse(text: &str) -> Result<UrlHost, Flaw> {
-        let wrong = |why: &str| Flaw::new(format!("{} is not a host: {why}", quoted(text)));
+    pub(crate) fn parse(text: &str) -> Result<UrlHost, InvalidValue> {
+        let wrong = |why: &str| InvalidValue::new(format!("{} is not a host: {why}", quoted(text)));
         if text.contains('/') {
             return Err(host_of_url(text, |host| UrlHost::parse(host).is_ok()));
         }
@@ -57,7 +57,7 @@ impl UrlHost {
         // Anything else must be a DNS name.
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if name.len() > HOST_BYTES {
-            let flaw = Flaw::new(format!("a host name has at most {HOST_BYTES} bytes"));
+            let flaw = InvalidValue::new(format!("a host name has at most {HOST_BYTES} bytes"));
             return Err(flaw.code(ProblemCode::TooLarge));
         }
         name.split('.').try_for_each(|label| label_of_name(label).map_err(wrong))?;
@@ -93,12 +93,12 @@ impl UrlHost {
 
 /// The flaw for a URL or a host with a path, where only a host is expected. Suggests the host part
 /// if `fits` accepts it.
-fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
+fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> InvalidValue {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let host = split_port(authority).map_or(authority, |(host, _)| host);
 
-    let flaw = Flaw::new(format!("{} is a URL, not a host", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is a URL, not a host", quoted(text)));
     match [authority, host].into_iter().find(|host| fits(host)) {
         Some(host) => flaw.did_you_mean(host),
         None => flaw,
@@ -106,10 +106,10 @@ fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
 }
 
 /// Reads a host pattern: a host, or `*.` and a name.
-pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
+pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
     // Refuse URLs and misplaced wildcards.
     if text == "*" {
-        let flaw = Flaw::new("\"*\" is not a host pattern");
+        let flaw = InvalidValue::new("\"*\" is not a host pattern");
         return Err(flaw.hint("leave hosts out to match any host"));
     }
 
@@ -119,7 +119,7 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         return Err(host_of_url(text, |host| host_pattern(host).is_ok()));
     }
     if rest.contains('*') {
-        return Err(Flaw::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
+        return Err(InvalidValue::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
     }
 
     // Refuse a port, and suggest the pattern without it.
@@ -129,14 +129,16 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
     {
         let star = if suffix.is_some() { "*." } else { "" };
         let meant = format!("{star}{host}");
-        let flaw = Flaw::new(format!("{}: ports are not matched", quoted(text)));
+        let flaw = InvalidValue::new(format!("{}: ports are not matched", quoted(text)));
         let is_valid = host_pattern(&meant).is_ok();
         return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
     }
 
     match (UrlHost::parse(rest)?, suffix) {
         (UrlHost::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
-        (_, Some(_)) => Err(Flaw::new(format!("{}: a wildcard needs a name", quoted(text)))),
+        (_, Some(_)) => {
+            Err(InvalidValue::new(format!("{}: a wildcard needs a name", quoted(text))))
+        }
         (host, None) => Ok(HostPattern::Exact(host.in_authority())),
     }
 }
@@ -162,9 +164,9 @@ impl Normal for PoolName {
     }
 }
 
-pub(crate) fn pool_name(text: &str) -> Result<PoolName, Flaw> {
+pub(crate) fn pool_name(text: &str) -> Result<PoolName, InvalidValue> {
     PoolName::parse(text).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not the name of a pool", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not the name of a pool", quoted(text)));
         match PoolName::parse(&text.to_ascii_lowercase()) {
             Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
             None => flaw.hint(format!(
@@ -181,7 +183,7 @@ impl Normal for ClientScheme {
 }
 
 /// Reads a host with an optional port into the normal form of a Host header.
-pub(crate) fn authority(text: &str) -> Result<String, Flaw> {
+pub(crate) fn authority(text: &str) -> Result<String, InvalidValue> {
     if text.contains('/') {
         return Err(host_of_url(text, |host| authority(host).is_ok()));
     }
@@ -202,16 +204,16 @@ pub(crate) fn split_port(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Reads a port other than 0.
-pub(crate) fn parse_port(text: &str) -> Result<u16, Flaw> {
+pub(crate) fn parse_port(text: &str) -> Result<u16, InvalidValue> {
     let plain = is_all(text, |b| b.is_ascii_digit());
     let port = text.parse().ok().filter(|port| plain && *port != 0);
-    port.ok_or_else(|| Flaw::new(format!("{} is not a port from 1 to 65535", quoted(text))))
+    port.ok_or_else(|| InvalidValue::new(format!("{} is not a port from 1 to 65535", quoted(text))))
 }
 
 /// Reads a path, without query, into its normal form.
-pub(crate) fn path(text: &str) -> Result<String, Flaw> {
+pub(crate) fn path(text: &str) -> Result<String, InvalidValue> {
     let path = path_like(text, |meant| path(meant).is_ok())?;
-    let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
+    let wrong = |why: &str| InvalidValue::new(format!("{} {why}", quoted(text)));
     if path.contains('?') {
         return Err(wrong("contains a \"?\": the query is not part of the path"));
     }
@@ -234,7 +236,7 @@ pub(crate) fn path(text: &str) -> Result<String, Flaw> {
 }
 
 /// Reads a path prefix. A trailing slash makes no difference and is dropped.
-pub(crate) fn prefix(text: &str) -> Result<String, Flaw> {
+pub(crate) fn prefix(text: &str) -> Result<String, InvalidValue> {
     let path = path(text)?;
     match path.strip_suffix('/') {
         Some(shorter) if !shorter.is_empty() => Ok(shorter.to_owned()),
@@ -243,16 +245,16 @@ pub(crate) fn prefix(text: &str) -> Result<String, Flaw> {
 }
 
 /// Reads a path that may carry a query.
-pub fn target_path(text: &str) -> Result<String, Flaw> {
+pub fn target_path(text: &str) -> Result<String, InvalidValue> {
     path_like(text, |meant| target_path(meant).is_ok())
 }
 
 /// Checks the syntax of a path with an optional query. Hints suggest only a path that `fits`
 /// accepts.
-fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
-    let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
+fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidValue> {
+    let wrong = |why: &str| InvalidValue::new(format!("{} {why}", quoted(text)));
     if text.len() > PATH_BYTES {
-        let flaw = Flaw::new(format!("a path has at most {PATH_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!("a path has at most {PATH_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
 
@@ -287,49 +289,50 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
 }
 
 /// Reads a header name into lower case.
-pub(crate) fn header_name(text: &str) -> Result<String, Flaw> {
+pub(crate) fn header_name(text: &str) -> Result<String, InvalidValue> {
     if text.len() > HEADER_NAME_BYTES {
-        let flaw = Flaw::new(format!("a header name has at most {HEADER_NAME_BYTES} bytes"));
+        let flaw =
+            InvalidValue::new(format!("a header name has at most {HEADER_NAME_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
 
     if is_token(text) {
         Ok(text.to_ascii_lowercase())
     } else {
-        Err(Flaw::new(format!("{} is not a header name", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a header name", quoted(text))))
     }
 }
 
-pub fn cookie_name(text: &str) -> Result<String, Flaw> {
+pub fn cookie_name(text: &str) -> Result<String, InvalidValue> {
     if is_token(text) && text.len() <= LABEL_BYTES {
         Ok(text.to_owned())
     } else {
-        Err(Flaw::new(format!("{} is not a cookie name", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a cookie name", quoted(text))))
     }
 }
 
 /// Reads a header value: visible ASCII, with spaces and tabs only inside.
-pub(crate) fn header_value(text: &str) -> Result<String, Flaw> {
+pub(crate) fn header_value(text: &str) -> Result<String, InvalidValue> {
     let value = bounded_value(text)?;
     let visible = |b: u8| b.is_ascii_graphic() || b == b' ' || b == b'\t';
     if !value.bytes().all(visible) {
-        return Err(Flaw::new(format!(
+        return Err(InvalidValue::new(format!(
             "{} contains a character that is not allowed in a header",
             quoted(text)
         )));
     }
 
     if value.trim_matches([' ', '\t']).len() != value.len() {
-        return Err(Flaw::new(format!("{} begins or ends with a space", quoted(text))));
+        return Err(InvalidValue::new(format!("{} begins or ends with a space", quoted(text))));
     }
     Ok(value)
 }
 
 /// Reads a query parameter's name or value, encoded as in a request line.
-pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
+pub(crate) fn query_part(text: &str) -> Result<String, InvalidValue> {
     let value = bounded_value(text)?;
     if !value.bytes().all(|b| b.is_ascii_graphic() && b != b'&' && b != b'#') {
-        let flaw = Flaw::new(format!(
+        let flaw = InvalidValue::new(format!(
             "{} contains a character that is not allowed in a query parameter",
             quoted(text)
         ));
@@ -338,21 +341,21 @@ pub(crate) fn query_part(text: &str) -> Result<String, Flaw> {
     Ok(value)
 }
 
-pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, Flaw> {
+pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, InvalidValue> {
     let schemes = [ClientScheme::Http, ClientScheme::Https];
     schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is neither http nor https", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is neither http nor https", quoted(text)));
         flaw.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
     })
 }
 
 /// Reads a method: an upper-case token.
-pub(crate) fn method(text: &str) -> Result<String, Flaw> {
+pub(crate) fn method(text: &str) -> Result<String, InvalidValue> {
     let upper = text.to_ascii_uppercase();
     if !is_token(text) || text.len() > LABEL_BYTES {
-        Err(Flaw::new(format!("{} is not a method", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a method", quoted(text))))
     } else if upper != text {
-        let flaw = Flaw::new(format!("{} is not in upper case", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not in upper case", quoted(text)));
         Err(flaw.did_you_mean(&upper))
     } else {
         Ok(upper)
@@ -360,7 +363,7 @@ pub(crate) fn method(text: &str) -> Result<String, Flaw> {
 }
 
 /// Reads a region, or the name of a label.
-pub fn label(text: &str) -> Result<String, Flaw> {
+pub fn label(text: &str) -> Result<String, InvalidValue> {
     let edge = |b: Option<u8>| b.is_some_and(|b| b.is_ascii_alphanumeric());
     let inner = |b: u8| b.is_ascii_alphanumeric() || b"-_./".contains(&b);
     let fits = text.len() <= LABEL_BYTES
@@ -370,7 +373,7 @@ pub fn label(text: &str) -> Result<String, Flaw> {
 
     let wrong = || {
         let detail = format!("{} is not 1 to {LABEL_BYTES} of", quoted(text));
-        Flaw::new(format!("{detail} letters, digits and, inside, any of \"-_./\""))
+        InvalidValue::new(format!("{detail} letters, digits and, inside, any of \"-_./\""))
     };
     if fits { Ok(text.to_owned()) } else { Err(wrong()) }
 }
@@ -381,9 +384,9 @@ pub(crate) fn is_token(text: &str) -> bool {
 }
 
 /// Reads a value of at most `FIELD_VALUE_BYTES` bytes.
-pub(crate) fn bounded_value(text: &str) -> Result<String, Flaw> {
+pub(crate) fn bounded_value(text: &str) -> Result<String, InvalidValue> {
     if text.len() > FIELD_VALUE_BYTES {
-        let flaw = Flaw::new(format!("a value has at most {FIELD_VALUE_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!("a value has at most {FIELD_VALUE_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     Ok(text.to_owned())

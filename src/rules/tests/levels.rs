@@ -16,7 +16,7 @@ use tradewind_routing::balance::pick::{
     Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick,
 };
 use tradewind_routing::balance::sets::{SetNumber, number};
-use tradewind_routing::balance::{Selector, Standing, TargetCell, levels};
+use tradewind_routing::balance::{Availability, Selector, TargetCell, levels};
 use tradewind_routing::samples::{FAILURE, SUCCESS, ms};
 
 use crate::wire::document::rule_data_from_json;
@@ -111,7 +111,7 @@ impl Node {
 
     pub(super) fn eject(&mut self, target: usize) {
         (0..5).for_each(|_| self.respond(target, 0.1, FAILURE));
-        assert_eq!(self.cells[target].standing(self.now), Standing::Ejected);
+        assert_eq!(self.cells[target].availability(self.now), Availability::Ejected);
     }
 
     /// How many of so many successful requests each target gets.

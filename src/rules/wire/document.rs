@@ -22,7 +22,7 @@ use super::version::RuleVersion;
 use super::yaml::document_to_yaml;
 use crate::schema::descriptor::{self, rule_data};
 use crate::schema::empty_list::EmptyList;
-use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, Problems, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Section, pointer_to};
 use crate::schema::tree::Tree;
@@ -442,9 +442,9 @@ fn parse_parts(
     Some(ParsedRule { id, rule, data, version: None })
 }
 
-pub fn read_id(text: &str) -> Result<RuleId, Flaw> {
+pub fn read_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not a rule id", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not a rule id", quoted(text)));
         let lower = text.to_ascii_lowercase().replace(' ', "-");
         match RuleId::parse(&lower) {
             Some(id) => flaw.hint(format!("did you mean \"{id}\"?")),
@@ -453,14 +453,14 @@ pub fn read_id(text: &str) -> Result<RuleId, Flaw> {
     })
 }
 
-fn read_version(tree: &Tree) -> Result<Version, Flaw> {
+fn read_version(tree: &Tree) -> Result<Version, InvalidValue> {
     let number = match tree {
         Tree::Number(number) => number.as_u64(),
         _ => None,
     };
-    number
-        .and_then(Version::new)
-        .ok_or_else(|| Flaw::new(format!("{} is not a version: 1, 2, 3 …", tree.describe())))
+    number.and_then(Version::new).ok_or_else(|| {
+        InvalidValue::new(format!("{} is not a version: 1, 2, 3 …", tree.describe()))
+    })
 }
 
 /// Decodes the stored bytes of a rule into a document.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tradewind_model::limits::{DOCUMENT_DEPTH, PROBLEMS};
 
 use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType, WireValue, rule_data};
-use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, Problems};
 use crate::schema::section::pointer_to;
 
 /// Returns a problem for each unknown field in a request to the rule service. `request` is the name
@@ -17,7 +17,7 @@ use crate::schema::section::pointer_to;
 pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
     let mut findings = Findings::default();
     for (at, number) in unknown_fields(request, "", bytes) {
-        let flaw = Flaw::new(format!("there is no field with the number {number} here"));
+        let flaw = InvalidValue::new(format!("there is no field with the number {number} here"));
         let flaw = flaw.code(ProblemCode::UnknownKey).hint("it may belong to a later release");
         findings.add(&at, flaw);
     }

@@ -1,8 +1,8 @@
 //! A node's side of joining: tokens of groups, orchestrators that are away, copied disks, and renewal.
 //! `provisional` has the tests of joining at a seed, and `former_keys` those of key rotations.
 
-mod former_keys;
 mod node;
+mod previous_keys;
 mod provisional;
 
 use std::net::TcpListener;
@@ -205,7 +205,7 @@ fn hot_restart_or_moved_node_is_not_treated_as_clone() {
     if !move_to_other_machine(&node.data) {
         return;
     }
-    node.hand_over();
+    node.hot_restart();
     assert_eq!(node.member(), name);
     node.restart();
     assert_eq!(node.member(), name, "the id of this machine was stored");

@@ -10,7 +10,7 @@ mod joining;
 mod key_rotation;
 pub mod limited_tokens;
 mod peer_auth;
+pub mod permissions;
 mod protected_writes;
 mod revocation;
-pub mod rights;
 mod secrets;

@@ -114,7 +114,7 @@ impl SimulatedFleet {
     fn report(&mut self, index: usize) {
         let Some(engine) = &mut self.nodes[index].engine else { return };
         let arrives = !self.faults.black_holes.contains(&index);
-        for sighting in engine.take_sightings(self.now).into_iter().filter(|_| arrives) {
+        for sighting in engine.take_indirect_reports(self.now).into_iter().filter(|_| arrives) {
             let sighted = self.counts.sighted.entry(sighting.node).or_default();
             sighted.push((self.now, sighting.position));
         }

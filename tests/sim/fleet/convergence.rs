@@ -148,7 +148,7 @@ fn changes_are_gossiped_only_to_nodes_with_stalled_streams() {
 
 /// Runs for 30 s with a change every half second, and requires each of these nodes to be reported soon
 /// after each change. Returns the most sightings of one node.
-fn sightings_during_changes(
+fn indirect_reports_during_changes(
     sim: &mut SimulatedFleet,
     stalled: Range<usize>,
     within: Duration,
@@ -189,7 +189,7 @@ fn sightings_during_changes(
 fn stalled_node_is_reported_once_per_change() {
     let mut sim = fleet(20, 33);
     sim.run(SECOND * 30);
-    let most = sightings_during_changes(&mut sim, 4..20, SECOND * 3 / 2);
+    let most = indirect_reports_during_changes(&mut sim, 4..20, SECOND * 3 / 2);
     assert!(most < 60 * 3 / 2, "{most} sightings for 60 changes");
 }
 
@@ -203,7 +203,7 @@ fn status_reports_are_relayed_through_chain_of_stalled_nodes() {
     sim.put("first", "1");
     sim.start_all();
     sim.run(SECOND * 5);
-    sightings_during_changes(&mut sim, 1..12, SECOND * 3);
+    indirect_reports_during_changes(&mut sim, 1..12, SECOND * 3);
 }
 
 /// Twenty nodes without an orchestrator, which agree on 500 overrides.

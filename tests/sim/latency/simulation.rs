@@ -13,7 +13,7 @@ use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::{Outlier, Timeouts};
 use tradewind_routing::balance::pick::unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, triangulate};
-use tradewind_routing::balance::{Attempt, HangStep, Stake, TargetCell, Witness};
+use tradewind_routing::balance::{AffectedClient, Attempt, FailoverCost, HangStep, TargetCell};
 
 use super::node::{Node, Policy};
 use super::target::Target;
@@ -324,7 +324,8 @@ impl Simulation {
         let outlier = Outlier::default();
         let timeout = Timeouts::default().request;
         let is_compared = attempt.is_watched()
-            && cell.ask_for(&mut attempt, "/", selector, &outlier, timeout, || Stake::Moving)
+            && cell
+                .ask_for(&mut attempt, "/", selector, &outlier, timeout, || FailoverCost::Moving)
                 == Some(HangStep::Compare);
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
@@ -417,7 +418,7 @@ impl Simulation {
         let is_answered = ![TIMED_OUT, RequestOutcome::Abandoned].contains(&outcome);
         idle[target] += u32::from(is_answered);
         if is_answered {
-            attempt.witnessed(Witness::new(job.id, 0));
+            attempt.witnessed(AffectedClient::new(job.id, 0));
         }
         if let Some(head) = head {
             cell.body_done();

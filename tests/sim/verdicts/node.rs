@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
-use tradewind_engine::places::sampler::Sampler;
-use tradewind_engine::traffic::turns::{RuleNews, Turns};
+use tradewind_engine::fault_locations::sampler::Sampler;
+use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::connections::Connections;
+use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
-use tradewind_model::reports::places::RequestSample;
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
@@ -83,7 +83,7 @@ impl Node {
         for (rule, counted) in take(&mut self.counted) {
             let service = &services[rule];
             outcomes.total.add(&counted.outcomes);
-            self.turns.add(counted.news(service), now);
+            self.turns.add(counted.update(service), now);
             let causes = refusals(
                 RefusalCause::Access,
                 Some(service.id.clone()),
@@ -114,7 +114,7 @@ impl Node {
 }
 
 impl Counted {
-    fn news(&self, service: &Service) -> RuleNews {
+    fn update(&self, service: &Service) -> RuleUpdate {
         let target = |pod: usize| {
             let traffic = TargetTraffic {
                 place: pod as u32,
@@ -124,7 +124,7 @@ impl Counted {
             };
             (service.pods[pod].clone(), traffic)
         };
-        RuleNews {
+        RuleUpdate {
             outcomes: RuleOutcomes {
                 outcomes: self.outcomes,
                 ended: self.outcomes.requests + self.finished - self.begun,

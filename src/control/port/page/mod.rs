@@ -101,14 +101,14 @@ async fn index(State(site): State<Dashboard>, request: Request) -> Response {
     let document = events::document(&site.document, FleetSelection::default()).await;
     let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
 
-    let index = assets::index().replace("data-rights", &rights(&reader));
+    let index = assets::index().replace("data-rights", &permissions(&reader));
     let index = index.replace("<!-- session -->", &login::session(&reader));
     page(index.replace("<!-- tables -->", &tables))
 }
 
 /// Renders the reader's rights as HTML attributes, so that the scripts can hide buttons that the
 /// reader may not use.
-fn rights(reader: &Caller) -> String {
+fn permissions(reader: &Caller) -> String {
     let has_all_hosts = reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty());
     let rights = [
         ("data-operates ", reader.has(Right::Operate)),

@@ -54,7 +54,7 @@ fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
     let step = |step: &Vec<RegionName>| list(step.iter().map(RegionName::as_str).collect());
     let steps: Vec<String> = entry.steps.iter().map(step).collect();
 
-    let is_left_out = |region: &&str| {
+    let is_excluded = |region: &&str| {
         let allows = |node: &str| entry.step(node, region).is_some();
         if entry.from.is_empty() {
             !allows(region)
@@ -62,7 +62,7 @@ fn describe(entry: &RegionPreference, is_only: bool, rule: &Rule) -> String {
             !entry.from.iter().any(|it| allows(it))
         }
     };
-    let regions = rule.targets().iter().map(|target| target.region.as_str()).filter(is_left_out);
+    let regions = rule.targets().iter().map(|target| target.region.as_str()).filter(is_excluded);
     let mut never: Vec<&str> =
         regions.map(|it| if it.is_empty() { "targets without a region" } else { it }).collect();
     never.sort_unstable();

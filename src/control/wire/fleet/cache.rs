@@ -10,7 +10,7 @@ use tradewind_routing::cache::settings::CacheFilter;
 
 use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
-use super::figures::{rate, rounded_share};
+use super::stats::{rate, rounded_share};
 
 const RULES_MAX: usize = 100;
 

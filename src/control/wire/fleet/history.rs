@@ -8,7 +8,7 @@ use tradewind_model::reports::traffic::Requests;
 
 use super::document::traffic::History;
 use super::facts::FleetFacts;
-use super::figures::{quantile_ms, rate, rounded};
+use super::stats::{quantile_ms, rate, rounded};
 use super::{cache, refusals};
 
 /// The maximum number of points in a chart.

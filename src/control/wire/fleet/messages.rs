@@ -9,7 +9,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::RejectedRule;
-use tradewind_model::protocol::report_details::Sighting;
+use tradewind_model::protocol::report_details::IndirectReport;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 
@@ -51,7 +51,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     proto::NodeStatus {
         fed_by: fed.map(|fed| fed.by.to_string()).unwrap_or_default(),
         sighting: fed
-            .map(|fed| Sighting { age: now.since(fed.at), ..fed.sighting.clone() }.to_wire()),
+            .map(|fed| IndirectReport { age: now.since(fed.at), ..fed.sighting.clone() }.to_wire()),
         node: hello.node,
         region: hello.region,
         labels: hello.labels,

@@ -14,14 +14,14 @@ pub mod writer;
 
 mod balance;
 mod cache;
-mod figures;
+mod fault_locations;
 mod history;
 pub mod inventory;
 mod nodes;
-mod places;
 mod pools;
 pub mod protection;
 pub mod readiness;
 pub(crate) mod refusals;
 pub mod rules;
+mod stats;
 mod targets;

@@ -12,8 +12,8 @@ use super::document::nodes::{
     Detour, Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
 };
 use super::facts::{FeedSource, FleetFacts};
-use super::figures::{figures, is_failing, rate, rounded, rounded_ms};
 use super::refusals;
+use super::stats::{figures, is_failing, rate, rounded, rounded_ms};
 
 /// The largest number of nodes in a region for which the dashboard still draws each node
 /// (`picture.js`).

@@ -2,14 +2,14 @@
 
 use std::cmp::Reverse;
 
-use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
+use tradewind_engine::refusals::stats::{RefusalStep, RefusalSums, RefusedShare};
 use tradewind_engine::traffic::window::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
 
 use super::document::FleetDocument;
 use super::document::traffic::{Figures, History, Refusal};
-use super::figures::{is_failing, rate, rounded, rounded_share};
+use super::stats::{is_failing, rate, rounded, rounded_share};
 
 const REASONS_MAX: usize = 50;
 
@@ -47,7 +47,7 @@ pub(super) fn add_share(figures: &mut Figures, counts: Option<&RefusedShare>) {
 }
 
 /// The figures of the requests that a site applied to; none if no node has reported any.
-pub(super) fn site_figures(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
+pub(super) fn site_stats(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
     let requests = sums.sites.get(site).filter(|requests| requests.answered > 0)?;
     let part = |count| rounded_share(count, requests.answered);
     Some(Figures {

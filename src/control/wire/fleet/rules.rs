@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::figures::UnansweredRequests;
 use tradewind_engine::traffic::overview::Overview;
+use tradewind_engine::traffic::stats::UnansweredRequests;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::traffic::share;
@@ -22,9 +22,9 @@ use super::document::events::RecentEvents;
 use super::document::rules::{Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::figures::{connections, figures, rounded, rounded_share};
+use super::stats::{connections, figures, rounded, rounded_share};
 use super::targets::ListedTargets;
-use super::{balance, cache, places, pools, refusals};
+use super::{balance, cache, fault_locations, pools, refusals};
 
 /// The maximum number of hosts, paths and targets that are listed for a rule.
 const MAX_NAMES: usize = 20;
@@ -78,7 +78,7 @@ pub(super) fn rules(
         });
 
         // For a site, use the figures of the requests that it applied to.
-        let site = refusals::site_figures(refusals, id, seconds);
+        let site = refusals::site_stats(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
             figures = Figures { p99_ms: figures.p99_ms, ..site };
@@ -144,8 +144,8 @@ fn described(
 
     pools::add_to_row(&mut row, rule);
     if facts.selection.is_of_rules() && facts.selection.is_detailed() {
-        row.origins = places::origins(id, facts, seconds);
-        row.traits = places::traits(id, facts);
+        row.origins = fault_locations::origins(id, facts, seconds);
+        row.traits = fault_locations::traits(id, facts);
     }
     row
 }

@@ -16,7 +16,7 @@ use super::document::traffic::{
     Flow, RegionFlow, RegionTargets, ReplicaEntry, TargetEntry, TargetUser,
 };
 use super::facts::FleetFacts;
-use super::figures::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
+use super::stats::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
 
 /// The maximum number of targets in the whole document.
 const MAX_TARGETS: usize = 300;

@@ -11,9 +11,9 @@ use super::document::FleetDocument;
 use super::document::problems::ProblemEntry;
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::figures::figures;
 use super::history::history;
 use super::selection::MAX_LISTED;
+use super::stats::figures;
 use super::targets::{ListedTargets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 

@@ -1,6 +1,6 @@
 //! Claims about entries of the shared log as bytes.
 
-use tradewind_engine::commits::filed::FiledKind;
+use tradewind_engine::commits::history_entry::HistoryKind;
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::NodeId;
@@ -33,10 +33,10 @@ fn entry() -> LogEntry {
     }
     after.seal(&key);
     let node = NodeId::parse("n1").unwrap();
-    let kind = FiledKind::Archived;
+    let kind = HistoryKind::Archived;
     let note = CommitNote::new("n1", "why")
         .with_origin(Some(EditOrigin { base: 2, written: WallTime(5) }));
-    let lost = Filed { kind, node: Some(node.clone()), note, ..entry.filed[0].clone() };
+    let lost = RuleHistoryEntry { kind, node: Some(node.clone()), note, ..entry.filed[0].clone() };
     LogEntry {
         links: vec![samples::link()],
         filed: entry.filed,

@@ -10,7 +10,9 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{Path, RejectedRule};
-use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails, SIGHTING_TTL, Sighting};
+use tradewind_model::protocol::report_details::{
+    IndirectReport, NodeLinks, ReportDetails, SIGHTING_TTL,
+};
 use tradewind_model::rule::ports::NamedPort;
 
 use super::{Follower, Followers, StreamId};
@@ -22,7 +24,7 @@ pub struct Fed {
     /// The node that reported the sighting.
     pub by: NodeId,
     /// The sighting as it was reported.
-    pub sighting: Sighting,
+    pub sighting: IndirectReport,
     /// When the sighted node announced this state.
     pub at: Moment,
     /// When the node was first sighted at this position while a newer position existed.
@@ -92,7 +94,7 @@ impl Follower {
     /// reports.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
-        self.newer_sighting().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
+        self.newer_indirect_report().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
     }
 
     /// Whether the node can be expected to confirm commits, on its own stream or through
@@ -105,13 +107,13 @@ impl Follower {
     /// The node's last known position.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn position(&self) -> Option<Position> {
-        self.newer_sighting().map(|fed| fed.sighting.position).or(self.reported_position())
+        self.newer_indirect_report().map(|fed| fed.sighting.position).or(self.reported_position())
     }
 
     /// The rules that the node is last known to reject.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn rejected(&self) -> &[RejectedRule] {
-        let sighted = self.newer_sighting().and_then(|fed| fed.sighting.rejected.as_deref());
+        let sighted = self.newer_indirect_report().and_then(|fed| fed.sighting.rejected.as_deref());
         sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
@@ -144,7 +146,7 @@ impl Follower {
         self.report.as_ref()?.active
     }
 
-    fn newer_sighting(&self) -> Option<&Fed> {
+    fn newer_indirect_report(&self) -> Option<&Fed> {
         self.sighted.as_ref().filter(|fed| {
             let has_missed_report =
                 self.last_seen.is_none_or(|seen| fed.at.since(seen) > 2 * TIMES.pace.report);

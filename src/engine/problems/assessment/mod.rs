@@ -19,7 +19,7 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 
 /// The context that decides the urgency of findings.
-pub struct Circumstances<'a> {
+pub struct UrgencyContext<'a> {
     /// The traffic from which the findings were derived.
     pub traffic: &'a FleetTraffic,
     /// The rules to which the findings refer.
@@ -31,7 +31,7 @@ pub struct Circumstances<'a> {
 }
 
 /// Links findings to their causes, decides their urgency, and sorts the worst first.
-pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
+pub fn assess(found: &mut [Finding], circumstances: &UrgencyContext<'_>) {
     for finding in found.iter_mut().filter(|it| is_under_maintenance(it, circumstances)) {
         finding.severity = Severity::Warning;
         finding.clauses.push((ClauseRole::Evidence, "its hosts are in maintenance".to_owned()));
@@ -44,8 +44,8 @@ pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
 
 /// Whether maintenance explains a finding: the finding reports missing targets or hanging requests,
 /// and all hosts of its rules are in maintenance.
-fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) -> bool {
-    let Circumstances { rules, maintenance, .. } = *circumstances;
+fn is_under_maintenance(finding: &Finding, circumstances: &UrgencyContext<'_>) -> bool {
+    let UrgencyContext { rules, maintenance, .. } = *circumstances;
     if maintenance.is_empty()
         || !matches!(
             finding.kind,

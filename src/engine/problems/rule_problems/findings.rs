@@ -2,22 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_model::reports::fault_locations::Dimension;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::Dimension;
 
-use super::{Trouble, slowest};
+use super::{RuleIncident, slowest};
 use crate::detector::Incident;
 use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 
 /// Builds one problem for rules with the same cause.
-pub(super) fn finding(group: &[Trouble<'_>]) -> Finding {
+pub(super) fn finding(group: &[RuleIncident<'_>]) -> Finding {
     let first = &group[0];
     let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
     let (affected, part) = Incident::together(&incidents);
     let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
 
     let text = group_text(group, &part);
-    let place = common_place(group, has_one_origin);
+    let place = common_location(group, has_one_origin);
     let next = group_next_step(group);
 
     // Take the commit and the causes from the first rule, which is the worst.
@@ -57,20 +57,20 @@ pub(super) fn finding(group: &[Trouble<'_>]) -> Finding {
 }
 
 /// Names the rules and their symptoms. `part` is a phrase such as `40 % of the`.
-fn group_text(group: &[Trouble<'_>], part: &str) -> String {
+fn group_text(group: &[RuleIncident<'_>], part: &str) -> String {
     let mut ids: Vec<&str> = group.iter().map(|trouble| trouble.id.as_str()).collect();
     ids.sort_unstable();
 
-    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
+    let whats: BTreeSet<String> = group.iter().map(RuleIncident::what).collect();
     let what = Vec::from_iter(whats).join(" or ");
     let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
     format!("{}: {part} {noun} {what}", named(&ids, "rules"))
 }
 
 /// Describes where the bad requests occur, as far as that is the same for all rules.
-fn common_place(group: &[Trouble<'_>], has_one_origin: bool) -> Vec<String> {
+fn common_location(group: &[RuleIncident<'_>], has_one_origin: bool) -> Vec<String> {
     let first = &group[0];
-    let place_of = |Trouble { location, causes, .. }: &Trouble<'_>| {
+    let place_of = |RuleIncident { location, causes, .. }: &RuleIncident<'_>| {
         location.clauses(if causes.clauses.is_empty() { &[] } else { &causes.targets })
     };
 
@@ -86,7 +86,7 @@ fn common_place(group: &[Trouble<'_>], has_one_origin: bool) -> Vec<String> {
 
 /// Returns the first rule's next step, or advises undoing the whole commit if several of its
 /// changes are suspected.
-fn group_next_step(group: &[Trouble<'_>]) -> NextStep {
+fn group_next_step(group: &[RuleIncident<'_>]) -> NextStep {
     let first = &group[0];
     match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged) {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
@@ -99,7 +99,7 @@ fn group_next_step(group: &[Trouble<'_>]) -> NextStep {
     }
 }
 
-impl Trouble<'_> {
+impl RuleIncident<'_> {
     fn what(&self) -> String {
         // Use the commonest status if it is known. Older nodes, and those with few requests, report
         // only the last status.
@@ -143,11 +143,11 @@ impl Trouble<'_> {
             (None, Some(address), _) => {
                 NextStep::advise(&format!("check the service at {address}, or"), history)
             }
-            (None, None, None) => self.next_at_place(),
+            (None, None, None) => self.next_at_location(),
         }
     }
 
-    fn next_at_place(&self) -> NextStep {
+    fn next_at_location(&self) -> NextStep {
         let mut tap = format!("tradewind tap --rule {}", self.id);
         tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
         tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));

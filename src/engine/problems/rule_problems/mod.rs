@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::fault_locations::{Dimension, Senders};
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
-use tradewind_model::reports::places::{Dimension, Senders};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
@@ -23,10 +23,10 @@ use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
 use super::{auth_problems, starved_nodes};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
+use crate::fault_locations::locator::SymptomLocation;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, problem_id};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::places::locator::SymptomLocation;
 use crate::refusals::changes::{BLAME_PERIOD, SuspectChange, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Rules, recoveries};
@@ -42,7 +42,7 @@ pub(super) struct RuleFacts<'a> {
 }
 
 /// The worst incident of one rule.
-struct Trouble<'a> {
+struct RuleIncident<'a> {
     id: &'a RuleId,
     symptom: Symptom,
     watch: &'a RuleWatch,
@@ -87,12 +87,12 @@ impl<'a> RuleFacts<'a> {
     /// that blames it.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
         // Find the worst trouble of each rule.
-        let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
+        let mut groups: BTreeMap<_, Vec<RuleIncident<'a>>> = BTreeMap::new();
         let recoveries = LazyCell::new(|| recoveries(self.traffic, self.rules));
         for (id, watch) in self.traffic.watches() {
             let has_recovered =
                 |incident: &Incident| self.has_recovered_target(id, incident, &recoveries);
-            let Some(worst) = self.worst_trouble(id, watch, has_recovered) else { continue };
+            let Some(worst) = self.worst_incident(id, watch, has_recovered) else { continue };
 
             // Group the rules by their commit, or else by their cause. A rule with neither stays
             // alone.
@@ -112,7 +112,7 @@ impl<'a> RuleFacts<'a> {
         // Assign each faulty target to one problem, preferably that of a rule which is not muted.
         let troubles = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
-        let is_muted = |trouble: &Trouble<'_>| {
+        let is_muted = |trouble: &RuleIncident<'_>| {
             self.rules.get(trouble.id).is_some_and(|(_, rule)| rule.is_muted)
         };
         for trouble in troubles().filter(|it| !is_muted(it)).chain(troubles()) {
@@ -138,12 +138,12 @@ impl<'a> RuleFacts<'a> {
 
     /// Returns the worst incident of a rule, including one in requests that it has taken over from
     /// another rule. `has_recovered` says whether a target has recovered since an incident.
-    fn worst_trouble(
+    fn worst_incident(
         &self,
         id: &'a RuleId,
         watch: &'a RuleWatch,
         has_recovered: impl Fn(&Incident) -> bool,
-    ) -> Option<Trouble<'a>> {
+    ) -> Option<RuleIncident<'a>> {
         let troubles = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
             let is_untried = symptom == Symptom::Failed && watch.last_served < Some(incident.last);
             if is_untried && has_recovered(&incident) {
@@ -159,10 +159,10 @@ impl<'a> RuleFacts<'a> {
             let is_certain = moved.incident.is_certain || moved.symptom == Symptom::Failed;
             let incident = Incident { is_certain, ..moved.incident };
             let trouble = self.trouble((id, watch), moved.symptom, incident, Some(moved.change))?;
-            Some(Trouble { taken_from: Some(moved.from), ..trouble })
+            Some(RuleIncident { taken_from: Some(moved.from), ..trouble })
         });
 
-        taken_over.into_iter().chain(troubles).min_by(Trouble::order)
+        taken_over.into_iter().chain(troubles).min_by(RuleIncident::order)
     }
 
     /// Whether a target of the rule has recovered since the incident, as the requests of other
@@ -206,7 +206,7 @@ impl<'a> RuleFacts<'a> {
         symptom: Symptom,
         mut incident: Incident,
         change: Option<SuspectChange<'a>>,
-    ) -> Option<Trouble<'a>> {
+    ) -> Option<RuleIncident<'a>> {
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
         let location = watch.locator.locate(symptom, second(self.now));
         let causes = rule.map(|rule| self.causes(id, rule, symptom, &location)).unwrap_or_default();
@@ -268,7 +268,7 @@ impl<'a> RuleFacts<'a> {
                 Some(Senders::Many) | None => false,
             };
 
-        Some(Trouble {
+        Some(RuleIncident {
             id,
             symptom,
             watch,
@@ -427,7 +427,7 @@ fn slowest(watch: &RuleWatch) -> (f64, f64) {
     medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
 }
 
-impl Trouble<'_> {
+impl RuleIncident<'_> {
     /// Sorts the worst trouble first. Slow responses come after wrong responses.
     fn order(&self, other: &Self) -> std::cmp::Ordering {
         let rank = |it: &Self| (it.severity, it.taken_from.is_none(), it.symptom == Symptom::Slow);

@@ -26,12 +26,12 @@ struct Fleet {
 }
 
 /// Good requests of this duration. All rules have the same target.
-fn news(rule: &str, requests: u64, ms: u64) -> RuleNews {
+fn update(rule: &str, requests: u64, ms: u64) -> RuleUpdate {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(ms)), requests);
     let attempts = Attempts { succeeded: requests, ..Attempts::default() };
     let target = TargetTraffic { place: 0, attempts, latencies, state: TargetCondition::Used };
-    RuleNews {
+    RuleUpdate {
         outcomes: RuleOutcomes {
             outcomes: Outcomes::from_counts(&[requests]),
             ended: requests,
@@ -43,12 +43,12 @@ fn news(rule: &str, requests: u64, ms: u64) -> RuleNews {
     }
 }
 
-fn crowd(requests: u64) -> impl Iterator<Item = RuleNews> {
-    (0..500).map(move |number| news(&format!("good-{number}"), requests, 10))
+fn crowd(requests: u64) -> impl Iterator<Item = RuleUpdate> {
+    (0..500).map(move |number| update(&format!("good-{number}"), requests, 10))
 }
 
 impl Fleet {
-    fn report(&mut self, all: impl IntoIterator<Item = RuleNews>) -> Vec<RuleOutcomes> {
+    fn report(&mut self, all: impl IntoIterator<Item = RuleUpdate>) -> Vec<RuleOutcomes> {
         let now = s(self.second);
         self.second += 1;
         all.into_iter().for_each(|news| self.turns.add(news, now));
@@ -70,7 +70,7 @@ fn failing_rule_is_always_reported_while_others_take_turns() {
     let mut fleet = Fleet::default();
     let mut arrived = BTreeMap::new();
     for report in 0..30 {
-        let mut quiet = news("quiet", 1, 10);
+        let mut quiet = update("quiet", 1, 10);
         quiet.outcomes.outcomes[Symptom::Failed] = 1;
         let listed = fleet.report(crowd(2).take(if report < 15 { 500 } else { 0 }).chain([quiet]));
         assert_eq!(listed[0].rule, id("quiet"));
@@ -85,8 +85,8 @@ fn failing_rule_is_always_reported_while_others_take_turns() {
 fn newly_slow_rule_is_reported_first() {
     for (usual_ms, is_first) in [(10, true), (3_000, false)] {
         let mut fleet = Fleet::default();
-        fleet.report(crowd(100).chain([news("quiet", 3, usual_ms)]));
-        let listed = fleet.report(crowd(100).chain([news("quiet", 3, 3_000)]));
+        fleet.report(crowd(100).chain([update("quiet", 3, usual_ms)]));
+        let listed = fleet.report(crowd(100).chain([update("quiet", 3, 3_000)]));
         assert_eq!(listed[0].rule == id("quiet"), is_first);
     }
 }
@@ -107,7 +107,7 @@ fn shared_target_stats_include_unlisted_rules() {
 #[test]
 fn all_dead_targets_are_reported_despite_summary_size_limit() {
     let dead = |number| {
-        let mut idle = news(&format!("dead-{number}"), 0, 0);
+        let mut idle = update(&format!("dead-{number}"), 0, 0);
         let (address, target) = idle.targets.remove(0);
         let places = 0..if number == 0 { 21 } else { 1 };
         idle.targets.extend(places.map(|place| {

@@ -150,7 +150,7 @@ impl<'a> IngressClasses<'a> {
     pub(crate) fn report(&self, cluster: &'a Cluster, all: &mut Translation) {
         // Report the objects that are left out, and find out whether any waits for a choice.
         let mut is_needed = false;
-        let is_left_out = |it| matches!(self.admit(it), ClassAdmission::LeftOut);
+        let is_excluded = |it| matches!(self.admit(it), ClassAdmission::LeftOut);
         for object in routed(cluster) {
             let class = self.of(object);
             match self.admit(object) {
@@ -177,7 +177,7 @@ impl<'a> IngressClasses<'a> {
                 all.note(&flag, Note::fault(what, "create it, or correct the flags"));
                 // Mark the input as incomplete, so that a mistyped flag does not delete the rules
                 // of the Ingresses that it was meant for.
-                if !self.names.contains(name.as_str()) && routed(cluster).any(is_left_out) {
+                if !self.names.contains(name.as_str()) && routed(cluster).any(is_excluded) {
                     all.input.is_incomplete = true;
                     all.input.hides_ingresses = true;
                 }

@@ -14,7 +14,7 @@ use crate::host_patterns::covering;
 use crate::kubernetes::api::ingress::{IngressTls, PathKind};
 use crate::kubernetes::nginx::Annotations;
 use crate::missing::Note;
-use crate::passthrough::left_out_note;
+use crate::passthrough::omission_note;
 use crate::translation::Translation;
 
 /// The hosts of the served Ingresses, without canaries. The empty name matches every host.
@@ -271,7 +271,7 @@ pub(super) fn keep_older_websites(ingresses: &mut [Ingress<'_>], all: &mut Trans
         entries.retain_mut(|entry| {
             entry.hosts.retain(|host| match websites.entry(host.clone()).or_insert(own) {
                 Some(website) if annotations.passes_tls && !host.is_empty() => {
-                    all.note(&object.source(), left_out_note(host, &website.source()));
+                    all.note(&object.source(), omission_note(host, &website.source()));
                     false
                 }
                 _ => true,

@@ -14,8 +14,8 @@ use crate::kubernetes::api::object::{ConfigMap, Ingress, Object};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::own_filters::{self, OwnFilters};
 use crate::kubernetes::secrets;
-use crate::left_out;
 use crate::missing::{Missing, Note};
+use crate::omitted;
 use crate::syntax::fields::boolean;
 use crate::translation::Translation;
 
@@ -169,7 +169,7 @@ impl Global {
                 }
             } else if is_listed(&key, NOT_PROTECTING) {
                 if !is_off(&value) {
-                    all.note(&source, left_out::note(&key, &key));
+                    all.note(&source, omitted::note(&key, &key));
                 }
             } else if !is_listed(&key, HARMLESS) {
                 all.note(&source, ignored(&key));

@@ -2,8 +2,8 @@
 
 use super::settings::{NginxSettings, is_listed, is_off};
 use crate::draft::Draft;
-use crate::left_out;
 use crate::missing::{Missing, Note};
+use crate::omitted;
 
 /// Annotations that need a feature that rules lack.
 const MISSING: [(&str, Missing); 8] = [
@@ -53,7 +53,7 @@ pub(super) fn report_remaining(settings: NginxSettings, draft: &mut Draft) {
 
         draft.note(match missing {
             Some((_, missing)) => missing.note(name),
-            None if is_listed(name, NOT_PROTECTING) => left_out::note(name, name),
+            None if is_listed(name, NOT_PROTECTING) => omitted::note(name, name),
             None if is_listed(name, INCOMPLETE) => Note::closing(
                 format!("{name}: it asks for authentication, but has no effect by itself"),
                 "add auth-type or auth-tls-secret, or remove the annotation",

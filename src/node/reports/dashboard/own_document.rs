@@ -20,7 +20,7 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::node_state::correct;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::assessment::Circumstances;
+use tradewind_engine::problems::assessment::UrgencyContext;
 use tradewind_engine::problems::assessment::assess;
 use tradewind_engine::problems::assessment::presentation::shown;
 use tradewind_engine::problems::assessment::presentation::worst_first;
@@ -88,7 +88,7 @@ impl FleetPage {
         // Assess the problems, and sort the worst first.
         assess(
             &mut problems,
-            &Circumstances {
+            &UrgencyContext {
                 traffic: &state.traffic,
                 rules: &rules,
                 maintenance: &hosts_in_maintenance(&routes),

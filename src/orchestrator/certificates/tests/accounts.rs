@@ -6,7 +6,7 @@ use super::authority::{Authority, KeyChanges};
 use super::{NAME, add_name, eventually, problem, start, until};
 use crate::Orchestrator;
 use crate::certificates::writing::{put, write};
-use crate::keeping::rotate_keys;
+use crate::offline_admin::rotate_keys;
 use crate::store::key_file::KeyFile;
 
 /// The data of a stopped orchestrator that has one certificate.

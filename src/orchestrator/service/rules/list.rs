@@ -12,13 +12,13 @@ use tradewind_rules::schema::text::host_pattern;
 
 use super::{MAX_PAGE_SIZE, PAGE_BYTES, visible_rule};
 use crate::rules_by_host::RuleCategory;
-use crate::service::rights::CallerRights;
+use crate::service::permissions::CallerPermissions;
 use crate::view::LedgerView;
 
 pub(super) fn page(
     view: &LedgerView,
     request: &ListRulesRequest,
-    reader: &CallerRights,
+    reader: &CallerPermissions,
 ) -> Result<ListRulesResponse, Status> {
     let ListRulesRequest { page_size, page_token, prefix, host } = request;
     if !page_token.is_empty() && RuleId::parse(page_token).is_none() {
@@ -56,7 +56,7 @@ fn rules_naming_host(view: &LedgerView, host: &str) -> Result<BTreeSet<RuleId>, 
 fn fill<'r>(
     records: impl Iterator<Item = &'r Arc<Record>>,
     size: usize,
-    reader: &CallerRights,
+    reader: &CallerPermissions,
 ) -> ListRulesResponse {
     let mut live = records.filter(|record| record.is_live_rule()).peekable();
     let mut page = ListRulesResponse::default();

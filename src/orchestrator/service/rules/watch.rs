@@ -12,7 +12,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_proto::v1::{WatchRulesRequest, WatchRulesResponse};
 
-use crate::service::rights::CallerRights;
+use crate::service::permissions::CallerPermissions;
 use crate::service::status;
 use crate::view::PublishedView;
 
@@ -22,7 +22,7 @@ pub(super) type Watched = Result<WatchRulesResponse, Status>;
 
 pub(super) struct WatchSession {
     request: WatchRulesRequest,
-    reader: CallerRights,
+    reader: CallerPermissions,
     cursor: Position,
 }
 
@@ -31,7 +31,7 @@ impl WatchSession {
     /// is ahead of this orchestrator.
     pub(super) async fn begin(
         request: WatchRulesRequest,
-        reader: CallerRights,
+        reader: CallerPermissions,
         published: &PublishedView,
     ) -> Result<WatchSession, Status> {
         let head = *published.load().ledger.head();

@@ -20,7 +20,7 @@ use tradewind_proto::v1::follow_request::Kind;
 
 use super::{NodeStream, notify_driver};
 use crate::command::DriverCommand;
-use crate::service::handed_in::{
+use crate::service::adoption_checks::{
     has_valid_body, is_allowed_at, refuse_invalid_body, refused_hosts,
 };
 use crate::service::status;

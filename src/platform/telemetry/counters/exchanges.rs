@@ -77,7 +77,7 @@ impl Exchanges {
     }
 
     /// Adds all counts of another target.
-    pub(in crate::telemetry) fn take_in(&self, other: &Exchanges) {
+    pub(in crate::telemetry) fn merge(&self, other: &Exchanges) {
         for (sum, count) in self.counts().zip(other.counts()) {
             sum.fetch_add(count.load(Relaxed), Relaxed);
         }

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64};
 
 use tradewind_model::lock::Locked;
+use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
-use tradewind_model::reports::places::RequestSample;
 
 /// The most stored samples of one rule. A limit is needed because long requests may still add
 /// samples when nothing collects them any more.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tradewind_orchestrator::keeping;
+use tradewind_orchestrator::offline_admin;
 
 use crate::cli::connection::FleetArguments;
 use crate::console::failure::CommandFailure;
@@ -66,7 +66,7 @@ async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
 }
 
 fn rotate(data: &std::path::Path) -> Result<(), CommandFailure> {
-    let key = keeping::rotate_keys(data).map_err(|error| {
+    let key = offline_admin::rotate_keys(data).map_err(|error| {
         CommandFailure::failed(format!("the keys were not replaced: {error}")).next(
             "run this where an orchestrator has its keys, or name their directory with --data",
         )

@@ -13,7 +13,7 @@ pub(super) mod targets;
 pub(super) mod top;
 
 mod document;
-mod figures;
 mod node_status;
 mod node_table;
 mod problem_text;
+mod stats;

@@ -11,7 +11,7 @@ use tradewind_engine::fleet::problem::named;
 use tradewind_model::text::plural::plural;
 
 use super::document::DocumentSource;
-use super::figures::{connection_table, millis, number, percent};
+use super::stats::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::failure::CommandFailure;

@@ -10,7 +10,7 @@ use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 
 use super::document::DocumentSource;
-use super::figures::{connection_table, millis, number, percent};
+use super::stats::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::escape::one_line;

@@ -173,7 +173,7 @@ pub(super) async fn roll_back(
         .iter()
         .filter_map(|one| one.data.as_ref())
         .any(|data| RuleVersion::oldest(data).is_site);
-    let current = versions.iter().find(|one| was_in_force(one));
+    let current = versions.iter().find(|one| was_active(one));
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
 
     // Choose the write: restore a lost edit, delete a new rule, or restore an earlier version.
@@ -207,7 +207,7 @@ pub(super) async fn roll_back(
 
 /// Returns the current version if the rule has not changed since it was created.
 fn version_of_new_rule(versions: &[FetchedRule]) -> Option<u64> {
-    let used: Vec<&FetchedRule> = versions.iter().filter(|one| was_in_force(one)).collect();
+    let used: Vec<&FetchedRule> = versions.iter().filter(|one| was_active(one)).collect();
     let current = used.first()?;
     let first = used.last()?;
     let is_unchanged = used.iter().all(|one| one.data == current.data && one.rollout.is_none());
@@ -252,7 +252,7 @@ fn rollback(
 /// A version number cannot identify this edit. During a network partition, both sides give the same
 /// numbers to different edits.
 fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite, CommandFailure> {
-    let current = versions.iter().find(|one| was_in_force(one)).map(|one| &one.data);
+    let current = versions.iter().find(|one| was_active(one)).map(|one| &one.data);
     let since_last_write =
         versions.iter().take_while(|one| !matches!(&*one.kind, "written" | "retired"));
     let mut lost =
@@ -271,14 +271,14 @@ fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite,
 
 /// Returns the current version as the precondition of a write, or 0 if the rule is deleted.
 fn expected_version(versions: &[FetchedRule]) -> u64 {
-    let current = versions.iter().find(|one| was_in_force(one));
+    let current = versions.iter().find(|one| was_active(one));
     current.filter(|one| !one.retired).map_or(0, |one| one.version)
 }
 
 /// Returns the data that was active before the current version, or `None` if the rule did not exist
 /// then. During a rollout, returns the rollout's old version.
 fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>, CommandFailure> {
-    let current = versions.iter().find(|one| was_in_force(one));
+    let current = versions.iter().find(|one| was_active(one));
     let current = current.map(|one| (one.rollout.is_some(), settled(one).cloned()));
     let data = match current {
         Some((true, before)) => return Ok(before),
@@ -286,7 +286,7 @@ fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>,
         None => None,
     };
 
-    let before = find(versions, id, |one| was_in_force(one) && settled(one) != data.as_ref())?;
+    let before = find(versions, id, |one| was_active(one) && settled(one) != data.as_ref())?;
     match settled(&before).cloned() {
         None if !before.retired && before.rollout.is_none() => {
             let what = format!("version {} of rule {id} is of a later release", before.version);
@@ -307,7 +307,7 @@ pub(super) fn settled(version: &FetchedRule) -> Option<&Bytes> {
 
 /// Whether a version was ever in force. This excludes overrides that lost a conflict, and versions
 /// that a recovery discarded.
-fn was_in_force(version: &FetchedRule) -> bool {
+fn was_active(version: &FetchedRule) -> bool {
     !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
 }
 
@@ -319,7 +319,7 @@ fn find(
 ) -> Result<FetchedRule, CommandFailure> {
     let known: Vec<String> = versions.iter().map(|one| format!("v{}", one.version)).collect();
     let (used, others): (Vec<FetchedRule>, Vec<FetchedRule>) =
-        versions.into_iter().partition(was_in_force);
+        versions.into_iter().partition(was_active);
     used.into_iter().chain(others).find(|one| is_wanted(one)).ok_or_else(|| {
         let what = if known.len() < 2 { "earlier" } else { "such" };
         CommandFailure::failed(format!("the history of rule {id} has no {what} version"))

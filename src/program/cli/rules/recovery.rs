@@ -7,8 +7,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::text::plural::plural;
-use tradewind_orchestrator::keeping;
-use tradewind_orchestrator::keeping::{RecoverFailure, RecoverOptions};
+use tradewind_orchestrator::offline_admin;
+use tradewind_orchestrator::offline_admin::{RecoverFailure, RecoverOptions};
 use tradewind_platform::telemetry::logs;
 
 use super::commit::print_applied;
@@ -93,7 +93,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
     logs::begin("error");
     let token = token::read(client.token_file.as_deref())?;
     let options = RecoverOptions { data: data.to_owned(), from, token, new_fleet, accept_loss };
-    let report = keeping::recover(options).await.map_err(|failure| {
+    let report = offline_admin::recover(options).await.map_err(|failure| {
         let why = CommandFailure::failed(format!("nothing was recovered: {failure}"));
         match failure {
             RecoverFailure::Start(_) => {

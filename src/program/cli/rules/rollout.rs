@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::rollout_figures::{figures_rows, rollout_json};
+use super::rollout_stats::{rollout_json, stats_rows};
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
@@ -78,7 +78,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), CommandFai
         let heading = ["ROLLOUT", "RULES", "STATE", "STAGE", "NODES", "DETAIL"];
         let table = output::table(&heading, rows.collect());
 
-        let compared = rollouts.iter().flat_map(|one| &one.comparisons).flat_map(figures_rows);
+        let compared = rollouts.iter().flat_map(|one| &one.comparisons).flat_map(stats_rows);
         let compared: Vec<Vec<String>> = compared.collect();
         if compared.is_empty() {
             return table;

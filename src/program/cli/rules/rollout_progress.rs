@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tradewind_model::text::plural::plural;
 
-use super::rollout_figures::rollout_json;
+use super::rollout_stats::rollout_json;
 use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 use crate::console::output::{Format, say};

@@ -19,8 +19,8 @@ use tradewind_node::joined::Joined;
 use tradewind_node::joining::admission::NodeAdmission;
 use tradewind_node::joining::error::JoinError;
 use tradewind_node::joining::waiting;
-use tradewind_node::lifecycle::hand_over;
-use tradewind_node::lifecycle::hand_over::{HandoverSocket, OldProcess, TakeError};
+use tradewind_node::lifecycle::hot_restart;
+use tradewind_node::lifecycle::hot_restart::{HotRestartSocket, OldProcess, TakeError};
 use tradewind_node::lifecycle::shutdown::DrainPace;
 use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
 use tradewind_platform::identity::name::Identity;
@@ -73,9 +73,9 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
             && let Err(error) = before.replaced()
         {
             running.shutdown(Duration::ZERO, pace.shutdown, CancellationToken::new()).await;
-            return Err(hand_over_failure("the replaced process did not end", &error));
+            return Err(hot_restart_failure("the replaced process did not end", &error));
         }
-        let handover = handover.and_then(HandoverSocket::open);
+        let handover = handover.and_then(HotRestartSocket::open);
         service::notify(&service::ready());
 
         // Serve until the node is stopped or replaced, or until the fleet refuses it.
@@ -98,7 +98,7 @@ async fn start(
     admission: Option<NodeAdmission>,
     mut passed: InheritedSockets,
     path: Option<PathBuf>,
-) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), CommandFailure> {
+) -> Result<(Node, Option<OldProcess>, Option<HotRestartSocket>), CommandFailure> {
     if let Some(NodeAdmission::Candidate(candidate)) = admission {
         // Check the settings before joining, which may take long and may use up the token.
         options.check().map_err(|error| CommandFailure::configuration(error.to_string()))?;
@@ -116,7 +116,7 @@ async fn start(
 
     // Create the socket for the next hand-over now, so that a wrong path is reported before the
     // node serves anything.
-    let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
+    let handover = path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
         CommandFailure::configuration(format!(
             "cannot listen on the socket of --hand-over: {error}"
         ))
@@ -145,7 +145,7 @@ async fn take_sockets(
     let rules = options.rules.clone();
     let http3 = options.traffic.http3;
     let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
-    let taken = tokio::task::spawn_blocking(move || hand_over::take(&path, http3, prepare)).await;
+    let taken = tokio::task::spawn_blocking(move || hot_restart::take(&path, http3, prepare)).await;
 
     taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
         TakeError::Unprepared(why) => {
@@ -155,12 +155,12 @@ async fn take_sockets(
                 .next("correct it and start again; the running process keeps serving")
         }
         TakeError::Io(error) => {
-            hand_over_failure("the running process does not hand over its sockets", &error)
+            hot_restart_failure("the running process does not hand over its sockets", &error)
         }
     })
 }
 
-fn hand_over_failure(what: &str, error: &std::io::Error) -> CommandFailure {
+fn hot_restart_failure(what: &str, error: &std::io::Error) -> CommandFailure {
     CommandFailure::failed(format!("{what}: {error}")).next("check the process that runs already")
 }
 

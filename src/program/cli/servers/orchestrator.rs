@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, keeping};
+use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, offline_admin};
 use tradewind_platform::net::sockets::{InheritedSockets, all_interfaces};
 use tradewind_platform::telemetry::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
-use super::token_secrets::keeper::TokenKeeper;
+use super::token_secrets::reconciler::TokenReconciler;
 use crate::build_info::{begin_server_log, local_orchestrator};
 use crate::cli::rules::recovery;
 use crate::console::failure::CommandFailure;
@@ -23,7 +23,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
 
     // Validate the flags.
     let token = token::read(arguments.token_file.as_deref())?;
-    let token_keeper = token_keeper(&arguments)?;
+    let token_keeper = token_reconciler(&arguments)?;
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
     let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
     let acme = arguments.acme.settings()?;
@@ -103,7 +103,9 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
 
 /// Creates the keeper that renews the tokens in Kubernetes Secrets. Returns `None` without
 /// `--token-secret`.
-fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>, CommandFailure> {
+fn token_reconciler(
+    arguments: &OrchestratorArguments,
+) -> Result<Option<TokenReconciler>, CommandFailure> {
     if arguments.token_secrets.is_empty() {
         return Ok(None);
     }
@@ -112,7 +114,7 @@ fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>
         return Err(CommandFailure::usage(cause).next("add --advertise HOST"));
     }
 
-    TokenKeeper::new(&arguments.data, None).map(Some)
+    TokenReconciler::new(&arguments.data, None).map(Some)
 }
 
 fn run_command(command: OrchestratorCommand) -> Result<(), CommandFailure> {
@@ -120,7 +122,7 @@ fn run_command(command: OrchestratorCommand) -> Result<(), CommandFailure> {
         OrchestratorCommand::Move(arguments) => wait_for(arguments.run()),
         OrchestratorCommand::Recover(arguments) => wait_for(recovery::run(arguments)),
         OrchestratorCommand::Backup { to, data } => {
-            keeping::back_up(&local_data::or_found(data), &to)
+            offline_admin::back_up(&local_data::or_found(data), &to)
                 .map_err(|error| CommandFailure::failed(format!("the backup failed: {error}")))?;
             say!(
                 "wrote the store to {}; back up cluster.key and any authority.key, too",
@@ -129,7 +131,7 @@ fn run_command(command: OrchestratorCommand) -> Result<(), CommandFailure> {
             Ok(())
         }
         OrchestratorCommand::Keys { data } => {
-            let key = keeping::show_key(&local_data::or_found(data)).map_err(|error| {
+            let key = offline_admin::show_key(&local_data::or_found(data)).map_err(|error| {
                 CommandFailure::failed(format!("the key cannot be shown: {error}"))
             })?;
             say!("{key}");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use tradewind_orchestrator::etcd::address::EtcdOptions;
-use tradewind_orchestrator::keeping;
+use tradewind_orchestrator::offline_admin;
 
 use crate::console::failure::CommandFailure;
 use crate::console::output::say;
@@ -82,10 +82,10 @@ impl MoveArguments {
         let etcd = self.etcd.options(address)?;
 
         if self.to.is_some() {
-            keeping::move_to_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
+            offline_admin::move_to_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
             say!("copied the rules to {etcd}; start the orchestrator with --store {etcd}");
         } else {
-            keeping::move_from_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
+            offline_admin::move_from_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
             say!("{} has all rules; start the orchestrator without --store", self.data.display());
         }
         Ok(())

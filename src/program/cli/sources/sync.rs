@@ -156,7 +156,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), CommandFailure> {
             } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = what.added_to(entrances.added_to(Choices::default())?);
-                kubernetes.duties = ingress.duties();
+                kubernetes.duties = ingress.tasks();
                 kubernetes.choices.gateway_classes.clone_from(&ingress.gateway_class);
                 kubernetes.allows_external_names = ingress.external_names;
                 kubernetes.choices.has_gateway_services =

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::entrances::object_name;
 use crate::sync::kubernetes::gateway_services::{GatewayServices, PortRange, Template};
-use crate::sync::kubernetes::{Duties, Publish, PublishedAddress};
+use crate::sync::kubernetes::{Publish, PublishedAddress, SyncTasks};
 
 #[derive(Debug, Args)]
 pub(crate) struct IngressArguments {
@@ -60,11 +60,11 @@ pub(crate) struct IngressArguments {
 }
 
 impl IngressArguments {
-    pub(super) fn duties(&self) -> Duties {
+    pub(super) fn tasks(&self) -> SyncTasks {
         let addresses = &self.publish_address;
         let listed = (!addresses.is_empty()).then(|| Publish::Addresses(addresses.clone()));
         let services = self.gateway_services.clone().zip(self.gateway_ports.clone());
-        Duties {
+        SyncTasks {
             gateway_services: services.map(|(template, ports)| GatewayServices { template, ports }),
             publish: self.publish_service.clone().or(listed),
             serves_secrets: self.secrets,

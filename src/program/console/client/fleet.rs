@@ -63,7 +63,7 @@ impl OrchestratorClient {
 
         let head = answer.head.and_then(|signed| signed.head);
         let mut fleet = FleetStatus {
-            nodes: nodes.into_iter().map(with_sighting).collect(),
+            nodes: nodes.into_iter().map(with_indirect_report).collect(),
             groups: answer.groups.into_iter().map(GroupRow::from).collect(),
             epoch: head.as_ref().map_or(0, |head| head.epoch),
             revision: head.as_ref().map_or(0, |head| head.revision),
@@ -281,7 +281,7 @@ impl FleetStatus {
 
 /// Updates a node's revision and rejected rules with what a neighbour has seen of it (a sighting).
 /// That is newer than the node's own last report.
-fn with_sighting(mut node: NodeStatus) -> NodeStatus {
+fn with_indirect_report(mut node: NodeStatus) -> NodeStatus {
     if let Some(sighting) = &node.sighting {
         let report = node.report.get_or_insert_default();
         report.active = sighting.position;

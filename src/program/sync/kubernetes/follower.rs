@@ -13,7 +13,6 @@ use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::moment::WallTime;
 
-use super::duties::RunningDuties;
 use super::entrances::Entrances;
 use super::events::{self, Events};
 use super::objects::Objects;
@@ -22,6 +21,7 @@ use super::patch::{Patch, are_applied};
 use super::resources::{LISTENER_SETS, RESOURCES, SECRETS, TCP_ROUTES};
 use super::status::patches;
 use super::status_writer::StatusWriter;
+use super::tasks::RunningDuties;
 use super::translator::Due;
 use super::warnings::Warnings;
 use super::watch::{ObjectChange, watch};
@@ -247,7 +247,7 @@ impl ClusterFollower {
             outcome.unwritten = None;
         }
         write_rules(prefix, outcome).await?;
-        let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;
+        let is_active = prefix.is_active().await.map_err(NotWritten::Failed)?;
 
         // Update addresses, Services and certificates, and report the warnings.
         let now = (self.now)();
@@ -259,16 +259,16 @@ impl ClusterFollower {
 
         // Write the statuses, but first give the nodes a moment to activate the rules. The usual
         // short delay should not appear in a status.
-        self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
+        self.pending = if is_active { None } else { self.pending.or(Some(now)) };
         if self.pending.is_none_or(|since| now.0.saturating_sub(since.0) > PENDING_MS) {
-            let all = patches(cluster, outcome, is_in_force, &time(now.0));
+            let all = patches(cluster, outcome, is_active, &time(now.0));
             let (optional, others) = all.into_iter().partition(Patch::is_optional);
             self.optional_statuses.send_replace(optional);
             self.statuses.send_replace(others);
         }
 
         Ok(match unread {
-            _ if !is_in_force => POLL_INTERVAL,
+            _ if !is_active => POLL_INTERVAL,
             Some(_) => RETRY_INTERVAL,
             None => RESYNC_INTERVAL,
         })

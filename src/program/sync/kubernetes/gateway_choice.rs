@@ -56,14 +56,14 @@ pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
         _ => {
             let had_own_address =
                 gateway.status.conditions.iter().any(|it| it.r#type == SHARED_ADDRESS);
-            is_left_out(&name, gateways) && (gateway.status.listeners.is_empty() || had_own_address)
+            is_excluded(&name, gateways) && (gateway.status.listeners.is_empty() || had_own_address)
         }
     }
 }
 
 /// Whether this fleet leaves the status of a Gateway to other fleets. A Gateway does not have to be
 /// chosen if it has no supported listener, or if its listeners are mapped.
-pub(super) fn is_left_out(name: &str, gateways: &Gateways) -> bool {
+pub(super) fn is_excluded(name: &str, gateways: &Gateways) -> bool {
     gateways.choices.verdict(name).is_of_other_class()
         || gateways.names.contains(name) && !is_served(name, gateways)
 }

@@ -9,7 +9,7 @@ use tradewind_import::kubernetes::{
 };
 
 use super::gateway_choice::{
-    SHARED_ADDRESS, is_left_out, is_unclaimed, left_out, shared_address, was_not_chosen,
+    SHARED_ADDRESS, is_excluded, is_unclaimed, left_out, shared_address, was_not_chosen,
 };
 use super::listener_status::{ListenerStatusContext, PENDING, programmed};
 use super::outcome::SyncOutcome;
@@ -18,14 +18,14 @@ use super::patch::{Patch, conditions_patch};
 struct GatewayStatuses<'a> {
     context: ListenerStatusContext<'a>,
     listeners: Listeners<'a>,
-    is_in_force: bool,
+    is_active: bool,
     patches: &'a mut Vec<Patch>,
 }
 
 pub(super) fn add_patches(
     cluster: &Cluster,
     outcome: &SyncOutcome,
-    is_in_force: bool,
+    is_active: bool,
     now: &str,
     patches: &mut Vec<Patch>,
 ) {
@@ -39,13 +39,13 @@ pub(super) fn add_patches(
 
     let context = ListenerStatusContext::new(cluster, outcome, now);
     let listeners = Listeners::of(cluster);
-    let mut statuses = GatewayStatuses { context, listeners, is_in_force, patches };
+    let mut statuses = GatewayStatuses { context, listeners, is_active, patches };
 
     // Write the full status of each served Gateway, and mark those that no fleet serves.
     for gateway in cluster.gateways() {
         let name = gateway.full_name();
         let verdict = outcome.gateways.choices.verdict(&name);
-        if !is_left_out(&name, &outcome.gateways) {
+        if !is_excluded(&name, &outcome.gateways) {
             statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
         } else if verdict.is_of_other_class() && was_not_chosen(gateway) {
             // Leave this status alone. The fleet that serves the Gateway's class has written it,
@@ -152,7 +152,7 @@ impl GatewayStatuses<'_> {
         let outcome = self.context.outcome;
         if let Some(condition) = outcome.address_problem(name) {
             condition
-        } else if self.is_in_force {
+        } else if self.is_active {
             RouteCondition::holds("Programmed")
         } else {
             RouteCondition::fails(PENDING, "not all connected nodes have the rules in force")

@@ -6,7 +6,6 @@ mod addresses;
 mod backoff;
 mod certificates;
 mod contents;
-mod duties;
 mod entrances;
 mod events;
 mod features;
@@ -27,6 +26,7 @@ mod resources;
 mod secrets;
 mod status;
 mod status_writer;
+mod tasks;
 mod translator;
 mod warnings;
 mod watch;
@@ -38,7 +38,7 @@ use tradewind_import::kubernetes::api::object::RawObject;
 use tradewind_model::protocol::sync_source::SourceKind;
 
 pub(crate) use self::addresses::{Publish, PublishedAddress};
-pub(crate) use self::duties::Duties;
+pub(crate) use self::tasks::SyncTasks;
 use super::api::{Api, ApiRequestError};
 use super::prefix::SourceIdentity;
 use crate::console::failure::CommandFailure;
@@ -48,7 +48,7 @@ pub(crate) struct Kubernetes {
     pub(crate) api: Api,
     controller: String,
     pub(crate) choices: Choices,
-    pub(crate) duties: Duties,
+    pub(crate) duties: SyncTasks,
     pub(crate) allows_external_names: bool,
 }
 
@@ -63,7 +63,7 @@ impl Kubernetes {
             api: access::find(kubeconfig)?,
             controller: controller.to_owned(),
             choices: Choices::default(),
-            duties: Duties::default(),
+            duties: SyncTasks::default(),
             allows_external_names: false,
         })
     }

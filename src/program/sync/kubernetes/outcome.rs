@@ -43,7 +43,7 @@ impl SyncOutcome {
         let (_, first) = refused.iter().find(|(key, _)| is_here(key))?;
 
         let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
-        let is_unused = sources.all(|key| refused.get(&key).is_some_and(RuleRefusal::is_left_out));
+        let is_unused = sources.all(|key| refused.get(&key).is_some_and(RuleRefusal::is_excluded));
         is_unused.then(|| format!("each rule for the port {port} was refused: {first}"))
     }
 }

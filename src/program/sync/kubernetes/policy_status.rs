@@ -5,7 +5,7 @@ use serde_json::json;
 use tradewind_import::kubernetes::api::status::{AncestorStatus, StatusCondition};
 use tradewind_import::kubernetes::{Cluster, GATEWAY_GROUP, PolicyState, policy_states};
 
-use super::gateway_choice::is_left_out;
+use super::gateway_choice::is_excluded;
 use super::outcome::SyncOutcome;
 use super::patch::{Patch, merged};
 
@@ -40,7 +40,7 @@ fn patch(
     for held in &policy.status.ancestors {
         let parts = ["namespace", "name"].map(|key| held.ancestor_ref[key].as_str().unwrap_or(""));
         let gateway = parts.join("/");
-        if held.controller_name != controller || is_left_out(&gateway, &outcome.gateways) {
+        if held.controller_name != controller || is_excluded(&gateway, &outcome.gateways) {
             entries.push(held.clone());
         } else if gateways.remove(gateway.as_str()) {
             entries.push(entry(&gateway, &held.conditions));

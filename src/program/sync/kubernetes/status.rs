@@ -22,7 +22,7 @@ use super::{features, gateway_classes, gateway_status, policy_status};
 pub(super) fn patches(
     cluster: &Cluster,
     outcome: &SyncOutcome,
-    is_in_force: bool,
+    is_active: bool,
     now: &str,
 ) -> Vec<Patch> {
     let mut patches = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn patches(
         }
     }
 
-    gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
+    gateway_status::add_patches(cluster, outcome, is_active, now, &mut patches);
     patches.extend(policy_status::patches(cluster, outcome, now));
 
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);

@@ -8,7 +8,7 @@ use tradewind_import::kubernetes::api::object::Gateway;
 use tradewind_import::missing::Note;
 use tradewind_model::protocol::sync_source::SyncFailure;
 
-use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_served, is_unclaimed};
+use super::gateway_choice::{NOT_CHOSEN, is_excluded, is_served, is_unclaimed};
 use super::listener_status::PENDING;
 use super::outcome::SyncOutcome;
 
@@ -89,7 +89,7 @@ fn gateway_problem(gateway: &Gateway, outcome: &SyncOutcome) -> Option<Note> {
         let cause = format!("it takes no new routes, because {}", unlisted.condition().message);
         return Some(Note::fault(cause, unlisted.next_step()));
     }
-    if is_left_out(&name, gateways) {
+    if is_excluded(&name, gateways) {
         return is_unclaimed.then(|| Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
     }
 

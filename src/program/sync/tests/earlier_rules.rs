@@ -8,8 +8,8 @@ use tradewind_import::deny_all;
 use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
-use super::former_prefixes::find;
 use super::inherited::{InheritedRules, WantedRule};
+use super::previous_prefixes::find;
 use crate::console::client::FetchedRule;
 
 fn stored(id: &str, data: &Value) -> FetchedRule {

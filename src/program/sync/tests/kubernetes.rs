@@ -277,8 +277,8 @@ fn manifests() -> [(&'static str, Value); 4] {
     ]
 }
 
-fn patches_of(cluster: &Cluster, is_in_force: bool, now: &str) -> Vec<Patch> {
-    patches(cluster, &outcome(cluster, &Choices::default(), ""), is_in_force, now)
+fn patches_of(cluster: &Cluster, is_active: bool, now: &str) -> Vec<Patch> {
+    patches(cluster, &outcome(cluster, &Choices::default(), ""), is_active, now)
 }
 
 /// Status and reason of a condition.

@@ -36,8 +36,8 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
+use crate::transport::flow_control::lifetime_usage::REMEMBERED_RESETS;
 use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
-use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 
 /// Serves the streams of a client or another node until the peer closes the connection.
 ///

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::StatusCode;
 use tokio::time::Instant;
 use tradewind_model::lock::Locked;
+use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
-use tradewind_model::reports::places::RequestSample;
 use tradewind_platform::telemetry::counters::tunnel::TunnelBytes;
 use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 
@@ -140,7 +140,7 @@ impl RequestRecorder {
 
         // Blame a truncated response on its target, unless the target has left the rule.
         if record.outcome == RecordedOutcome::Truncated {
-            if self.has_former_target(record) {
+            if self.has_removed_target(record) {
                 return;
             }
             if let Some(target) = target(route, record.attempts, self.target.get()) {
@@ -168,7 +168,7 @@ impl RequestRecorder {
     /// Whether the request's target has since left the rule. Deployments routinely cut the streams
     /// of removed targets, which must not count against their successors.
     #[cold]
-    fn has_former_target(&self, record: &RequestRecord) -> bool {
+    fn has_removed_target(&self, record: &RequestRecord) -> bool {
         let routes = self.worker.routes.load();
         let route = self.route.get();
         let current = route.and_then(|route| routes.route(&route.id));

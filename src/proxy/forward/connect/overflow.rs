@@ -9,10 +9,10 @@ use tradewind_routing::balance::TargetCell;
 use tradewind_routing::evidence::MAX_CONNECT_WAIT;
 use tradewind_routing::plan::{Environment, Plan, PlanScope};
 
-use super::patience::WaitEnd;
+use super::late_connection::WaitEnd;
 use crate::compare::{TestQuestion, Tester};
+use crate::forward::affected_clients;
 use crate::forward::sender::Sender;
-use crate::forward::witness;
 use crate::upstream::happy_eyeballs::STAGGER;
 
 impl Sender<'_> {
@@ -49,7 +49,7 @@ impl Sender<'_> {
     /// Records that the client has left, which matters if the target has not accepted its request.
     pub(crate) fn note_abandoned_connection(&self) {
         self.note_overload(|cell, late_since, now| {
-            cell.note_abandoned_connection(witness::of(self.exchange), late_since, now);
+            cell.note_abandoned_connection(affected_clients::of(self.exchange), late_since, now);
         });
     }
 

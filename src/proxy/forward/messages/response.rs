@@ -18,7 +18,7 @@ use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::messages::returned_urls;
 use crate::forward::target_path::TargetPath;
-use crate::forward::{grpc_retry, retry, witness};
+use crate::forward::{affected_clients, grpc_retry, retry};
 use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::header_presence::HeaderPresence;
@@ -64,7 +64,7 @@ pub(crate) fn for_client(
     }
 
     grpc_retry::state_attempts(exchange, &mut parts.headers);
-    if witness::replaces_session(exchange, presence) {
+    if affected_clients::replaces_session(exchange, presence) {
         parts.headers.remove(SET_COOKIE);
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::balance::Stake;
+use tradewind_routing::balance::FailoverCost;
 use tradewind_routing::evidence::ComparisonResult;
 use tradewind_routing::path_health::{AffectedRequests, PathFailure};
 use tradewind_routing::plan::{Blame, ConnectionReuse, FailureCause, Plan, SendFailure};
@@ -19,7 +19,7 @@ use tradewind_routing::plan::{Blame, ConnectionReuse, FailureCause, Plan, SendFa
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
-use crate::forward::connect::patience::WaitEnd;
+use crate::forward::connect::late_connection::WaitEnd;
 use crate::forward::failed_send::error_of_cause;
 use crate::forward::sender::{SendResult, Sender};
 use crate::routes::active::{KnownTarget, Upstreams};
@@ -88,7 +88,8 @@ impl Sender<'_> {
             sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
             let tester = Tester::new(exchange, route, TestQuestion::Connects);
             if tester.paths_to(target).len() > 1 {
-                finding = Some(Box::pin(tester.compare(target, &via, &[], Stake::Moving)).await);
+                finding =
+                    Some(Box::pin(tester.compare(target, &via, &[], FailoverCost::Moving)).await);
             }
             pending().await
         };
@@ -114,7 +115,7 @@ impl Sender<'_> {
         if finding.is_none() && tester.paths_to(target).len() > 1 {
             let limit = self.timing().left.min(2 * self.usual_connect_time());
             let begun = Instant::now();
-            let comparing = Box::pin(tester.compare(target, &via, &[], Stake::Steering));
+            let comparing = Box::pin(tester.compare(target, &via, &[], FailoverCost::Steering));
             finding = timeout(limit, comparing).await.ok();
             self.waited += begun.elapsed();
         }

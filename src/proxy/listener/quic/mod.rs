@@ -6,6 +6,6 @@
 
 mod congestion;
 pub(crate) mod endpoint;
-mod hand_over;
+mod hot_restart;
 pub mod sockets;
 pub(crate) mod steering;

@@ -12,7 +12,7 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 use tradewind_platform::os;
 
-use super::hand_over::Bridge;
+use super::hot_restart::Bridge;
 use super::steering::{DatagramSteering, EndpointSecret};
 
 /// The sockets of all traffic threads.

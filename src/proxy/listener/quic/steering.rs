@@ -24,7 +24,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
 use tradewind_model::lock::Locked;
 
-use super::hand_over::Bridge;
+use super::hot_restart::Bridge;
 
 /// The keys and queues with which the endpoints of a process forward datagrams to their owner.
 pub(crate) struct DatagramSteering {

@@ -8,10 +8,10 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::Standing;
+use tradewind_routing::balance::Availability;
 use tradewind_routing::balance::explain::{BalanceExplanation, Explained, explain};
-use tradewind_routing::balance::handicap::Handicap;
 use tradewind_routing::balance::levels::{LeftOut, Level};
+use tradewind_routing::balance::penalty_reason::PenaltyReason;
 use tradewind_routing::balance::pick::{Candidate, Criteria};
 use tradewind_routing::balance::sets::SetName;
 
@@ -32,9 +32,9 @@ pub struct ExplainedTarget {
     pub level: Option<Result<Level, LeftOut>>,
     pub now: Explained,
     /// Why traffic goes to a more distant target instead of this one.
-    pub handicap: Option<Handicap>,
+    pub handicap: Option<PenaltyReason>,
     /// Why the target receives fewer requests than equally near ones.
-    pub reduced_by: Option<Handicap>,
+    pub reduced_by: Option<PenaltyReason>,
     /// Why the last probe failed, while the target fails its health check.
     pub check_failure: Option<String>,
     /// How long relays have recently waited for the target. `None` if it is reached directly.
@@ -56,7 +56,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         running.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect();
     let policy = &running.policy;
     let steering =
-        running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
+        running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_excluded());
     let level = |index: usize| steering.map(|steering| steering.placed[index]);
 
     // Work out why each target gets less traffic than those that it competes with.
@@ -71,16 +71,17 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             && own.set == other.set
     };
 
-    let handicaps = Handicap::of_rule(&explained, is_rival);
-    let reductions = Handicap::beside_siblings(&explained, &candidates, is_rival, now);
+    let handicaps = PenaltyReason::of_rule(&explained, is_rival);
+    let reductions = PenaltyReason::beside_siblings(&explained, &candidates, is_rival, now);
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
 
     // Merge the replicas of each DNS name into one target.
     let of_name = |replicas: Range<usize>| {
-        let is_in_service =
-            |at: usize| matches!(explained[at].standing, Standing::Ready | Standing::Unknown);
+        let is_in_service = |at: usize| {
+            matches!(explained[at].standing, Availability::Ready | Availability::Unknown)
+        };
         let index = replicas.clone().max_by(|a, b| {
             let by_share = explained[*a].share.total_cmp(&explained[*b].share);
             by_share.then(is_in_service(*a).cmp(&is_in_service(*b)))

@@ -136,9 +136,9 @@ impl RoutesState {
         let list = self.target_list(&held.id, &held.rule);
 
         let mut rule = held.rule.clone();
-        let mut departed = held.departed_figures();
-        held.payload.stats.counters.add_figures(&mut departed, |address| !list.includes(address));
-        if departed != held.departed_figures()
+        let mut departed = held.departed_stats();
+        held.payload.stats.counters.add_stats(&mut departed, |address| !list.includes(address));
+        if departed != held.departed_stats()
             && let Some(pools) = &mut Arc::make_mut(&mut rule).pools
         {
             pools.departed = Some(Box::new(departed));

@@ -9,8 +9,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::Standing;
-use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::Availability;
+use tradewind_routing::balance::penalty_reason::PenaltyReason;
 use tradewind_routing::balance::pick::Candidate;
 use tradewind_routing::balance::prior::Prior;
 
@@ -59,10 +59,10 @@ impl RoutesState {
     }
 
     /// Describes why targets are avoided, by target address.
-    pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
-        let found = self.find_in_cells(|target| match target.standing(now) {
-            Standing::Ejected | Standing::HalfOpen => Some(Handicap::Ejected),
-            _ => Handicap::of_target(target.cell, now),
+    pub fn penalty_reasons(&self, now: Moment) -> BTreeMap<String, String> {
+        let found = self.find_in_cells(|target| match target.availability(now) {
+            Availability::Ejected | Availability::HalfOpen => Some(PenaltyReason::Ejected),
+            _ => PenaltyReason::of_target(target.cell, now),
         });
         found.into_iter().map(|(address, it)| (address.to_string(), it.to_string())).collect()
     }
@@ -70,8 +70,9 @@ impl RoutesState {
     /// The addresses of the targets that are ejected or half-open for any rule, sorted and without
     /// duplicates.
     pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let is_out =
-            |it: Candidate<'_>| matches!(it.standing(now), Standing::Ejected | Standing::HalfOpen);
+        let is_out = |it: Candidate<'_>| {
+            matches!(it.availability(now), Availability::Ejected | Availability::HalfOpen)
+        };
         self.find_in_cells(|target| is_out(target).then_some(())).into_keys().collect()
     }
 

@@ -26,7 +26,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use crate::tests::downstream::tls::{Stream, TestCertificates};
 use crate::tests::downstream::{http2, http3};
 use crate::tests::test_proxy::{
-    Http3Setup, Origin, PATIENCE, Setup, TestProxy, field, forward, ok, read_all, read_until,
+    Http3Setup, Origin, Setup, TEST_TIMEOUT, TestProxy, field, forward, ok, read_all, read_until,
     status, with_runtime,
 };
 
@@ -125,7 +125,7 @@ impl MtlsProxy {
     /// The status for a new client of `API`, and the reason in the log.
     fn outcome(&self, identity: Option<&ClientIdentity>) -> (u16, Option<AuthFailure>) {
         let head = get(&mut self.connect(&self.client(identity), API), API, "/").unwrap();
-        let record = self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+        let record = self.proxy.records.lock().unwrap().recv_timeout(TEST_TIMEOUT).unwrap();
         (status(&head), record.auth_failure)
     }
 }
@@ -321,7 +321,7 @@ fn mtls_host_rejects_connection_without_certificate_request() {
     let head = get(&mut other, API, "/").unwrap();
     assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
     // Unlike the 401 before a sign-in, it pauses a rollout: a CDN without SNI never gets through.
-    let record = mtls.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+    let record = mtls.proxy.records.lock().unwrap().recv_timeout(TEST_TIMEOUT).unwrap();
     assert_eq!(record.refusal.unwrap().cause, RefusalCause::Authentication);
 
     with_runtime(async {

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use tradewind_model::rule::{Balance, Rule};
 
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, field, forward, ok, read_until, status,
+    Origin, TEST_TIMEOUT, TestProxy, field, forward, ok, read_until, status,
 };
 
 /// Offers a login to whoever brings no credentials.
@@ -75,7 +75,7 @@ fn pinned_connection_closes_when_client_disconnects() {
     let mut client = proxy.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM abc\r\n\r\n").unwrap();
     let (mut target, _) = listener.accept().unwrap();
-    target.set_read_timeout(Some(PATIENCE)).unwrap();
+    target.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     read_until(&mut target, "\r\n\r\n").unwrap();
     assert!(ok("", &mut target));
     read_until(&mut client, "ok").unwrap();

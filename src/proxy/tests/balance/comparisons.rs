@@ -13,7 +13,8 @@ use crate::exchange::shedding::Shedding;
 use crate::tests::link::{drop_packets, pass_packets};
 use crate::tests::relays::requests::{address, first, post, relay};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, read_until, status,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, field, forward, read_until,
+    status,
 };
 use crate::transport::buffers::Buffers;
 
@@ -100,7 +101,7 @@ fn network_outage_does_not_trigger_failover() {
 
         pair.primary.come_back();
         pair.standby.come_back();
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         assert!(pair.primary.has_sent(&read_until(&mut client, "\r\n\r\n").unwrap()));
         assert!(pair.standby.origin.is_left_alone());
     }

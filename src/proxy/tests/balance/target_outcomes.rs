@@ -14,7 +14,7 @@ use tradewind_model::samples::id;
 use crate::tests::downstream::http2::{ask, connect, get};
 use crate::tests::messages::tunnels::extended;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, forward, forward_by, ok, with_runtime as run,
+    Origin, TEST_TIMEOUT, TestProxy, forward, forward_by, ok, with_runtime as run,
 };
 use crate::tests::upstream::targets::{Http2Origin, call};
 
@@ -112,7 +112,7 @@ fn grpc_connect_timeout_returns_unavailable_unless_deadline_expired() {
     let mut rule = forward_by(Scheme::H2c, &[origin.address]);
     rule.timeouts.connect = Duration::from_millis(50);
     rule.retry.attempts = 1;
-    let proxy = TestProxy::far(rule, PATIENCE);
+    let proxy = TestProxy::far(rule, TEST_TIMEOUT);
     run(async {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         for (request, status) in [(call("/s/M"), "14"), (call_with_timeout("/s/M", "10m"), "4")] {
@@ -134,7 +134,7 @@ fn grpc_deadline_applies_to_call_with_body() {
         let (answer, mut up) =
             sender.send_request(call_with_timeout("/silent", "300m"), false).unwrap();
         up.send_data(Bytes::from_static(b"question"), true).unwrap();
-        let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap();
+        let answer = tokio::time::timeout(TEST_TIMEOUT, answer).await.unwrap().unwrap();
         assert_eq!(answer.headers()["grpc-status"], "4");
         assert!(begun.elapsed() < Duration::from_secs(8), "not after the time of one try");
     });

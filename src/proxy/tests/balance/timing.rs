@@ -73,7 +73,7 @@ fn slow_upload_does_not_time_out_while_progressing() {
 #[test]
 fn target_that_stops_reading_upload_causes_504() {
     let origin = Origin::start(|_, _| {
-        std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
+        std::thread::park_timeout(crate::tests::test_proxy::TEST_TIMEOUT);
         false
     });
     let mut rule = forward(&[origin.address]);
@@ -104,7 +104,7 @@ const EARLY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 fn stalled_upload_after_early_response_hits_idle_timeout() {
     let origin = Origin::start(|_, stream| {
         let _ = stream.write_all(EARLY);
-        std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
+        std::thread::park_timeout(crate::tests::test_proxy::TEST_TIMEOUT);
         false
     });
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };

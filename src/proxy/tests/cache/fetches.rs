@@ -7,7 +7,7 @@ use serde_json::json;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 
 use super::scripted::{CachingProxy, Client, FRESH, PendingRequest, Reply, STALE};
-use crate::tests::test_proxy::{PATIENCE, Setup};
+use crate::tests::test_proxy::{Setup, TEST_TIMEOUT};
 
 /// Begins a fetch, and then lets requests with these headers wait for it.
 fn wait_for_fetch(
@@ -62,7 +62,7 @@ fn cache_fetch_is_cancelled_when_last_client_leaves() {
         let (first, mut pending, waiters) = wait_for_fetch(&proxy, "", others);
         drop((first, waiters));
         proxy.await_in_flight(0);
-        pending.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        pending.stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         assert_eq!(pending.stream.read(&mut [0]).unwrap(), 0, "the target sees the end");
     }
     assert_eq!(proxy.miss("GET /", "", FRESH, "page").text(), "page");

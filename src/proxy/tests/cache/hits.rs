@@ -6,7 +6,7 @@ use serde_json::json;
 use tradewind_model::reports::traffic::Requests;
 
 use super::scripted::{CachingProxy, Client, FRESH};
-use crate::tests::downstream::draining::long_hand_over_grace;
+use crate::tests::downstream::draining::long_hot_restart_grace;
 use crate::tests::downstream::http2;
 use crate::tests::test_proxy::{Setup, block_on};
 
@@ -48,12 +48,12 @@ fn http2_client_hits_entry_cached_over_http1() {
 
 #[test]
 fn old_process_bypasses_cache_after_hot_restart() {
-    let setup = Setup { bounds: long_hand_over_grace(), ..Setup::default() };
+    let setup = Setup { bounds: long_hot_restart_grace(), ..Setup::default() };
     let proxy = CachingProxy::set_up(&json!({}), setup);
     let mut idle = proxy.inner.client();
     proxy.miss("GET /", "", FRESH, "purged in the new process");
     proxy.hit("GET /", "");
-    proxy.inner.hand_over();
+    proxy.inner.hot_restart();
     idle.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
     proxy.target.next().respond(200, FRESH, "new");
     let reply = Client(idle).reply();

@@ -12,7 +12,9 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::cache::store::CacheStore;
-use crate::tests::test_proxy::{PATIENCE, Setup, TestProxy, eventually, field, read_until, status};
+use crate::tests::test_proxy::{
+    Setup, TEST_TIMEOUT, TestProxy, eventually, field, read_until, status,
+};
 
 /// The fields of a response that is fresh for a minute.
 pub(super) const FRESH: &str = "cache-control: max-age=60\r\n";
@@ -105,7 +107,7 @@ impl Target {
             for mut stream in listener.incoming().flatten() {
                 let tx = tx.clone();
                 std::thread::spawn(move || {
-                    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+                    stream.set_write_timeout(Some(TEST_TIMEOUT)).unwrap();
                     let head = read_until(&mut stream, "\r\n\r\n")?;
                     tx.send(PendingRequest { head, stream }).ok()
                 });
@@ -127,7 +129,7 @@ impl Target {
     }
 
     pub(super) fn next(&self) -> PendingRequest {
-        self.requests.recv_timeout(PATIENCE).expect("a request reaches the target")
+        self.requests.recv_timeout(TEST_TIMEOUT).expect("a request reaches the target")
     }
 
     pub(super) fn is_left_alone(&self) -> bool {

@@ -14,13 +14,13 @@ use crate::downstream::drain::{AcceptGrace, DrainSignal};
 use crate::exchange::bounds::Bounds;
 use crate::listener::threads::{ACCEPT_GRACE, DrainCause, TrafficPhase};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
-    silent, status,
+    Origin, TEST_TIMEOUT, TestProxy, block_on, eventually, field, forward, ok, read_all,
+    read_until, silent, status,
 };
 
 /// Bounds with a grace period that does not end during a test.
-pub(crate) fn long_hand_over_grace() -> Bounds {
-    Bounds { hand_over_grace: PATIENCE * 10, ..Bounds::default() }
+pub(crate) fn long_hot_restart_grace() -> Bounds {
+    Bounds { hand_over_grace: TEST_TIMEOUT * 10, ..Bounds::default() }
 }
 
 #[test]
@@ -39,27 +39,27 @@ fn drain_completes_running_request_with_connection_close() {
 
     let (ended, drained) = channel();
     std::thread::spawn(move || {
-        block_on(proxy.drain(PATIENCE));
+        block_on(proxy.drain(TEST_TIMEOUT));
         let _ = ended.send(());
     });
 
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 200, "{answer}");
     assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");
-    drained.recv_timeout(PATIENCE).expect("the drain ends with the last request");
+    drained.recv_timeout(TEST_TIMEOUT).expect("the drain ends with the last request");
     assert!(TcpStream::connect(at).is_err(), "nobody listens any more");
 }
 
 #[test]
 fn drain_does_not_wait_for_idle_connections() {
     let origin = Origin::start(ok);
-    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hot_restart_grace());
     let _idle = idle_connection(&proxy);
     let silent = proxy.client();
     eventually("both are connected", || proxy.metrics.connections.get() == 2);
     let begun = Instant::now();
-    block_on(proxy.drain(PATIENCE));
-    assert!(begun.elapsed() < PATIENCE / 2);
+    block_on(proxy.drain(TEST_TIMEOUT));
+    assert!(begun.elapsed() < TEST_TIMEOUT / 2);
     drop(silent);
 }
 
@@ -73,9 +73,9 @@ fn idle_connection(proxy: &TestProxy) -> TcpStream {
 #[test]
 fn idle_connection_serves_one_more_request_after_hot_restart() {
     let origin = Origin::start(ok);
-    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hot_restart_grace());
     let mut client = idle_connection(&proxy);
-    let draining = proxy.hand_over();
+    let draining = proxy.hot_restart();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     let answer = read_all(&mut client);
     assert_eq!((status(&answer), field(&answer, "connection")), (200, Some("close")), "{answer}");
@@ -89,7 +89,7 @@ fn idle_connection_is_closed_after_hot_restart_grace_period() {
     let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let client = idle_connection(&proxy);
-    let draining = proxy.hand_over();
+    let draining = proxy.hot_restart();
     assert_eq!(client.peek(&mut [0]).unwrap(), 0);
     eventually("the drain ends", || draining.is_finished());
 }
@@ -99,7 +99,7 @@ async fn hot_restart_has_longer_grace_period_than_shutdown() {
     let longer = Bounds::default().hand_over_grace;
     for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
         let (phase, watched) = watch::channel(TrafficPhase::Serving);
-        let signal = DrainSignal::with_hand_over_grace(watched, longer);
+        let signal = DrainSignal::with_hot_restart_grace(watched, longer);
         let begun = Instant::now();
         phase.send_replace(TrafficPhase::Draining(cause));
         assert!(signal.await);
@@ -129,7 +129,7 @@ fn drain_serves_connections_in_accept_queue() {
             client
         })
         .collect();
-    let waiting = std::thread::spawn(move || block_on(proxy.drain(PATIENCE)));
+    let waiting = std::thread::spawn(move || block_on(proxy.drain(TEST_TIMEOUT)));
     for mut client in clients {
         let answer = read_all(&mut client);
         assert_eq!(status(&answer), 200, "{answer}");

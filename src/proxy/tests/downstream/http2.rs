@@ -10,7 +10,7 @@ use http::{HeaderMap, Request, Response, Version};
 use tradewind_model::rule::Alternative;
 
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, field, forward, ok, read_all, read_until, status,
+    Origin, TEST_TIMEOUT, TestProxy, field, forward, ok, read_all, read_until, status,
     with_runtime as run,
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn ask(
 ) -> Result<Response<RecvStream>, h2::Error> {
     let mut sender = sender.clone().ready().await?;
     let (answer, _) = sender.send_request(request, true)?;
-    tokio::time::timeout(PATIENCE, answer).await.expect("an answer in time")
+    tokio::time::timeout(TEST_TIMEOUT, answer).await.expect("an answer in time")
 }
 
 /// The whole body, and the trailers.
@@ -170,7 +170,7 @@ fn reset_http2_upload_is_not_forwarded_as_complete() {
     let (came, first) = tokio::sync::oneshot::channel();
     let origin = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         read_until(&mut stream, "\r\n\r\n4\r\npart\r\n").unwrap();
         came.send(()).unwrap();
         read_all(&mut stream)

@@ -16,7 +16,7 @@ use super::http2::{ask, connect, get, whole};
 use super::impatient_clients as raw;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, Setup, TestProxy, eventually, forward, ok, read_until, silent,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, eventually, forward, ok, read_until, silent,
     with_runtime as run,
 };
 use crate::tests::upstream::targets::Http2Origin;
@@ -91,7 +91,7 @@ fn stalled_http2_stream_is_reset_without_closing_connection() {
         let mut body = answer.into_body();
         let mut taken = 0;
         let cut = loop {
-            match tokio::time::timeout(PATIENCE, body.data()).await.expect("an end in time") {
+            match tokio::time::timeout(TEST_TIMEOUT, body.data()).await.expect("an end in time") {
                 Some(Ok(data)) => taken += data.len(),
                 Some(Err(error)) => break error,
                 None => panic!("a whole body of {taken} bytes"),
@@ -135,7 +135,7 @@ fn idle_http2_connection_is_closed_with_goaway() {
     run(async {
         let (sender, connection) = watched(&proxy).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
-        let ended = tokio::time::timeout(PATIENCE, connection).await.expect("an end in time");
+        let ended = tokio::time::timeout(TEST_TIMEOUT, connection).await.expect("an end in time");
         ended.unwrap().unwrap();
     });
 
@@ -176,7 +176,7 @@ fn http2_connection_closes_gracefully_near_connection_limit() {
         let crowd: Vec<TcpStream> = (0..30).map(|_| proxy.client()).collect();
         eventually("all are served", || proxy.metrics.connections.get() == 31);
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200, "the last one");
-        let ended = tokio::time::timeout(PATIENCE, connection).await.expect("it makes room");
+        let ended = tokio::time::timeout(TEST_TIMEOUT, connection).await.expect("it makes room");
         ended.unwrap().unwrap();
         drop(crowd);
     });
@@ -281,8 +281,8 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
     let setup = Setup { distance: Some(distance), ..Setup::default() };
     let mut proxy = TestProxy::set_up(forward(&[origin.address]), setup);
     let mut slow = forward(&[far]);
-    slow.timeouts.connect = PATIENCE * 30;
-    slow.timeouts.request = PATIENCE * 30;
+    slow.timeouts.connect = TEST_TIMEOUT * 30;
+    slow.timeouts.request = TEST_TIMEOUT * 30;
     slow.alternatives = vec![Alternative { methods: vec!["PUT".into()], ..Alternative::default() }];
     assert!(proxy.put("slow", slow).is_empty());
 
@@ -308,7 +308,8 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
         let (answer, mut body) = begin("POST").await;
         body.send_data(data.clone(), true).unwrap();
         // The client first sends megabytes of the other uploads.
-        let answer = tokio::time::timeout(PATIENCE * 12, answer).await.expect("it has a window");
+        let answer =
+            tokio::time::timeout(TEST_TIMEOUT * 12, answer).await.expect("it has a window");
         assert_eq!(answer.unwrap().status(), 200);
         assert_eq!(proxy.metrics.in_flight.get(), 127, "the others wait all the time");
         drop(stalled);
@@ -352,7 +353,7 @@ fn drain_lets_http2_streams_finish_after_goaway() {
         let (answer, _) = ready.send_request(get("http://a/"), true).unwrap();
         tokio::task::spawn_blocking(move || origin.next()).await.unwrap();
 
-        let draining = tokio::spawn(proxy.drain(PATIENCE));
+        let draining = tokio::spawn(proxy.drain(TEST_TIMEOUT));
         let answer = answer.await.unwrap();
         assert!(answer.headers().get("connection").is_none(), "RFC 9113 8.2.2");
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::draining::long_hand_over_grace;
+use super::draining::long_hot_restart_grace;
 use crate::exchange::bounds::Bounds;
-use crate::tests::test_proxy::{Origin, PATIENCE, TestProxy, block_on, eventually, forward, ok};
+use crate::tests::test_proxy::{
+    Origin, TEST_TIMEOUT, TestProxy, block_on, eventually, forward, ok,
+};
 use crate::tests::upstream::refused_streams::{PING, frame};
 use crate::transport::http2_frames::{
     ACK, DATA, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, GOAWAY, HEADERS, SETTINGS, WINDOW_UPDATE,
@@ -32,7 +34,7 @@ impl Client {
     fn get(proxy: &TestProxy) -> Client {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.set_recv_buffer_size(8 << 10).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.connect(&proxy.handle.addresses()[0].into()).unwrap();
         let mut client = Client { stream: socket.into(), body_bytes: 0 };
         client.stream.set_nodelay(true).unwrap();
@@ -88,7 +90,7 @@ fn http2_download_completes_during_drain() {
     let proxy = TestProxy::start(forward(&[origin.address]));
     let metrics = proxy.metrics.clone();
     let mut client = Client::get(&proxy);
-    let draining = std::thread::spawn(move || block_on(proxy.drain(PATIENCE * 3)));
+    let draining = std::thread::spawn(move || block_on(proxy.drain(TEST_TIMEOUT * 3)));
     // The second one follows the answer to the node's ping (RFC 9113, section 6.8).
     client.read_until(GOAWAY);
     client.read_until(GOAWAY);
@@ -102,9 +104,9 @@ fn http2_download_completes_during_drain() {
 #[test]
 fn hot_restart_sends_goaway_without_waiting_for_grace_period() {
     let origin = Origin::start(large);
-    let proxy = TestProxy::within(forward(&[origin.address]), long_hand_over_grace());
+    let proxy = TestProxy::within(forward(&[origin.address]), long_hot_restart_grace());
     let mut client = Client::get(&proxy);
-    proxy.hand_over();
+    proxy.hot_restart();
     client.read_until(GOAWAY);
     client.read_rest();
     assert_eq!(client.body_bytes, LENGTH);
@@ -133,7 +135,7 @@ fn http2_client_that_never_closes_is_disconnected() {
 #[test]
 fn http2_protocol_error_closes_connection_without_lingering() {
     let origin = Origin::start(ok);
-    let bounds = Bounds { lingering: PATIENCE * 3, ..Bounds::default() };
+    let bounds = Bounds { lingering: TEST_TIMEOUT * 3, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let mut client = Client::get(&proxy);
     client.send(DATA, 0, 0, b"without a stream");

@@ -16,7 +16,7 @@ use quinn::crypto::rustls::QuicClientConfig;
 use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, field, forward, ok, read_until,
+    Http3Setup, Origin, Setup, TEST_TIMEOUT, TestProxy, echo, field, forward, ok, read_until,
     with_runtime as run,
 };
 
@@ -88,7 +88,7 @@ impl Client {
             let (body, trailers) = whole(&mut stream).await?;
             Ok((response, body, trailers))
         };
-        tokio::time::timeout(PATIENCE * 3, asked).await.expect("a response in time")
+        tokio::time::timeout(TEST_TIMEOUT * 3, asked).await.expect("a response in time")
     }
 
     pub(crate) async fn get(&self) -> u16 {

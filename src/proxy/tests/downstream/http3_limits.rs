@@ -10,13 +10,13 @@ use super::http3::{Client, get, proxy, proxy_with_limits};
 use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, echo, eventually, ok, silent, vast, with_runtime as run,
+    Origin, TEST_TIMEOUT, echo, eventually, ok, silent, vast, with_runtime as run,
 };
 use crate::transport::http3::{codes, varint};
 
 /// How a connection has ended.
 async fn code(client: &Client) -> VarInt {
-    let ended = tokio::time::timeout(PATIENCE, client.connection.closed()).await;
+    let ended = tokio::time::timeout(TEST_TIMEOUT, client.connection.closed()).await;
     match ended.expect("the connection ends") {
         ConnectionError::ApplicationClosed(ApplicationClose { error_code, .. }) => error_code,
         other => panic!("{other}"),

@@ -14,7 +14,7 @@ use tradewind_platform::net::sockets::InheritedSockets;
 use super::http3::{Client, get, noise, proxy};
 use super::tls::TestCertificates;
 use crate::tests::test_proxy::{
-    Http3Setup, Origin, PATIENCE, Setup, TestProxy, echo, eventually, forward, ok,
+    Http3Setup, Origin, Setup, TEST_TIMEOUT, TestProxy, echo, eventually, forward, ok,
     with_runtime as run,
 };
 
@@ -103,14 +103,14 @@ fn drain_completes_running_http3_requests() {
         origin.next();
 
         let begun = std::time::Instant::now();
-        proxy.drain(PATIENCE).await;
+        proxy.drain(TEST_TIMEOUT).await;
         assert_eq!(asked.await.unwrap(), 200);
-        assert!(begun.elapsed() < PATIENCE / 2, "it does not wait for an idle connection");
+        assert!(begun.elapsed() < TEST_TIMEOUT / 2, "it does not wait for an idle connection");
         assert!(idle.connection.close_reason().is_some());
     });
 }
 
-/// A proxy that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
+/// A proxy that takes over from another one in this process, as `node/lifecycle/hot_restart.rs` does it.
 fn successor(old: &TestProxy, origin: &Origin, tls_files: &TestCertificates) -> TestProxy {
     let sockets = old.handle.sockets().iter().map(|socket| socket.try_clone().unwrap());
     let mut inherited = InheritedSockets::new(sockets.collect());
@@ -160,7 +160,7 @@ fn hot_restart_under_load_drops_no_http3_requests() {
         for _ in 0..3 {
             tokio::time::sleep(Duration::from_millis(300)).await;
             let next = successor(&running, &origin, &tls_files);
-            std::mem::replace(&mut running, next).drain(PATIENCE).await;
+            std::mem::replace(&mut running, next).drain(TEST_TIMEOUT).await;
         }
 
         done.cancel();

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
-    silent, status,
+    Origin, TEST_TIMEOUT, TestProxy, block_on, eventually, field, forward, ok, read_all,
+    read_until, silent, status,
 };
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -176,7 +176,7 @@ fn idle_timeout_applies_only_between_requests() {
     }
     let begun = Instant::now();
     assert_eq!(read_all(&mut client), "");
-    assert!(begun.elapsed() < PATIENCE, "and then it is");
+    assert!(begun.elapsed() < TEST_TIMEOUT, "and then it is");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn idle_connection_is_closed_after_timeout() {
         let said = read_all(client);
         assert!(said.is_empty() || status(&said) == 408, "{said}");
     }
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < TEST_TIMEOUT);
     eventually("all are gone", || proxy.metrics.connections.get() == 0);
     assert_eq!(proxy.metrics.resting.get(), 0);
 }
@@ -208,7 +208,7 @@ fn drain_closes_idle_connections_that_freed_their_buffers() {
     let mut idle = proxy.client();
     wait_for_idle(&proxy, 1);
     let begun = Instant::now();
-    block_on(proxy.drain(PATIENCE));
-    assert!(begun.elapsed() < PATIENCE / 2);
+    block_on(proxy.drain(TEST_TIMEOUT));
+    assert!(begun.elapsed() < TEST_TIMEOUT / 2);
     assert_eq!(read_all(&mut idle), "");
 }

@@ -75,7 +75,7 @@ fn streams_are_refused_after_hot_restart_grace_period() {
     let (mut client, mut stream) = (connect(&proxy), 1);
     client.write_all(&request(stream)).unwrap();
     assert!(kinds_until(&mut client, stream).ends_with(&[HEADERS]));
-    let ended = proxy.hand_over();
+    let ended = proxy.hot_restart();
     eventually("a request is refused", || {
         stream += 2;
         client.write_all(&request(stream)).unwrap();

@@ -28,7 +28,7 @@ use super::tls::write;
 use crate::exchange::bounds::Bounds;
 use crate::tests::relays::requests::node;
 use crate::tests::test_proxy::{
-    Http3Setup, PATIENCE, Setup, TestProxy, closed_port, eventually, forward, with_runtime,
+    Http3Setup, Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, forward, with_runtime,
 };
 use crate::transport::node_identity::{RELAY_ALPN, client_config, server_config};
 
@@ -80,7 +80,7 @@ fn server(
 fn proxy(file: &Path, threads: usize) -> TestProxy {
     let certificates = Some(Arc::new(Certificates::read(vec![file.to_path_buf()]).unwrap()));
     let http3 = Some(Http3Setup { threads, before: None });
-    let bounds = Bounds { handshake: PATIENCE * 6, ..Bounds::default() };
+    let bounds = Bounds { handshake: TEST_TIMEOUT * 6, ..Bounds::default() };
     let setup = Setup { certificates, http3, bounds, ..Setup::default() };
     TestProxy::set_up(forward(&[closed_port()]), setup)
 }
@@ -231,7 +231,7 @@ fn quic_client(file: &Path, groups: &[NamedGroup]) -> quinn::Endpoint {
 }
 
 async fn connect(client: &quinn::Endpoint, to: SocketAddr) -> quinn::Connection {
-    let connecting = timeout(PATIENCE * 3, client.connect(to, NAME).unwrap());
+    let connecting = timeout(TEST_TIMEOUT * 3, client.connect(to, NAME).unwrap());
     connecting.await.expect("a handshake in time").unwrap()
 }
 

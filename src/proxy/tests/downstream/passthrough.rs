@@ -19,8 +19,8 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::relays::health::start_prober;
 use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
-    Http3Setup, Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, ok,
-    read_all, read_until, status, with_runtime,
+    Http3Setup, Origin, Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, field, forward,
+    ok, read_all, read_until, status, with_runtime,
 };
 use crate::transport::proxy_header;
 use crate::upstream::relays::Relaying;
@@ -88,9 +88,9 @@ impl PassthroughNode {
 
     fn accept(&self, expected: &[u8]) -> TcpStream {
         // The timeout for reads also ends the wait for a connection.
-        socket2::SockRef::from(&self.target).set_read_timeout(Some(PATIENCE)).unwrap();
+        socket2::SockRef::from(&self.target).set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let (mut server, _) = self.target.accept().unwrap();
-        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        server.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         if server.peek(&mut [0]).unwrap() == 0 {
             // The node has only measured the round trip to a target that it had not used.
             return self.accept(expected);
@@ -110,7 +110,7 @@ impl PassthroughNode {
     }
 
     fn record(&self) -> RequestRecord {
-        self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+        self.proxy.records.lock().unwrap().recv_timeout(TEST_TIMEOUT).unwrap()
     }
 
     /// The head of the response to a request over a connection for `name`.

@@ -22,7 +22,7 @@ use super::tls::TestCertificates;
 use crate::routes::protection::RejectedVersion;
 use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
-    Http3Setup, Origin, PATIENCE, Setup, TestProxy, field, read_all, read_until, status,
+    Http3Setup, Origin, Setup, TEST_TIMEOUT, TestProxy, field, read_all, read_until, status,
     with_runtime,
 };
 
@@ -248,7 +248,10 @@ fn named_port_can_be_restricted_to_one_protocol() {
     let in_clear = ["plain", "secure", "default"]
         .map(|port| status(&ask(proxy.client_at(port), "/", HOSTS[0])));
     assert_eq!(in_clear, [200, 400, 308]);
-    assert_eq!(proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
+    assert_eq!(
+        proxy.records.lock().unwrap().recv_timeout(TEST_TIMEOUT).unwrap().port,
+        Some("plain")
+    );
 
     assert_eq!(
         status(&ask(secured(&tls_files, HOSTS[0], proxy.client_at("secure")), "/", HOSTS[0])),

@@ -19,7 +19,7 @@ use super::tls::TestCertificates;
 use crate::tests::relays::health::checks;
 use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
-    PATIENCE, Setup, TestProxy, closed_port, eventually, forward, read_all, read_until, status,
+    Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, forward, read_all, read_until, status,
 };
 
 const BROKER: &str = "mqtt.shop.example";
@@ -37,7 +37,7 @@ impl Node {
         let (target, tls_files) =
             (TcpListener::bind("127.0.0.1:0").unwrap(), TestCertificates::new());
         // The timeout for reads also ends the wait for a connection.
-        socket2::SockRef::from(&target).set_read_timeout(Some(PATIENCE)).unwrap();
+        socket2::SockRef::from(&target).set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let mut data = json!({
             "match": { "ports": ["ssh"] },
             "filters": [{ "tcp": {} }],
@@ -61,7 +61,7 @@ impl Node {
 
     fn accept(&self) -> TcpStream {
         let (server, _) = self.target.accept().unwrap();
-        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        server.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         server
     }
 
@@ -91,7 +91,7 @@ impl Node {
     }
 
     fn record(&self) -> RequestRecord {
-        self.proxy.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+        self.proxy.records.lock().unwrap().recv_timeout(TEST_TIMEOUT).unwrap()
     }
 }
 
@@ -418,7 +418,7 @@ fn tcp_connection_closes_when_target_is_removed_or_unhealthy() {
             edited.action = forward(&[closed_port()]).action;
             node.proxy.put("one", edited);
         }
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert_eq!(server.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }

@@ -21,7 +21,7 @@ use tradewind_platform::tls::store::Certificates;
 use super::http2::{ask, get, whole};
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, Setup, TestProxy, block_on, eventually, field, forward, ok, read_all,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, block_on, eventually, field, forward, ok, read_all,
     read_until, redirect, status, with_runtime,
 };
 
@@ -506,7 +506,7 @@ fn idle_tls_connection_is_reusable_after_freeing_its_buffers() {
         assert!(read_until(&mut stream, "\r\n\r\nok").is_some());
         eventually("it rests", || proxy.metrics.resting.get() == 1);
     }
-    block_on(proxy.drain(PATIENCE));
+    block_on(proxy.drain(TEST_TIMEOUT));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "an end that was said, not a cut");
 }
 

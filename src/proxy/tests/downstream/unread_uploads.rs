@@ -17,7 +17,7 @@ use super::http3::{self, Client};
 use super::tls::TestCertificates;
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, closed_port, forward, ok, with_runtime as run,
+    Origin, TEST_TIMEOUT, TestProxy, closed_port, forward, ok, with_runtime as run,
 };
 
 /// More than the window of a stream in either version.
@@ -93,7 +93,7 @@ fn endless_http3_upload_is_stopped_after_early_response() {
         let client = Client::connect(&tls_files, proxy.handle.addresses()[0]).await;
         let request = post("https", Some(1 << 30));
         let mut stream = client.sender.clone().send_request(request).await.unwrap();
-        let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();
+        let response = timeout(TEST_TIMEOUT, stream.recv_response()).await.unwrap();
         assert_eq!(response.unwrap().status(), 401);
 
         let sending = async {
@@ -103,7 +103,7 @@ fn endless_http3_upload_is_stopped_after_early_response() {
                 }
             }
         };
-        let error = timeout(PATIENCE, sending).await.expect("the upload is stopped");
+        let error = timeout(TEST_TIMEOUT, sending).await.expect("the upload is stopped");
         let StreamError::RemoteTerminate { code, .. } = error else { panic!("{error}") };
         assert_eq!(code, Code::H3_NO_ERROR);
 
@@ -124,10 +124,10 @@ fn http2_client_can_finish_upload_after_early_response() {
             let mut sender = sender.ready().await.unwrap();
             let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
             upload.send_data(Bytes::from_static(b"first"), false).unwrap();
-            let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+            let response = timeout(TEST_TIMEOUT, response).await.unwrap().unwrap();
             assert_eq!(response.status(), status);
             whole(response.into_body()).await.unwrap();
-            assert!(timeout(PATIENCE, send(&mut upload, length)).await.unwrap(), "{status}");
+            assert!(timeout(TEST_TIMEOUT, send(&mut upload, length)).await.unwrap(), "{status}");
         });
     }
 }
@@ -143,9 +143,9 @@ fn local_success_response_waits_for_http2_upload() {
         tokio::select! {
             biased;
             _ = &mut response => panic!("curl would stop reading, and never finish its upload"),
-            is_sent = timeout(PATIENCE, send(&mut upload, LARGE)) => assert!(is_sent.unwrap()),
+            is_sent = timeout(TEST_TIMEOUT, send(&mut upload, LARGE)) => assert!(is_sent.unwrap()),
         }
-        assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 200);
+        assert_eq!(timeout(TEST_TIMEOUT, response).await.unwrap().unwrap().status(), 200);
     });
 }
 
@@ -157,7 +157,9 @@ fn endless_http2_upload_is_stopped_without_closing_connection() {
         let sender = connect(&proxy, &h2::client::Builder::new()).await;
         let mut sender = sender.ready().await.unwrap();
         let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
-        assert!(!timeout(PATIENCE, send(&mut upload, usize::MAX)).await.expect("it is stopped"));
+        assert!(
+            !timeout(TEST_TIMEOUT, send(&mut upload, usize::MAX)).await.expect("it is stopped")
+        );
         assert_eq!(poll_fn(|cx| upload.poll_reset(cx)).await.unwrap(), Reason::NO_ERROR);
         assert_eq!(response.await.unwrap().status(), 401);
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 401);

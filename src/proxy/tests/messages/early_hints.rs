@@ -8,7 +8,9 @@ use tokio::time::timeout;
 
 use crate::tests::downstream::tls::TestCertificates;
 use crate::tests::downstream::{http2, http3};
-use crate::tests::test_proxy::{Origin, PATIENCE, TestProxy, forward, status, with_runtime as run};
+use crate::tests::test_proxy::{
+    Origin, TEST_TIMEOUT, TestProxy, forward, status, with_runtime as run,
+};
 
 /// Sends two hints that name the path. Except for `/slow`, the response is in the same packet.
 fn hinting(head: &str, stream: &mut TcpStream) -> bool {
@@ -25,7 +27,7 @@ async fn links(proxy: &TestProxy, path: &str) -> Vec<String> {
     let (mut response, _) = sender.ready().await.unwrap().send_request(request, true).unwrap();
     let mut links = Vec::new();
     for _ in 0..2 {
-        let hint = timeout(PATIENCE, poll_fn(|cx| response.poll_informational(cx))).await;
+        let hint = timeout(TEST_TIMEOUT, poll_fn(|cx| response.poll_informational(cx))).await;
         let hint = hint.unwrap().expect("a hint before the response").unwrap();
         links.push(hint.headers()["link"].to_str().unwrap().to_owned());
     }
@@ -57,7 +59,7 @@ fn http3_client_receives_all_early_hints() {
             let mut stream = client.sender.send_request(request).await.unwrap();
             stream.finish().await.unwrap();
             for kind in ["css", "js"] {
-                let hint = timeout(PATIENCE, stream.recv_response()).await.unwrap().unwrap();
+                let hint = timeout(TEST_TIMEOUT, stream.recv_response()).await.unwrap().unwrap();
                 assert_eq!(hint.status(), 103);
                 assert_eq!(hint.headers()["link"], format!("<{path}.{kind}>"));
             }

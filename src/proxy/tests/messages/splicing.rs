@@ -14,7 +14,7 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::downstream::http2::{connect, get};
 use crate::tests::telemetry::access_log::Logged;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, block_on, closed_port, echo, eventually, field, forward, ok,
+    Origin, TEST_TIMEOUT, TestProxy, block_on, closed_port, echo, eventually, field, forward, ok,
     read_all, read_until, status, with_runtime,
 };
 
@@ -93,7 +93,7 @@ impl Target {
     /// The next connection and the head of its first request.
     fn accept(&self) -> (TcpStream, String) {
         let (mut stream, _) = self.0.accept().unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let head = head(&mut stream);
         (stream, head)
     }
@@ -304,7 +304,7 @@ fn drain_lets_spliced_bodies_finish() {
     let (mut stream, _) = target.accept();
     expect_bytes(&mut stream, &body);
     expect_splicing(&proxy);
-    let draining = spawn(move || block_on(proxy.drain(6 * PATIENCE)));
+    let draining = spawn(move || block_on(proxy.drain(6 * TEST_TIMEOUT)));
     assert_eq!(read_all(&mut idle), "", "the drain has begun");
     send(&client, &[&body]);
     expect_bytes(&mut stream, &body);

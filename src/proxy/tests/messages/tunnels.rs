@@ -13,8 +13,8 @@ use socket2::SockRef;
 use crate::exchange::bounds::Bounds;
 use crate::tests::downstream::http2::{ask, connect, get};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, block_on, eventually, field, forward, ok, read_all, read_until,
-    status, with_runtime,
+    Origin, TEST_TIMEOUT, TestProxy, block_on, eventually, field, forward, ok, read_all,
+    read_until, status, with_runtime,
 };
 
 pub(crate) const ASK: &str = "GET /chat HTTP/1.1\r\nhost: a\r\nconnection: keep-alive, Upgrade\r\n\
@@ -256,7 +256,7 @@ fn drain_waits_for_open_tunnels() {
         client.write_all(ASK.as_bytes()).unwrap();
         assert!(read_until(client, "\r\n\r\n").is_some());
     }
-    let draining = std::thread::spawn(move || block_on(proxy.drain(PATIENCE)));
+    let draining = std::thread::spawn(move || block_on(proxy.drain(TEST_TIMEOUT)));
     for client in &mut clients {
         client.write_all(b"still here").unwrap();
         assert!(read_until(client, "STILL HERE").is_some());
@@ -413,7 +413,8 @@ fn http2_tunnel_is_reset_when_client_stops_reading() {
             let mut heard = 0;
             let end = loop {
                 // Its window is never opened again.
-                match tokio::time::timeout(PATIENCE, down.data()).await.expect("an end in time") {
+                match tokio::time::timeout(TEST_TIMEOUT, down.data()).await.expect("an end in time")
+                {
                     Some(Ok(data)) => heard += data.len(),
                     Some(Err(error)) => break error.reason(),
                     None => break None,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::tests::downstream::passthrough::rule;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, closed_port, echo, eventually, field, ok, read_until, silent,
+    Origin, TEST_TIMEOUT, TestProxy, closed_port, echo, eventually, field, ok, read_until, silent,
     status,
 };
 
@@ -45,7 +45,7 @@ fn post(proxy: &TestProxy, path: &str, body: &str) -> String {
 }
 
 fn accept(listener: &TcpListener) -> TcpStream {
-    socket2::SockRef::from(listener).set_read_timeout(Some(PATIENCE)).unwrap();
+    socket2::SockRef::from(listener).set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     listener.accept().unwrap().0
 }
 

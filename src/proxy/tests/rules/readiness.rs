@@ -21,7 +21,7 @@ use crate::routes::table::RouteChange;
 use crate::tests::downstream::tls::TestCertificates;
 use crate::tests::downstream::{http2, http3};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, Setup, TestProxy, closed_port, eventually, field, forward, ok, read_all,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, field, forward, ok, read_all,
     read_until, status, with_runtime,
 };
 use crate::upstream::relays::Relaying;
@@ -306,7 +306,7 @@ fn drain_sends_http2_goaway_and_finishes_open_stream() {
                 }
             }
         };
-        let error = tokio::time::timeout(PATIENCE, until_refused).await.unwrap();
+        let error = tokio::time::timeout(TEST_TIMEOUT, until_refused).await.unwrap();
 
         assert!(error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR), "{error}");
 
@@ -341,6 +341,6 @@ fn drain_sends_http3_goaway_and_finishes_open_stream() {
 
         let (streamed, ()) = tokio::join!(stream, drain);
         assert_eq!(streamed.unwrap().1, b"ok");
-        tokio::time::timeout(PATIENCE, client.connection.closed()).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, client.connection.closed()).await.unwrap();
     });
 }

@@ -82,7 +82,7 @@ fn request_fails_fast_when_no_target_is_available() {
     let answer = proxy.get();
     assert_eq!(status(&answer), 503, "{answer}");
     assert!(answer.contains("error=destination_unavailable"));
-    assert!(begun.elapsed() < crate::tests::test_proxy::PATIENCE / 5);
+    assert!(begun.elapsed() < crate::tests::test_proxy::TEST_TIMEOUT / 5);
 }
 
 #[test]

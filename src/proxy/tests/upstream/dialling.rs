@@ -14,7 +14,7 @@ use tradewind_model::rule::Scheme;
 use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
-use crate::tests::test_proxy::{PATIENCE, TestProxy, block_on, closed_port, forward, status};
+use crate::tests::test_proxy::{TEST_TIMEOUT, TestProxy, block_on, closed_port, forward, status};
 use crate::upstream::dial::{OpenedConnection, TargetDialer};
 use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::idle_budget::IdleBudget;
@@ -133,11 +133,11 @@ fn dialer_tries_next_address_when_first_is_unresponsive() {
     let port = listener.local_addr().unwrap().port();
     let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
     block_on(async {
-        let opened = timeout(PATIENCE, dialer.open(&endpoint, false)).await;
+        let opened = timeout(TEST_TIMEOUT, dialer.open(&endpoint, false)).await;
         let (opened, rtt) = opened.expect("the second address is tried").unwrap();
         assert!(matches!(opened, OpenedConnection::Http1(_)));
         assert!(rtt < STAGGER, "{rtt:?} is not the winner's alone");
-        let reached = timeout(PATIENCE, dialer.reach(&endpoint)).await;
+        let reached = timeout(TEST_TIMEOUT, dialer.reach(&endpoint)).await;
         assert!(reached.expect("the second address is tried").is_ok());
     });
 }
@@ -174,10 +174,10 @@ fn dialer_tries_next_address_after_tls_failure() {
         });
     }
     block_on(async {
-        let opened = timeout(PATIENCE, dialer.open(&endpoint, false)).await;
+        let opened = timeout(TEST_TIMEOUT, dialer.open(&endpoint, false)).await;
         assert!(opened.expect("both close at once").is_err());
     });
-    let asked = [(); 2].map(|()| asked.recv_timeout(PATIENCE).expect("both are asked"));
+    let asked = [(); 2].map(|()| asked.recv_timeout(TEST_TIMEOUT).expect("both are asked"));
     assert_eq!(asked, [0, 1]);
 }
 

@@ -15,7 +15,7 @@ use tradewind_model::rule::Scheme;
 use super::targets::{Http2Origin, fine};
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::test_proxy::{
-    PATIENCE, TestProxy, eventually, forward_by, status, with_runtime as run,
+    TEST_TIMEOUT, TestProxy, eventually, forward_by, status, with_runtime as run,
 };
 
 const SHORT: Duration = Duration::from_millis(150);
@@ -24,7 +24,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// What a connection to a target is like once its preface is read.
 fn accepted(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut preface = [0; PREFACE.len()];
     stream.read_exact(&mut preface).unwrap();
     assert_eq!(preface, PREFACE);
@@ -42,7 +42,7 @@ fn http2_close_before_settings_fails_all_waiting_requests() {
     let (leave, told) = channel::<()>();
     let target = std::thread::spawn(move || {
         let stream = accepted(&listener);
-        told.recv_timeout(PATIENCE).unwrap();
+        told.recv_timeout(TEST_TIMEOUT).unwrap();
         drop((stream, listener));
     });
 
@@ -124,7 +124,7 @@ fn early_http2_response_survives_connection_close() {
         let mut sender = sender.ready().await.unwrap();
         let (answer, mut sending) = sender.send_request(request, false).unwrap();
         sending.send_data(Bytes::from_static(&[b'x'; 1 << 10]), false).unwrap();
-        let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap();
+        let answer = tokio::time::timeout(TEST_TIMEOUT, answer).await.unwrap().unwrap();
         assert_eq!(answer.status(), 413);
         let (said, _) = whole(answer.into_body()).await.expect("no reset");
         assert_eq!(said, "no");

@@ -20,7 +20,7 @@ use super::refused_streams::assert_blameless;
 use crate::tests::downstream::http2::connect;
 use crate::tests::relays::requests::{address, first, only_from_sin, relay};
 use crate::tests::test_proxy::{
-    PATIENCE, TestProxy, eventually, forward_by, read_all, read_until, status, with_runtime,
+    TEST_TIMEOUT, TestProxy, eventually, forward_by, read_all, read_until, status, with_runtime,
 };
 use crate::upstream::sharing::{MAX_EXCLUSIVE_CONNECTIONS, MAX_HEAD_TRIALS};
 
@@ -76,7 +76,7 @@ impl StrictTarget {
 
     /// Waits for `count` requests, and returns the connections that carried them.
     fn connections_of(&self, count: usize) -> BTreeSet<usize> {
-        let next = |_| self.requests.recv_timeout(PATIENCE).expect("a request arrives");
+        let next = |_| self.requests.recv_timeout(TEST_TIMEOUT).expect("a request arrives");
         (0..count).map(next).collect()
     }
 

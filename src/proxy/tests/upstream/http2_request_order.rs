@@ -13,7 +13,7 @@ use tradewind_model::rule::Scheme;
 
 use super::refused_streams::{DATA, Part, SETTINGS, answer, frame, next_part};
 use crate::tests::downstream::http2::{ask, connect, get};
-use crate::tests::test_proxy::{PATIENCE, TestProxy, block_on, forward_by, status};
+use crate::tests::test_proxy::{TEST_TIMEOUT, TestProxy, block_on, forward_by, status};
 
 /// A frame of a request, by the numbers of its connection and its stream.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -76,7 +76,7 @@ fn bodiless_http2_request_does_not_overtake_earlier_body() {
         }
 
         for answer in answers {
-            let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap();
+            let answer = tokio::time::timeout(TEST_TIMEOUT, answer).await.unwrap();
             assert_eq!(answer.unwrap().status(), 200);
         }
     });

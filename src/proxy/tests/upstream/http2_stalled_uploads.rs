@@ -16,7 +16,7 @@ use super::targets::Http2Origin;
 use crate::exchange::bounds::Bounds;
 use crate::tests::downstream::http2::connect;
 use crate::tests::test_proxy::{
-    PATIENCE, TestProxy, eventually, forward_by, read_until, status, with_runtime,
+    TEST_TIMEOUT, TestProxy, eventually, forward_by, read_until, status, with_runtime,
 };
 
 const SHORT: Duration = Duration::from_millis(150);
@@ -78,14 +78,14 @@ fn in_flight(proxy: &TestProxy) -> i64 {
 fn stalled_http2_upload_times_out_after_complete_response() {
     let (origin, ends) = stalling_origin(true);
     let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
-    let mut proxy = TestProxy::within(rule(&origin, PATIENCE * 2), bounds);
+    let mut proxy = TestProxy::within(rule(&origin, TEST_TIMEOUT * 2), bounds);
 
     let (patient, waiting) = begin(&proxy);
     assert_eq!(in_flight(&proxy), 1, "the request is not gone yet");
 
     proxy.put("one", rule(&origin, SHORT));
     let (_client, writer) = begin(&proxy);
-    let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
+    let end = ends.recv_timeout(TEST_TIMEOUT).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     eventually("and the client is let go", || proxy.metrics.connections.get() == 1);
     writer.join().unwrap();
@@ -101,7 +101,7 @@ fn stalled_http2_upload_is_cancelled_when_response_times_out() {
     let (origin, ends) = stalling_origin(false);
     let proxy = TestProxy::start(rule(&origin, SHORT));
     let (_client, writer) = begin(&proxy);
-    let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
+    let end = ends.recv_timeout(TEST_TIMEOUT).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
     writer.join().unwrap();
     eventually("nothing is left", || in_flight(&proxy) == 0);

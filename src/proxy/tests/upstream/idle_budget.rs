@@ -9,7 +9,7 @@ use tradewind_model::rule::{Alternative, Rule, Scheme};
 use super::targets::{Http2Origin, fine};
 use crate::exchange::bounds::Bounds;
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, Setup, TestProxy, eventually, forward, forward_by, ok, read_until, status,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, eventually, forward, forward_by, ok, read_until, status,
 };
 use crate::upstream::idle_budget::MaxIdle;
 
@@ -51,7 +51,7 @@ fn serve_burst(proxy: &TestProxy, target: &TcpListener, count: usize) -> Vec<Tcp
 
 fn respond(connections: &mut [TcpStream]) {
     for connection in connections.iter_mut() {
-        connection.set_read_timeout(Some(PATIENCE)).unwrap();
+        connection.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         read_until(connection, "\r\n\r\n").expect("a request arrives over each connection");
     }
     for connection in connections {

@@ -17,7 +17,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
-use crate::tests::test_proxy::{PATIENCE, block_on};
+use crate::tests::test_proxy::{TEST_TIMEOUT, block_on};
 use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::upstream::dial::TargetDialer;
 use crate::upstream::http1::request::BodyFraming;
@@ -91,7 +91,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 async fn open(pool: &Rc<ConnectionPool>, to: &Endpoint) -> Lease {
-    timeout(PATIENCE, pool.open(to, false)).await.expect("in time").unwrap().0
+    timeout(TEST_TIMEOUT, pool.open(to, false)).await.expect("in time").unwrap().0
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn connection_replacing_removed_dns_address_is_not_pooled() {
         let name = to.replica.as_ref().unwrap().name.clone();
         let to = to.at(Some(Replica::new(name, Some(old_ip))));
         open(&pool, &to).await.give_back();
-        let _held = timeout(PATIENCE, new.accept()).await.expect("the new address is used");
+        let _held = timeout(TEST_TIMEOUT, new.accept()).await.expect("the new address is used");
         assert!(pool.kept(&to, false, true, Instant::now()).is_none());
     });
 }
@@ -146,7 +146,7 @@ fn hostname_is_resolved_again_after_connect_failure() {
         leads_to(&[new_ip]);
         pass(Duration::from_secs(2)).await;
         open(&pool, &to).await;
-        timeout(PATIENCE, new.accept()).await.expect("the new address is used").unwrap();
+        timeout(TEST_TIMEOUT, new.accept()).await.expect("the new address is used").unwrap();
     });
 }
 
@@ -168,7 +168,7 @@ fn pool_honours_keep_alive_timeout_of_target() {
         assert!(poll_fn(|cx| Poll::Ready(lease.poll_head(cx))).await.is_pending());
         assert!(target.read(&mut [0; 64]).await.unwrap() > 0);
         target.write_all(answer.as_bytes()).await.unwrap();
-        let answered = timeout(PATIENCE, poll_fn(|cx| lease.poll_head(cx))).await.unwrap();
+        let answered = timeout(TEST_TIMEOUT, poll_fn(|cx| lease.poll_head(cx))).await.unwrap();
         assert!(answered.is_ok());
 
         let answered_at = Instant::now();

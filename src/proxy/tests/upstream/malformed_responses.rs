@@ -100,7 +100,7 @@ fn unsolicited_response_is_never_used_for_next_request() {
 /// Answers before the request body has come, and reads no more of it.
 fn early(_: &str, stream: &mut TcpStream) -> bool {
     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly");
-    std::thread::park_timeout(crate::tests::test_proxy::PATIENCE);
+    std::thread::park_timeout(crate::tests::test_proxy::TEST_TIMEOUT);
     false
 }
 

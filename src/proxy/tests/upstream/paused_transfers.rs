@@ -18,7 +18,7 @@ use super::targets::Http2Origin;
 use crate::tests::downstream::http2::connect;
 use crate::tests::relays::requests::{first, only_from_sin, relay};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, echo, eventually, ok, read_until, status, vast, with_runtime,
+    Origin, TEST_TIMEOUT, TestProxy, echo, eventually, ok, read_until, status, vast, with_runtime,
 };
 
 const MIB: usize = 1 << 20;
@@ -47,7 +47,7 @@ async fn pause_downloads(proxy: &TestProxy, count: usize) -> Vec<(SendRequest<By
         let mut sender = connect(proxy, &Builder::new()).await.ready().await.unwrap();
         let request = Request::get("http://a/endless").body(()).unwrap();
         let (response, _) = sender.send_request(request, true).unwrap();
-        let response = tokio::time::timeout(PATIENCE, response).await.unwrap().unwrap();
+        let response = tokio::time::timeout(TEST_TIMEOUT, response).await.unwrap().unwrap();
         assert_eq!(response.status(), 200);
         paused.push((sender, response.into_body()));
     }
@@ -126,7 +126,7 @@ fn stalled_uploads_over_relay_do_not_block_other_uploads() {
     let (relay, proxy) = relayed(&origin);
     let upload = |bytes: usize| {
         let mut client = proxy.client();
-        client.set_write_timeout(Some(PATIENCE)).unwrap();
+        client.set_write_timeout(Some(TEST_TIMEOUT)).unwrap();
         write!(client, "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {bytes}\r\n\r\n").unwrap();
         client.write_all(&vec![b'x'; bytes]).expect("the upload continues");
         assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
@@ -162,7 +162,7 @@ fn relay_handshake_continues_after_request_times_out() {
     assert_ne!(status(&proxy.get()), 200, "nothing has reached the relay yet");
 
     let (mut near, _) = slow_link.accept().unwrap();
-    near.set_read_timeout(Some(PATIENCE)).unwrap();
+    near.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut far = relay.client();
     let mut hello = [0; 4_096];
     let length = near.read(&mut hello).unwrap();

@@ -15,7 +15,7 @@ use super::targets::call;
 use crate::exchange::shedding::Shedding;
 use crate::tests::downstream::http2::connect;
 use crate::tests::test_proxy::{
-    PATIENCE, Setup, TestProxy, eventually, field, forward_by, read_all, status,
+    Setup, TEST_TIMEOUT, TestProxy, eventually, field, forward_by, read_all, status,
     with_runtime as run,
 };
 use crate::transport::buffers::Buffers;
@@ -67,7 +67,7 @@ impl Target {
     }
 
     fn next(&self) -> (usize, Reaction, Vec<u8>) {
-        self.got.recv_timeout(PATIENCE).expect("a request reaches the target")
+        self.got.recv_timeout(TEST_TIMEOUT).expect("a request reaches the target")
     }
 }
 
@@ -258,7 +258,7 @@ fn unreplayable_request_is_left_for_client_to_retry() {
             let mut sender = sender.clone().ready().await.unwrap();
             let (answer, mut sending) = sender.send_request(request, false).unwrap();
             sending.send_data(Bytes::from(vec![b'x'; kept + 1]), true).unwrap();
-            let refused = tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap_err();
+            let refused = tokio::time::timeout(TEST_TIMEOUT, answer).await.unwrap().unwrap_err();
             assert_eq!(refused.reason(), Some(Reason::REFUSED_STREAM), "RFC 9113 8.7");
         }
     });

@@ -19,7 +19,7 @@ use tradewind_model::rule::Scheme;
 
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::test_proxy::{
-    Origin, PATIENCE, TestProxy, field, forward_by, ok, read_all, read_until, status,
+    Origin, TEST_TIMEOUT, TestProxy, field, forward_by, ok, read_all, read_until, status,
     with_runtime as run,
 };
 
@@ -79,7 +79,7 @@ impl Http2Origin {
     }
 
     pub(crate) fn next(&self) -> Seen {
-        self.seen.recv_timeout(PATIENCE).expect("a request reaches the origin")
+        self.seen.recv_timeout(TEST_TIMEOUT).expect("a request reaches the origin")
     }
 
     /// Whether no request has reached it that was not looked at.
@@ -255,7 +255,7 @@ fn proxy_errors_map_to_grpc_statuses() {
         request.headers_mut().insert("grpc-timeout", "200m".parse().unwrap());
         let begun = std::time::Instant::now();
         let answer = ask(&sender, request).await.unwrap();
-        assert!((Duration::from_millis(200)..PATIENCE / 2).contains(&begun.elapsed()));
+        assert!((Duration::from_millis(200)..TEST_TIMEOUT / 2).contains(&begun.elapsed()));
         assert_eq!((answer.status().as_u16(), &answer.headers()["grpc-status"]), (200, &4.into()));
         assert_eq!(answer.headers()["content-type"], "application/grpc");
         assert!(answer.headers().contains_key("proxy-status"));

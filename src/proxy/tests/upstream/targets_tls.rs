@@ -25,7 +25,7 @@ use crate::tests::downstream::http2::{ask, connect};
 use crate::tests::downstream::tls::write;
 use crate::tests::messages::tunnels::{agreement, extended};
 use crate::tests::test_proxy::{
-    PATIENCE, Setup, TestProxy, eventually, field, forward_by, read_until, status, with_runtime,
+    Setup, TEST_TIMEOUT, TestProxy, eventually, field, forward_by, read_until, status, with_runtime,
 };
 use crate::tests::upstream::targets::call;
 use crate::upstream::relays::Relaying;
@@ -49,7 +49,7 @@ impl Origin {
             for stream in listener.incoming().flatten() {
                 let (said, config) = (said.clone(), config.clone());
                 std::thread::spawn(move || {
-                    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
                     let connection = ServerConnection::new(config).unwrap();
                     let mut stream = StreamOwned::new(connection, stream);
                     let mut answers = 0;
@@ -136,7 +136,7 @@ fn target_certificate_must_be_trusted_and_match_hostname() {
         let proxy = proxy(good.rule(host), &here, None);
         for _ in 0..2 {
             assert_eq!(status(&proxy.get()), 200, "{host}");
-            assert_eq!(field(&good.heads.recv_timeout(PATIENCE).unwrap(), "host"), Some("a"));
+            assert_eq!(field(&good.heads.recv_timeout(TEST_TIMEOUT).unwrap(), "host"), Some("a"));
         }
     }
 
@@ -297,7 +297,7 @@ fn grpc_call_offers_only_http2_unless_target_refuses() {
         let mut rule = origin.rule("localhost");
         rule.retry.attempts = 1;
         // The origin speaks no HTTP/2, whatever it agrees to.
-        rule.timeouts.request = PATIENCE / 10;
+        rule.timeouts.request = TEST_TIMEOUT / 10;
         let proxy = proxy(rule, &here, None);
         assert_eq!(status(&proxy.get()), 200);
         with_runtime(async {
@@ -329,7 +329,7 @@ fn probed(proxy: TestProxy, believed: &[PathBuf], origin: &Origin) -> String {
         relaying: Relaying::default(),
     };
     prober.start(last_served).unwrap();
-    origin.heads.recv_timeout(PATIENCE).expect("the target is asked")
+    origin.heads.recv_timeout(TEST_TIMEOUT).expect("the target is asked")
 }
 
 #[test]
@@ -363,7 +363,7 @@ fn http1_only_target_is_not_offered_http2() {
         let answer = ask(&proxy);
         let asked = format!("{asked} of shop.internal");
         assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "one connection: {answer}");
-        origin.heads.recv_timeout(PATIENCE).unwrap();
+        origin.heads.recv_timeout(TEST_TIMEOUT).unwrap();
     }
 
     proxy.put("one", any);
@@ -371,7 +371,7 @@ fn http1_only_target_is_not_offered_http2() {
 
     proxy.put("one", kept_to_http1);
     assert_eq!(status(&ask(&proxy)), 200);
-    origin.heads.recv_timeout(PATIENCE).unwrap();
+    origin.heads.recv_timeout(TEST_TIMEOUT).unwrap();
     probed(proxy, &here, &origin);
 }
 
@@ -387,7 +387,7 @@ fn once<T: Send + 'static>(
     let origin = Origin { address: listener.local_addr().unwrap(), heads: channel().1 };
     let target = std::thread::spawn(move || {
         let (stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let mut stream = StreamOwned::new(ServerConnection::new(config).unwrap(), stream);
         let head = read_until(&mut stream, "\r\n\r\n").unwrap();
         does(&mut stream, &head)
@@ -587,7 +587,7 @@ fn negotiates_http2_with_target_via_alpn() {
     for _ in 0..3 {
         let answer = proxy.raw("GET /x HTTP/1.0\r\n\r\n");
         assert_eq!(status(&answer), 200, "{answer}");
-        let uri = seen.recv_timeout(PATIENCE).unwrap();
+        let uri = seen.recv_timeout(TEST_TIMEOUT).unwrap();
         assert_eq!(uri, format!("https://localhost:{}/x", address.port()), "RFC 9113 8.3.1");
     }
 }

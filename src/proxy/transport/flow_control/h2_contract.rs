@@ -20,8 +20,8 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::io::IGNORED_KIND;
+use super::lifetime_usage::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES, REMEMBERED_RESETS};
 use super::streams::{H2_STREAM_WINDOW, connection_window};
-use super::wear::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES, REMEMBERED_RESETS};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::http2_frames::{
     ACK, CONTINUATION, DATA, END_HEADERS, FrameHead, FrameScanner, GOAWAY, HEADERS, PING, RESET,
@@ -114,7 +114,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// `Wear::received_empty_frame` counts both kinds of frames, for the whole connection.
+/// `LifetimeUsage::received_empty_frame` counts both kinds of frames, for the whole connection.
 #[tokio::test(start_paused = true)]
 async fn h2_closes_connection_after_too_many_empty_frames() {
     for (flags, payload) in [(0, &[][..]), (PADDED, &[1, 0])] {
@@ -145,7 +145,7 @@ async fn h2_ignores_any_number_of_unknown_frames() {
     assert_eq!(body.data().await.unwrap().unwrap(), "data");
 }
 
-/// `Wear::sent_reset` counts one error for each reset with an error code.
+/// `LifetimeUsage::sent_reset` counts one error for each reset with an error code.
 #[tokio::test(start_paused = true)]
 async fn h2_closes_connection_after_too_many_stream_errors() {
     const MAX_ERRORS: usize = 8;
@@ -166,7 +166,7 @@ async fn h2_closes_connection_after_too_many_stream_errors() {
     assert_eq!(peer.reasons(GOAWAY).await, [Reason::ENHANCE_YOUR_CALM]);
 }
 
-/// `Wear::sent_reset` does not count cancellations.
+/// `LifetimeUsage::sent_reset` does not count cancellations.
 #[tokio::test(start_paused = true)]
 async fn cancellations_are_not_stream_errors() {
     let mut peer = Peer::connect(Builder::new().max_local_error_reset_streams(Some(1))).await;
@@ -203,7 +203,7 @@ async fn h2_rejects_late_frame_only_after_forgetting_stream() {
     assert_eq!(peer.reasons(RESET).await, [Reason::STREAM_CLOSED]);
 }
 
-/// `Wear` counts the frames of cancelled streams, because h2 never forgives them.
+/// `LifetimeUsage` counts the frames of cancelled streams, because h2 never forgives them.
 #[tokio::test(start_paused = true)]
 async fn h2_closes_connection_after_too_many_late_frames() {
     const SMALL_FRAMES: usize = 1_000;
@@ -250,7 +250,7 @@ async fn unread_small_frame_costs_about_250_bytes_of_budget() {
     assert_eq!(peer.reasons(GOAWAY).await, [Reason::ENHANCE_YOUR_CALM]);
 }
 
-/// Connections to targets and nodes set no budget, but `Wear` assumes one of `MAX_LATE_FRAMES`.
+/// Connections to targets and nodes set no budget, but `LifetimeUsage` assumes one of `MAX_LATE_FRAMES`.
 #[tokio::test(start_paused = true)]
 async fn small_frame_budget_grows_with_connection_window() {
     let mut builder = Builder::new();

@@ -270,7 +270,7 @@ mod tests {
     use tokio::io::{AsyncWriteExt, sink};
 
     use super::*;
-    use crate::transport::flow_control::wear::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES};
+    use crate::transport::flow_control::lifetime_usage::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES};
 
     #[test]
     fn upstream_connection_yields_after_read_budget() {

@@ -18,10 +18,10 @@
 mod backlog;
 pub(crate) mod cork;
 pub(crate) mod io;
+pub(crate) mod lifetime_usage;
 mod output;
 pub(crate) mod receiver;
 pub(crate) mod streams;
-pub(crate) mod wear;
 pub(crate) mod window;
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use h2::RecvStream;
 use tokio::time::Instant;
 
 use super::backlog::{SMALL_FRAME, StreamBacklog};
-use super::wear::Wear;
+use super::lifetime_usage::LifetimeUsage;
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, ReceiveWindow};
 use crate::transport::http2_frames::{ACK, DATA, END_STREAM, FrameHead, HEADERS, RESET, SETTINGS};
 
@@ -59,7 +59,7 @@ pub(crate) fn connection_window(max_streams: u32) -> u32 {
 
 /// The flow control state of one connection.
 pub(crate) struct FlowControl {
-    pub(crate) wear: Wear,
+    pub(crate) wear: LifetimeUsage,
     /// Small DATA frames since the last compaction.
     small_frames: Cell<u32>,
     opened: Instant,
@@ -111,7 +111,7 @@ impl FlowControl {
 
     fn with_share(client: Option<Rc<ClientShare>>) -> Rc<FlowControl> {
         Rc::new(FlowControl {
-            wear: Wear::new(client.is_some()),
+            wear: LifetimeUsage::new(client.is_some()),
             small_frames: Cell::new(0),
             opened: Instant::now(),
             round_trip: Cell::new(None),

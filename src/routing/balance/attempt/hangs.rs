@@ -14,14 +14,14 @@ use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 use super::{Attempt, AttemptStage, Ending};
+use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::path_times::PathKeys;
-use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::millis;
 use crate::balance::estimate::silence::RequestSilence;
-use crate::balance::state::cell::{Standing, TargetCell};
+use crate::balance::state::affected_clients::FailoverCost;
+use crate::balance::state::cell::{Availability, TargetCell};
 use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
-use crate::balance::state::witnesses::Stake;
 
 /// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
 /// garbage collector.
@@ -60,10 +60,10 @@ impl TargetCell {
         selector: &Selector,
         outlier: &Outlier,
         timeout: Duration,
-        stake: impl FnOnce() -> Stake,
+        stake: impl FnOnce() -> FailoverCost,
     ) -> Option<HangStep> {
         let now = attempt.begun;
-        let place = selector.place_at(attempt.place);
+        let place = selector.locality_at(attempt.place);
         let place = place.as_deref();
         let hang = self.hang_in(place, now);
         if attempt.is_measured || hang.is_some() {
@@ -90,7 +90,7 @@ impl TargetCell {
 
         // Stop if the target is already out of service, or the rule ejects no targets.
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
-        let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
+        let is_in_service = matches!(standing, Availability::Ready | Availability::Unknown);
         if !is_in_service || outlier.max_ejected <= 0.0 {
             return None;
         }
@@ -101,7 +101,7 @@ impl TargetCell {
             cells.of(self).check_stuck(selector, now) || self.is_stuck_too(attempt, path, selector);
         let has_evidence =
             is_stuck || self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
-        if !has_evidence && stake() == Stake::Moving {
+        if !has_evidence && stake() == FailoverCost::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
         if !is_stuck && !self.silences(place).any(|silence| silence.is_confirmed(now)) {
@@ -171,13 +171,13 @@ impl TargetCell {
     }
 
     /// When the target or its whole place began to hang, if either does.
-    pub(crate) fn hang_in(&self, place: Option<&Place>, now: Moment) -> Option<Moment> {
+    pub(crate) fn hang_in(&self, place: Option<&Locality>, now: Moment) -> Option<Moment> {
         let of_place = place.and_then(|place| place.silence.hangs_since(now));
         self.hangs_since(now).into_iter().chain(of_place).min()
     }
 
     /// Registers a watched attempt as unanswered, for the detection of hangs.
-    pub(super) fn expect_answer(&self, attempt: &Attempt, place: Option<&Place>) {
+    pub(super) fn expect_answer(&self, attempt: &Attempt, place: Option<&Locality>) {
         let due = self.due_at(attempt);
         for health in self.healths() {
             health.expect_answer(self.overdue_at(attempt));
@@ -197,7 +197,7 @@ impl TargetCell {
     pub(super) fn answered(
         &self,
         attempt: &Attempt,
-        place: Option<&Place>,
+        place: Option<&Locality>,
         rule: &Selector,
         now: Moment,
     ) {
@@ -219,7 +219,7 @@ impl TargetCell {
 
     /// Removes an attempt from the unanswered requests, because it stopped waiting for a reason
     /// other than a hang.
-    pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Place>) {
+    pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Locality>) {
         if attempt.is_watched() && attempt.is_due() {
             for silence in self.silences(place) {
                 silence.excuse(attempt.begun);
@@ -258,7 +258,7 @@ impl TargetCell {
     fn expected_by(
         &self,
         attempt: &Attempt,
-        place: Option<&Place>,
+        place: Option<&Locality>,
         rule: &Selector,
     ) -> Option<Moment> {
         let (_, slowest_ms) = self.slowest_response(attempt.path?, place, rule, attempt.begun)?;
@@ -272,7 +272,7 @@ impl TargetCell {
     pub(super) fn slowest_response(
         &self,
         path: PathKeys,
-        place: Option<&Place>,
+        place: Option<&Locality>,
         rule: &Selector,
         at: Moment,
     ) -> Option<(u32, f64)> {
@@ -295,7 +295,7 @@ impl TargetCell {
     /// The records of unanswered requests for this target, its host name and its place.
     fn silences<'a>(
         &'a self,
-        place: Option<&'a Place>,
+        place: Option<&'a Locality>,
     ) -> impl Iterator<Item = &'a RequestSilence> {
         let healths = self.healths().chain(self.name().map(TargetCell::health));
         healths.map(|health| &health.silence).chain(place.map(|place| &place.silence))

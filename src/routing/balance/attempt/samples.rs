@@ -6,14 +6,14 @@ use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::{Attempt, Ending};
 use crate::balance::estimate::history::Time;
-use crate::balance::estimate::place::Place;
+use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::slowness::Slowness;
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
 impl Attempt {
     /// Records what is known about the service time, in the histories that have the attempt.
-    pub(super) fn record(&self, place: &Place, rule: &Selector, time: Time) {
+    pub(super) fn record(&self, place: &Locality, rule: &Selector, time: Time) {
         if let Some(entry) = self.entry {
             place.history.record(entry, self.begun, time);
         }
@@ -28,7 +28,7 @@ impl Attempt {
     }
 
     /// Discards the samples of `place` if this response ends a stall that no place has escaped.
-    fn end_stall(&self, place: &Place, rule: &Selector, now: Moment) {
+    fn end_stall(&self, place: &Locality, rule: &Selector, now: Moment) {
         let stall = &rule.by_latency().stall;
         stall.answer(now);
 
@@ -44,9 +44,9 @@ impl Attempt {
 
 /// Calls `learn` with the counterparts of `place` and `rule` in the group that the rule follows.
 fn in_group<T>(
-    place: &Place,
+    place: &Locality,
     rule: &Selector,
-    learn: impl FnOnce(&Place, &Selector) -> T,
+    learn: impl FnOnce(&Locality, &Selector) -> T,
 ) -> Option<T> {
     let group = rule.followed_group()?;
     let place = group.combined.place(&place.location)?;
@@ -56,7 +56,7 @@ fn in_group<T>(
 impl TargetCell {
     /// Adds an attempt to the histories of its place, if the rule has several places and a sample is
     /// due.
-    pub(super) fn add_to_history(&self, attempt: &mut Attempt, place: &Place, rule: &Selector) {
+    pub(super) fn add_to_history(&self, attempt: &mut Attempt, place: &Locality, rule: &Selector) {
         if rule.places().len() <= 1 {
             return;
         }
@@ -67,7 +67,7 @@ impl TargetCell {
         let is_typical = !self.address.is_cold(place, now) && !self.address.slowness.is_slow();
 
         let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
-        let add = |place: &Place, of: &Selector, member: u16| {
+        let add = |place: &Locality, of: &Selector, member: u16| {
             let is_due = place.history.newest.claim(of.by_latency().interval_ms(), now);
             let has_turn = member == 0 || rule.may_add_to(of, place, now);
             (is_due && is_typical && has_turn).then(|| {
@@ -85,7 +85,7 @@ impl TargetCell {
     pub(super) fn learn_from_head(
         &self,
         of: &Attempt,
-        place: Option<&Place>,
+        place: Option<&Locality>,
         rule: &Selector,
         now: Moment,
     ) {
@@ -127,7 +127,7 @@ impl TargetCell {
     }
 
     /// Records the total service time of an attempt that received a good response head.
-    pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Place, at: &Ending<'_>) {
+    pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Locality, at: &Ending<'_>) {
         let Ending { selector: rule, now, outcome, .. } = *at;
         let service_ms = f64::from(attempt.service_ms);
 
@@ -154,7 +154,7 @@ impl TargetCell {
         let is_typical = !attempt.has_lost && !self.address.is_cold(place, attempt.begun);
         self.address.count_response();
 
-        let learn = |place: &Place, rule: &Selector, is_measured: bool| {
+        let learn = |place: &Locality, rule: &Selector, is_measured: bool| {
             // Discard the place's samples if an exploration is much faster than they are, because
             // the place has then recovered.
             if self.address.is_exploration(attempt.begun)

@@ -20,10 +20,10 @@ use super::Attempt;
 use super::hangs::{COMPARISON_INTERVAL_MS, ENDLESS_HANG, LASTING_HANG};
 use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::shared::millis;
+use crate::balance::state::affected_clients::{AffectedClient, SECOND_CHANCE};
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::departures::{Departure, are_of_many_clients};
 use crate::balance::state::selector::Selector;
-use crate::balance::state::witnesses::{SECOND_CHANCE, Witness};
 
 /// What makes requests alike, so that a success for one says something about the others.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ impl TargetCell {
     pub fn note_departure(
         &self,
         attempt: &Attempt,
-        (client, request): (Witness, RequestTraits<'_>),
+        (client, request): (AffectedClient, RequestTraits<'_>),
         rule: &Selector,
         now: Moment,
     ) -> bool {
@@ -126,7 +126,7 @@ impl TargetCell {
     /// Returns the key under which a path is known and the time of its slowest response, if the path
     /// used to be fast.
     fn fast_path(&self, keys: PathKeys, of: &Attempt, rule: &Selector) -> Option<(u32, Duration)> {
-        let place = rule.place_at(of.place);
+        let place = rule.locality_at(of.place);
         let (key, ms) = self.slowest_response(keys, place.as_deref(), rule, of.begun)?;
         (ms < millis(LASTING_HANG)).then(|| (key, Duration::from_secs_f64(ms / 1e3)))
     }

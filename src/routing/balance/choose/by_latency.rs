@@ -8,7 +8,7 @@ use rand::Rng;
 use super::draw::draw;
 use super::eligible::Eligible;
 use super::fitness::Fitness;
-use super::places::{PlaceOffer, Places};
+use super::localities::{Localities, LocalityOffer};
 use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::state::selector::Selector;
@@ -29,9 +29,9 @@ pub(crate) struct Cheapest {
 }
 
 impl Cheapest {
-    pub(crate) fn of(places: &Places<'_>) -> Cheapest {
+    pub(crate) fn of(places: &Localities<'_>) -> Cheapest {
         let offers = places.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
-        let by_cost = |a: &&PlaceOffer, b: &&PlaceOffer| a.cost.total_cmp(&b.cost);
+        let by_cost = |a: &&LocalityOffer, b: &&LocalityOffer| a.cost.total_cmp(&b.cost);
 
         // If the choice must stay near, limit the reach to the round trip of the cheapest place.
         // Ignore places whose round trip is still 0, because only a first request measures it.
@@ -50,13 +50,13 @@ impl Cheapest {
 
     /// Whether a place is near and cheap enough to receive ordinary requests, and not only
     /// explorations.
-    pub(crate) fn includes(&self, offer: &PlaceOffer) -> bool {
+    pub(crate) fn includes(&self, offer: &LocalityOffer) -> bool {
         self.admits(offer) && self.is_as_good(offer.cost, offer.estimate.net)
     }
 
     /// Whether a place is within reach and can take a request. A hanging place is admitted too,
     /// because the hang already raises its cost.
-    fn admits(&self, offer: &PlaceOffer) -> bool {
+    fn admits(&self, offer: &LocalityOffer) -> bool {
         is_nearby(offer.estimate.net, self.reach)
             && match offer.fitness {
                 Fitness::Full if offer.takes_burst => true,
@@ -86,8 +86,9 @@ impl Eligible<'_> {
     pub(super) fn by_latency(&self, selector: &Selector, rng: &mut impl Rng) -> Option<usize> {
         selector.earn(self.now);
         let streams = selector.streams();
-        let places =
-            Places::survey(self, selector, |all, factors| self.by_load(all, factors, streams, rng));
+        let places = Localities::survey(self, selector, |all, factors| {
+            self.by_load(all, factors, streams, rng)
+        });
         if let Some(group) = &places.group {
             group.combined.earn(self.now);
         }
@@ -113,7 +114,7 @@ impl Eligible<'_> {
     }
 }
 
-impl Places<'_> {
+impl Localities<'_> {
     /// Draws a target that is due for a trial, and is near or cheap enough to be useful.
     fn trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let is_useful = |index: &usize| {

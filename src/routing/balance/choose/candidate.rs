@@ -8,7 +8,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 
-use crate::balance::state::cell::{Standing, TargetCell};
+use crate::balance::state::cell::{Availability, TargetCell};
 use crate::balance::state::rule_cells::RuleCells;
 use crate::balance::state::selector::SetNumber;
 
@@ -81,14 +81,14 @@ impl<'a> Candidate<'a> {
     /// Whether the target may receive requests, given its health check, its own ejection and the
     /// ejection of its host name.
     #[inline]
-    pub fn standing(&self, now: Moment) -> Standing {
-        if self.down { Standing::Down } else { self.cell.standing_in(self.name, now) }
+    pub fn availability(&self, now: Moment) -> Availability {
+        if self.down { Availability::Down } else { self.cell.standing_in(self.name, now) }
     }
 
     /// Whether the target is down, or has had no success since it or its host name was ejected.
     pub fn is_out_of_service(&self) -> bool {
         let after_every_pause = Moment::from_nanos(u64::MAX / 2);
-        matches!(self.standing(after_every_pause), Standing::Down | Standing::HalfOpen)
+        matches!(self.availability(after_every_pause), Availability::Down | Availability::HalfOpen)
     }
 
     /// Whether the target has a weight and belongs to `set`. `None` matches every set.

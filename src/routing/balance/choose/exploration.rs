@@ -7,14 +7,14 @@ use super::by_load::MIN_CHANCE;
 use super::draw::draw;
 use super::eligible::Eligible;
 use super::fitness::Fitness;
-use super::places::{PlaceOffer, Places};
+use super::localities::{Localities, LocalityOffer};
 use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
-use crate::balance::estimate::place::Place;
+use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::shared::SharedMoment;
 use crate::balance::state::selector::{QUIET_INTERVAL_MS, Selector};
 
-impl Places<'_> {
+impl Localities<'_> {
     /// Chooses an unused target that may be better than its estimate, if the exploration budget
     /// allows it.
     pub(super) fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
@@ -31,12 +31,12 @@ impl Places<'_> {
         Some(index)
     }
 
-    fn unused(&self, cheapest: &Cheapest) -> impl Iterator<Item = &PlaceOffer> + Clone {
+    fn unused(&self, cheapest: &Cheapest) -> impl Iterator<Item = &LocalityOffer> + Clone {
         self.offers.iter().filter(|offer| !cheapest.includes(offer))
     }
 
     /// Returns the rule or group whose estimate an offer has, with its own record of the place.
-    fn source<'o>(&'o self, offer: &'o PlaceOffer) -> (&'o Selector, &'o Place) {
+    fn source<'o>(&'o self, offer: &'o LocalityOffer) -> (&'o Selector, &'o Locality) {
         match (&self.group, &offer.of_group) {
             (Some(group), Some(place)) => (&group.combined, place),
             _ => (self.selector, &offer.place),
@@ -51,7 +51,7 @@ impl Places<'_> {
         asked.age_ms(now) >= pause.max(rule.exploration_pause_ms())
     }
 
-    fn is_place_due(&self, rule: &Selector, place: &Place) -> bool {
+    fn is_locality_due(&self, rule: &Selector, place: &Locality) -> bool {
         self.is_due(rule, [&place.history.newest, &place.worked], MAX_PAUSE_MS)
     }
 
@@ -59,7 +59,8 @@ impl Places<'_> {
     fn promising_target(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let of_places = self.unused(cheapest).filter_map(|offer| {
             let (rule, place) = self.source(offer);
-            let is_due = cheapest.would_use(&offer.estimate, 1.0) && self.is_place_due(rule, place);
+            let is_due =
+                cheapest.would_use(&offer.estimate, 1.0) && self.is_locality_due(rule, place);
             is_due.then_some((offer.target, rule))
         });
         let stuck = self.stuck(cheapest).filter(|index| {
@@ -79,7 +80,7 @@ impl Places<'_> {
     /// target, the place keeps a part of its requests until it has had the chance to warm up.
     fn target_to_warm_up(&self, cheapest: &Cheapest) -> Option<usize> {
         let Eligible { candidates, now, .. } = *self.eligible;
-        let is_due = |(at, offer): &(usize, &PlaceOffer)| {
+        let is_due = |(at, offer): &(usize, &LocalityOffer)| {
             let (rule, place) = self.source(offer);
             let members = self.members().filter(|(.., of)| of == at);
             let responses = members.map(|(index, ..)| {
@@ -101,7 +102,7 @@ impl Places<'_> {
     /// A member of a group also tries on its own, because its data may be nearer to that place. Each
     /// try is charged to both, so that a group explores no more than its members would alone.
     fn long_shot(&self, cheapest: &Cheapest) -> Option<usize> {
-        let could_win = |offer: &&PlaceOffer| {
+        let could_win = |offer: &&LocalityOffer| {
             cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
                 && !cheapest.would_use(&offer.estimate, 1.0)
         };
@@ -125,20 +126,20 @@ impl Places<'_> {
     /// Returns the `source` of an offer, followed by this rule if the source is its group.
     fn payers<'o>(
         &'o self,
-        offer: &'o PlaceOffer,
-    ) -> impl Iterator<Item = (&'o Selector, &'o Place)> {
+        offer: &'o LocalityOffer,
+    ) -> impl Iterator<Item = (&'o Selector, &'o Locality)> {
         let own = offer.of_group.is_some().then_some((self.selector, &*offer.place));
         std::iter::once(self.source(offer)).chain(own)
     }
 
-    fn is_long_shot_due(&self, rule: &Selector, place: &Place) -> bool {
+    fn is_long_shot_due(&self, rule: &Selector, place: &Locality) -> bool {
         // For a quiet rule, the pause is stretched so that it spans enough requests.
         let stretch = (rule.request_interval_ms() / QUIET_INTERVAL_MS).max(1.0);
         let pause_ms = stretch * place.backoff_ms.load();
         let has_waited = place.history.newest.age_ms(self.eligible.now) >= pause_ms;
 
         (has_waited || place.may_be_fastest(rule.mean_ms()))
-            && self.is_place_due(rule, place)
+            && self.is_locality_due(rule, place)
             && has_full_budget(rule)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 use super::candidate::{Candidate, Criteria};
-use crate::balance::state::cell::{Standing, TargetCell};
+use crate::balance::state::cell::{Availability, TargetCell};
 
 /// How well a target suits a request. Better values sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,16 +52,18 @@ impl Fitness {
                 && (!criteria.is_binding() || candidate.fails_for_everybody(now))
         };
 
-        match candidate.standing(now) {
-            Standing::Down => Fitness::Down,
+        match candidate.availability(now) {
+            Availability::Down => Fitness::Down,
             _ if tried.contains(&index) => Fitness::Tried,
-            Standing::Ejected if is_out() => Fitness::Ejected,
-            Standing::HalfOpen if is_out() && tried.is_empty() && cell.is_free() => {
+            Availability::Ejected if is_out() => Fitness::Ejected,
+            Availability::HalfOpen if is_out() && tried.is_empty() && cell.is_free() => {
                 Fitness::DueForTrial
             }
-            Standing::HalfOpen if is_out() => Fitness::OnTrial,
+            Availability::HalfOpen if is_out() => Fitness::OnTrial,
             standing => match Fitness::in_service(cell, now) {
-                Fitness::Open if standing == Standing::Unknown && !cell.is_free() => Fitness::Full,
+                Fitness::Open if standing == Availability::Unknown && !cell.is_free() => {
+                    Fitness::Full
+                }
                 fitness => fitness,
             },
         }

@@ -13,7 +13,7 @@ use tradewind_model::rule::{Outlier, Rule, Target};
 
 use super::candidate::Candidate;
 use crate::balance::scaling::{MAX_WEIGHT, common_factor, gcd};
-use crate::balance::state::cell::Standing;
+use crate::balance::state::cell::Availability;
 
 const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 
@@ -223,17 +223,17 @@ pub fn keeps_client<'c>(
         |other: Candidate<'_>| is_available(&other, outlier, now) && !other.cell.hangs(now);
     let has_alternative = || (0..count).map(&candidate).any(is_better);
 
-    let is_in_service = match own.standing(now) {
-        Standing::Down => false,
-        Standing::Ejected if !own.fails_for_everybody(now) => true,
+    let is_in_service = match own.availability(now) {
+        Availability::Down => false,
+        Availability::Ejected if !own.fails_for_everybody(now) => true,
         // Stay if no other target is available, because moving would only lose the session.
-        Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
+        Availability::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
         // Leave a target that hangs during its trial. The trial may never end, and all of the
         // target's visitors would wait too.
-        Standing::HalfOpen if own.cell.hangs(now) => {
+        Availability::HalfOpen if own.cell.hangs(now) => {
             outlier.max_ejected <= 0.0 || !has_alternative()
         }
-        Standing::Ready | Standing::Unknown | Standing::HalfOpen => true,
+        Availability::Ready | Availability::Unknown | Availability::HalfOpen => true,
     };
 
     own.weight > 0
@@ -244,10 +244,10 @@ pub fn keeps_client<'c>(
 /// Whether a target has a weight, passes its check and is not ejected. Its load does not matter.
 pub(crate) fn is_available(candidate: &Candidate<'_>, outlier: &Outlier, now: Moment) -> bool {
     candidate.weight > 0
-        && match candidate.standing(now) {
-            Standing::Ready | Standing::Unknown => true,
-            Standing::HalfOpen | Standing::Ejected => outlier.max_ejected <= 0.0,
-            Standing::Down => false,
+        && match candidate.availability(now) {
+            Availability::Ready | Availability::Unknown => true,
+            Availability::HalfOpen | Availability::Ejected => outlier.max_ejected <= 0.0,
+            Availability::Down => false,
         }
 }
 

@@ -18,8 +18,8 @@ pub(super) mod by_latency;
 pub(super) mod candidate;
 pub(super) mod eligible;
 pub(super) mod fitness;
+pub(super) mod localities;
 pub(super) mod narrow;
-pub(super) mod places;
 pub(super) mod shortlist;
 pub(super) mod speeds;
 

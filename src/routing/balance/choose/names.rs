@@ -10,7 +10,7 @@ use tradewind_model::moment::Moment;
 use super::candidate::Candidate;
 use super::eligible::Targets;
 use super::fitness::Fitness;
-use crate::balance::state::cell::Standing;
+use crate::balance::state::cell::Availability;
 
 /// Returns the index range of the candidate at `index` and all other replicas of its host name.
 pub(super) fn replicas_of(candidates: &[Candidate<'_>], index: usize) -> Range<usize> {
@@ -53,7 +53,7 @@ pub(super) fn representatives(
 fn mark_tried(replicas: &[Candidate<'_>], fitness: &mut [Fitness], now: Moment) {
     let is_unexplained = |(replica, fitness): (&Candidate<'_>, &Fitness)| {
         *fitness == Fitness::Tried
-            && matches!(replica.cell.standing(now), Standing::Ready | Standing::Unknown)
+            && matches!(replica.cell.availability(now), Availability::Ready | Availability::Unknown)
     };
 
     if replicas.iter().zip(fitness.iter()).any(is_unexplained) {

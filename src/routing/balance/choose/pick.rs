@@ -10,7 +10,7 @@ pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
 use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
-use crate::balance::state::cell::Standing;
+use crate::balance::state::cell::Availability;
 use crate::balance::state::selector::{Selector, SetNumber};
 
 /// The result of choosing a target.
@@ -57,8 +57,8 @@ pub fn pick(
 ) -> Picked {
     if let ([only], []) = (candidates, tried) {
         // A single target that is in service needs no choice and no bookkeeping.
-        let standing = only.standing(now);
-        if only.weight > 0 && matches!(standing, Standing::Ready | Standing::Unknown) {
+        let standing = only.availability(now);
+        if only.weight > 0 && matches!(standing, Availability::Ready | Availability::Unknown) {
             return Picked::Target(0);
         }
     }
@@ -132,7 +132,8 @@ pub fn unmeasured<'c>(
         let candidate @ Candidate { cell, weight, .. } = candidate(*index);
         // Skip the chosen target if this is its first request, which opens a connection anyway.
         let is_first = *index == chosen && !cell.is_sampled(now);
-        let is_ready = matches!(candidate.standing(now), Standing::Ready | Standing::Unknown);
+        let is_ready =
+            matches!(candidate.availability(now), Availability::Ready | Availability::Unknown);
         weight > 0 && is_ready && !is_first && cell.address.distance.claim_measurement(now)
     };
 

@@ -23,7 +23,7 @@ use super::levels::Levels;
 use super::narrow::BalanceChoice;
 use super::pick::{ChosenSet, Picked, Steering, choose_set, pick};
 use super::sets::GOLDEN_RATIO;
-use crate::balance::estimate::place::PlaceLocation;
+use crate::balance::estimate::locality::LocalityKey;
 use crate::balance::state::selector::{Selector, SetNumber};
 
 /// A cached list of one rule's eligible targets. It holds indexes, so it is valid for only one list
@@ -36,7 +36,7 @@ struct ShortlistedTargets {
     until: Moment,
     targets: Vec<Entry>,
     /// Each place, with its range in `targets`.
-    places: Vec<(PlaceLocation, Range<usize>)>,
+    places: Vec<(LocalityKey, Range<usize>)>,
 }
 
 #[derive(Debug)]
@@ -138,7 +138,7 @@ impl ShortlistedTargets {
             // Sort the set's targets, so that those of one place are adjacent.
             let location = |index: usize| match choice.criteria.balance {
                 Balance::Latency => choice.candidates[index].cell.location(set),
-                _ => PlaceLocation { set, ..PlaceLocation::default() },
+                _ => LocalityKey { set, ..LocalityKey::default() },
             };
             let mut located: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
             located.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));

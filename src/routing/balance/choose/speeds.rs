@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use smallvec::SmallVec;
 
 use super::eligible::{Eligible, FEW_TARGETS};
-use crate::balance::estimate::place::Place;
+use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::slowness::{Slowness, TOLERATED_SLOWNESS};
 
 /// For each candidate, how many times as long it takes as the reference target of its place. The
@@ -24,7 +24,7 @@ impl SlowFactors {
 
     /// Compares the `targets` of one place. A new target keeps the factor 1, because it needs
     /// requests to warm up.
-    pub(super) fn compare(&mut self, eligible: &Eligible<'_>, targets: &[usize], place: &Place) {
+    pub(super) fn compare(&mut self, eligible: &Eligible<'_>, targets: &[usize], place: &Locality) {
         eligible.import_slowness(targets);
         let reference = eligible.reference(targets);
 

@@ -14,7 +14,7 @@ use super::shared::{Float, SharedMoment, ms_between};
 
 /// A ring buffer of sampled requests, allocated on first use.
 #[derive(Debug, Default)]
-pub(crate) struct PlaceHistory {
+pub(crate) struct LocalityHistory {
     slots: OnceLock<Box<[HistorySlot]>>,
     added: AtomicUsize,
     /// When the newest request began.
@@ -36,7 +36,7 @@ struct HistorySlot {
     member: AtomicU16,
 }
 
-/// The index of a request's slot in a `PlaceHistory`.
+/// The index of a request's slot in a `LocalityHistory`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SampleIndex(u8);
 
@@ -63,7 +63,7 @@ pub(super) struct LatencySample {
     pub(super) member: u16,
 }
 
-impl PlaceHistory {
+impl LocalityHistory {
     /// Adds a request that begins now, at a target that already has `others` requests.
     pub(crate) fn add(&self, others: u32, member: u16, now: Moment) -> SampleIndex {
         let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| HistorySlot::default()).collect());

@@ -19,20 +19,20 @@ use tradewind_model::words;
 
 use self::address::AddressState;
 pub(crate) use self::health::PassiveHealth;
+use super::affected_clients::{AffectedClient, FailoverCost};
 use super::ejection::EjectionState;
 use super::prior::Prior;
 use super::readings::Readings;
-use super::witnesses::{Stake, Witness};
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
-use crate::balance::estimate::place::{PlaceLocation, SetNumber};
+use crate::balance::estimate::locality::{LocalityKey, SetNumber};
 use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
 
 words! {
     /// Whether a target may receive requests.
-    pub enum Standing {
+    pub enum Availability {
         /// The target is in service.
         Ready = "ready",
         /// The target has no estimate yet, and receives one request at a time.
@@ -41,7 +41,7 @@ words! {
         HalfOpen = "half_open",
         /// The target has failed too often, and is out of service for a pause.
         Ejected = "ejected",
-        /// The target fails the rule's health check. `TargetCell::standing` never returns this.
+        /// The target fails the rule's health check. `TargetCell::availability` never returns this.
         Down = "down",
     }
 }
@@ -118,8 +118,8 @@ impl TargetCell {
         one.region == other.region && (one.region != 0 || is_nearby(far.into(), near.into()))
     }
 
-    pub(crate) fn location(&self, set: Option<SetNumber>) -> PlaceLocation {
-        PlaceLocation { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
+    pub(crate) fn location(&self, set: Option<SetNumber>) -> LocalityKey {
+        LocalityKey { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
     }
 
     /// Records a passed health check. If the target was ejected for failures to connect, the check
@@ -209,7 +209,7 @@ impl TargetCell {
         // Write off the open requests of a stuck target as lost. At the slow start limit, give them
         // twice the usual time first, because a lost request cannot raise that limit.
         let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
-        if estimate.hang.is_some() || is_stuck || self.standing(now) == Standing::HalfOpen {
+        if estimate.hang.is_some() || is_stuck || self.availability(now) == Availability::HalfOpen {
             for health in self.healths() {
                 health.restart(now);
             }
@@ -224,13 +224,13 @@ impl TargetCell {
     }
 
     /// Whether the target may receive requests, ignoring any ejection of its host name.
-    pub fn standing(&self, now: Moment) -> Standing {
+    pub fn availability(&self, now: Moment) -> Availability {
         let own = self.own.as_ref().map_or(EjectionState::InService, |own| own.ejection.state(now));
         match own.max(self.address.health.ejection.state(now)) {
-            EjectionState::Ejected | EjectionState::Cleared => Standing::Ejected,
-            EjectionState::HalfOpen => Standing::HalfOpen,
-            EjectionState::InService if self.is_known(now) => Standing::Ready,
-            EjectionState::InService => Standing::Unknown,
+            EjectionState::Ejected | EjectionState::Cleared => Availability::Ejected,
+            EjectionState::HalfOpen => Availability::HalfOpen,
+            EjectionState::InService if self.is_known(now) => Availability::Ready,
+            EjectionState::InService => Availability::Unknown,
         }
     }
 
@@ -240,7 +240,7 @@ impl TargetCell {
     }
 
     /// Whether the target has had an error or a hang within `TTL`.
-    pub(crate) fn had_trouble(&self, now: Moment) -> bool {
+    pub(crate) fn was_unhealthy(&self, now: Moment) -> bool {
         let mut moments = self.healths().flat_map(|health| [&health.troubled, &health.restarted]);
         moments.any(|moment| moment.age_ms(now) < millis(TTL))
     }
@@ -262,19 +262,19 @@ impl TargetCell {
 
     /// The client and path of the last error, if only one client has received errors since the last
     /// success.
-    pub fn doubted_error(&self) -> Option<Witness> {
+    pub fn doubted_error(&self) -> Option<AffectedClient> {
         self.health().ejection.witnesses.doubted()
     }
 
     /// Whether `request` is expected to fail here: it comes from the only client that has received
     /// errors, for a path that fails.
-    pub fn would_fail(&self, request: Witness) -> bool {
+    pub fn would_fail(&self, request: AffectedClient) -> bool {
         self.health().ejection.witnesses.would_fail(request)
     }
 
     /// Records that a request succeeded at another target. This may confirm that the errors of a
     /// single client are this target's fault.
-    pub fn compare_errors(&self, success: Witness, stake: Stake) {
+    pub fn compare_errors(&self, success: AffectedClient, stake: FailoverCost) {
         let ejection = &self.health().ejection;
         if ejection.witnesses.are_confirmed_by(success, stake) {
             ejection.confirm();
@@ -282,7 +282,7 @@ impl TargetCell {
     }
 
     /// Whether this request should go to another target, to find out whether it works there.
-    pub fn claim_trial_elsewhere(&self, request: Witness, outlier: &Outlier) -> bool {
+    pub fn claim_trial_elsewhere(&self, request: AffectedClient, outlier: &Outlier) -> bool {
         self.health().ejection.witnesses.claim_trial(request, outlier)
     }
 

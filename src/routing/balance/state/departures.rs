@@ -8,7 +8,7 @@ use std::sync::{Mutex, OnceLock};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
-use super::witnesses::MANY_CLIENTS;
+use super::affected_clients::MANY_CLIENTS;
 
 /// The latest departures, with one entry for each client and path. Allocated on first use.
 #[derive(Debug, Default)]

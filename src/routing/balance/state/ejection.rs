@@ -27,7 +27,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::AttemptFault;
 use tradewind_model::rule::Outlier;
 
-use super::witnesses::{Witness, Witnesses};
+use super::affected_clients::{AffectedClient, AffectedClients};
 
 /// Whether a target is in service. Better states sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ pub(crate) struct Ejection {
     pub(crate) sending: AtomicU32,
     /// How many of the `sending` requests began before the ejection.
     sending_before: AtomicU32,
-    pub(crate) witnesses: Witnesses,
+    pub(crate) witnesses: AffectedClients,
 }
 
 /// The details of a new ejection, for the log.
@@ -81,7 +81,7 @@ pub(crate) struct FailedRequest<'a> {
     /// times.
     pub(crate) unit: f64,
     /// The client that received the error, if the target sent an error response.
-    pub(crate) witness: Option<Witness>,
+    pub(crate) witness: Option<AffectedClient>,
     /// Tries to charge a failed trial to the exploration budget. If that succeeds, the pause grows
     /// slowly and stays short.
     pub(crate) pay: &'a dyn Fn() -> bool,

@@ -14,7 +14,7 @@ use arc_swap::ArcSwapOption;
 use tradewind_model::moment::Moment;
 
 use super::selector::{EXPLORATION_MS, Selector};
-use crate::balance::estimate::place::Place;
+use crate::balance::estimate::locality::Locality;
 
 /// What the rules with the same targets have learnt together.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl Selector {
 
     /// Tells the group that `place` is slow, if this rule is busy and has proof. Call it after a late
     /// response to a request from `begun`. A hang is not reported, because it may be the rule's own.
-    pub(crate) fn report_if_slow(&self, place: &Place, begun: Moment, now: Moment) {
+    pub(crate) fn report_if_slow(&self, place: &Locality, begun: Moment, now: Moment) {
         if !self.is_quiet()
             && let Some(group) = self.group()
             && let Some(factor) = place.proven_slowdown(self.by_latency(), begun)
@@ -88,7 +88,7 @@ impl Selector {
 
     /// Whether this rule may add the next sample to a `place` of its `group`. Members take turns, so
     /// that no rule has more than half of the samples.
-    pub(crate) fn may_add_to(&self, group: &Selector, place: &Place, now: Moment) -> bool {
+    pub(crate) fn may_add_to(&self, group: &Selector, place: &Locality, now: Moment) -> bool {
         // If the rules that have defined the group's times are gone, let others take over.
         let is_abandoned = || group.total_durations().added.age_ms(now) > group.memory_ms();
         !place.history.is_newest_from(self.member_number())
@@ -102,9 +102,9 @@ impl Selector {
 
 impl RuleGroup {
     /// Returns the group's place that corresponds to a member's place.
-    pub(crate) fn place(&self, of_member: &Place, now: Moment) -> Arc<Place> {
+    pub(crate) fn place(&self, of_member: &Locality, now: Moment) -> Arc<Locality> {
         let found = self.combined.place(&of_member.location);
-        let place = found.unwrap_or_else(|| self.combined.add_place(of_member.location, now));
+        let place = found.unwrap_or_else(|| self.combined.add_locality(of_member.location, now));
         place.seen.store(now);
         place
     }
@@ -113,7 +113,7 @@ impl RuleGroup {
     /// without any evidence.
     pub(crate) fn estimate(
         &self,
-        place: &Place,
+        place: &Locality,
         in_flight: u32,
         now: Moment,
     ) -> Option<RelativeTimes> {

@@ -4,6 +4,7 @@
 //! The traffic threads share all of it, and only the rare `departures` need a lock. `attempt` writes the
 //! state, and `choose` reads it.
 
+pub(crate) mod affected_clients;
 pub(crate) mod cell;
 pub(crate) mod departures;
 pub(crate) mod ejection;
@@ -11,6 +12,5 @@ pub(crate) mod group;
 pub(crate) mod readings;
 pub(crate) mod rule_cells;
 pub(crate) mod selector;
-pub(crate) mod witnesses;
 
 pub mod prior;

@@ -15,9 +15,9 @@ use super::group::Membership;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
+pub use crate::balance::estimate::locality::SetNumber;
+use crate::balance::estimate::locality::{LatencyState, Locality, LocalityKey};
 use crate::balance::estimate::path_times::PathTimes;
-pub use crate::balance::estimate::place::SetNumber;
-use crate::balance::estimate::place::{LatencyState, Place, PlaceLocation};
 use crate::balance::estimate::shared::{Float, SharedMoment, millis};
 
 /// The balancing state of one rule: its usual response times, its places and its exploration
@@ -234,7 +234,7 @@ impl Selector {
     }
 
     /// The places that the rule has had targets at lately, the nearest first.
-    pub(crate) fn places(&self) -> Guard<Arc<Vec<Arc<Place>>>> {
+    pub(crate) fn places(&self) -> Guard<Arc<Vec<Arc<Locality>>>> {
         self.by_latency().places.load()
     }
 
@@ -247,7 +247,7 @@ impl Selector {
 
     /// The place of a target, if the rule chooses by latency.
     #[inline]
-    pub(crate) fn place(&self, target: &PlaceLocation) -> Option<Arc<Place>> {
+    pub(crate) fn place(&self, target: &LocalityKey) -> Option<Arc<Locality>> {
         if !self.has_places.load(Relaxed) {
             return None;
         }
@@ -255,17 +255,17 @@ impl Selector {
     }
 
     #[inline]
-    pub(crate) fn place_at(&self, location: Option<PlaceLocation>) -> Option<Arc<Place>> {
+    pub(crate) fn locality_at(&self, location: Option<LocalityKey>) -> Option<Arc<Locality>> {
         let location = location?;
         self.places().iter().find(|place| place.location == location).cloned()
     }
 
     /// Adds a place for a target that has none, and drops the places that have had no targets for
     /// `TTL`.
-    pub(crate) fn add_place(&self, location: PlaceLocation, now: Moment) -> Arc<Place> {
-        let new = Arc::new(Place::new(location, now));
+    pub(crate) fn add_locality(&self, location: LocalityKey, now: Moment) -> Arc<Locality> {
+        let new = Arc::new(Locality::new(location, now));
         self.by_latency().places.rcu(|places| {
-            let is_in_use = |place: &&Arc<Place>| now < place.seen.load() + TTL;
+            let is_in_use = |place: &&Arc<Locality>| now < place.seen.load() + TTL;
             let mut places: Vec<_> = places.iter().filter(is_in_use).cloned().collect();
             if !places.iter().any(|place| place.location.includes(&location)) {
                 let at = places.partition_point(|place| place.location.net <= location.net);

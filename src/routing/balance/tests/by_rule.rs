@@ -1,10 +1,10 @@
 //! Whom a fault concerns: all rules or one, all visitors or only new ones.
 
 use super::*;
-use crate::balance::Witness;
+use crate::balance::AffectedClient;
 use crate::balance::choose::levels::keeps_client;
 use crate::balance::explain::explain;
-use crate::balance::handicap::Handicap;
+use crate::balance::penalty_reason::PenaltyReason;
 
 const UNAVAILABLE: AttemptFault = AttemptFault::Unavailable { retry_after: None };
 
@@ -30,7 +30,7 @@ impl SharedTarget {
         let (cell, rule) = (self.cell(0), &self.rules[0]);
         let mut attempt = cell.begin(rule, None, self.now);
         self.now = self.now + ms(10.0);
-        client.into_iter().for_each(|client| attempt.witnessed(Witness::new(client, 7)));
+        client.into_iter().for_each(|client| attempt.witnessed(AffectedClient::new(client, 7)));
         if has_good_head {
             cell.respond(&mut attempt, self.now, rule);
         }
@@ -41,8 +41,8 @@ impl SharedTarget {
         (0..5).for_each(|_| self.request(None, false, RequestOutcome::Failed(fault)));
     }
 
-    fn standings(&self) -> [Standing; 2] {
-        [0, 1].map(|rule| self.cell(rule).standing(self.now))
+    fn standings(&self) -> [Availability; 2] {
+        [0, 1].map(|rule| self.cell(rule).availability(self.now))
     }
 
     fn keeps_sessions(&self) -> bool {
@@ -63,9 +63,12 @@ fn only_connect_failures_eject_target_for_all_rules() {
     ] {
         let mut target = SharedTarget::new();
         target.eject(fault);
-        let other =
-            if fault == AttemptFault::Unreachable { Standing::Ejected } else { Standing::Ready };
-        assert_eq!(target.standings(), [Standing::Ejected, other], "{fault:?}");
+        let other = if fault == AttemptFault::Unreachable {
+            Availability::Ejected
+        } else {
+            Availability::Ready
+        };
+        assert_eq!(target.standings(), [Availability::Ejected, other], "{fault:?}");
     }
 }
 
@@ -75,10 +78,10 @@ fn ejected_target_recovers_while_busy_with_other_rules() {
     target.eject(UNAVAILABLE);
     let _busy = target.cell.begin(&target.rules[1], None, target.now);
     target.now = target.now + Duration::from_secs(2);
-    assert!(target.standings()[0] == Standing::HalfOpen && target.cell(0).is_free());
+    assert!(target.standings()[0] == Availability::HalfOpen && target.cell(0).is_free());
     for has_own_health in [true, false] {
         target.request(None, true, RequestOutcome::Good);
-        assert_eq!(target.standings(), [Standing::Ready; 2]);
+        assert_eq!(target.standings(), [Availability::Ready; 2]);
         assert_eq!(target.cell(0).has_own_health(), has_own_health);
         target.now = target.now + Duration::from_secs(61);
     }
@@ -86,7 +89,7 @@ fn ejected_target_recovers_while_busy_with_other_rules() {
 
 #[test]
 fn consecutive_failures_after_response_headers_eject_target() {
-    for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
+    for (succeeds_too, expected) in [(false, Availability::Ejected), (true, Availability::Ready)] {
         let mut target = SharedTarget::new();
         for client in 0..5 {
             target.request(Some(client), true, RequestOutcome::Failed(AttemptFault::Application));
@@ -102,7 +105,7 @@ fn consecutive_failures_after_response_headers_eject_target() {
 fn rejected_requests_neither_eject_target_nor_affect_latency() {
     let mut target = SharedTarget { cell: TargetCell::new(None), ..SharedTarget::new() };
     (0..50).for_each(|client| target.request(Some(client), false, RequestOutcome::Refused));
-    assert_eq!(target.standings(), [Standing::Ready; 2], "it has had its first request");
+    assert_eq!(target.standings(), [Availability::Ready; 2], "it has had its first request");
     assert_eq!(target.cell.readings(target.now), None);
 }
 
@@ -113,7 +116,7 @@ fn sticky_sessions_move_only_if_target_fails_many_clients() {
         for request in 0..5 {
             target.request(Some(request % clients), false, RequestOutcome::Failed(UNAVAILABLE));
         }
-        assert_eq!((target.standings()[0], target.keeps_sessions()), (Standing::Ejected, stay));
+        assert_eq!((target.standings()[0], target.keeps_sessions()), (Availability::Ejected, stay));
         target.now = target.now + Duration::from_secs(2);
         target.request(Some(0), false, RequestOutcome::Failed(UNAVAILABLE));
         assert_eq!(target.keeps_sessions(), clients == 1, "after a failed trial");
@@ -132,14 +135,17 @@ fn health_check_recovery_ends_ejection() {
         target.eject(fault);
         target.now = target.now + ms(1.0);
         target.cell.passed_check(false, target.now);
-        assert_eq!(target.standings()[0], Standing::Ejected);
+        assert_eq!(target.standings()[0], Availability::Ejected);
         target.cell.passed_check(true, target.now);
-        assert_eq!(target.standings()[0], Standing::Ready);
+        assert_eq!(target.standings()[0], Availability::Ready);
 
         target.eject(fault);
         target.now = target.now + Duration::from_secs(5);
         target.cell.passed_check(false, target.now);
-        assert_eq!(target.standings()[0] == Standing::Ready, fault == AttemptFault::Unreachable);
+        assert_eq!(
+            target.standings()[0] == Availability::Ready,
+            fault == AttemptFault::Unreachable
+        );
     }
 }
 
@@ -156,10 +162,10 @@ fn passing_health_check_clears_only_connect_failures() {
 
 #[test]
 fn consecutive_errors_across_rules_eject_target_for_all() {
-    for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
+    for (succeeds_too, expected) in [(false, Availability::Ejected), (true, Availability::Ready)] {
         let mut target = SharedTarget::new();
         for _ in 0..5 {
-            assert_eq!(target.standings()[1], Standing::Ready);
+            assert_eq!(target.standings()[1], Availability::Ready);
             target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
             target.rules[0] = Selector::default();
             if succeeds_too {
@@ -179,10 +185,10 @@ fn failing_rule_does_not_block_recovery_for_other_rules() {
     }
     target.now = target.now + Duration::from_secs(2);
     target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
-    assert_eq!(target.standings(), [Standing::Ejected, Standing::HalfOpen]);
+    assert_eq!(target.standings(), [Availability::Ejected, Availability::HalfOpen]);
     target.rules.swap(0, 1);
     target.request(None, true, RequestOutcome::Good);
-    assert_eq!(target.standings(), [Standing::Ready, Standing::Ejected]);
+    assert_eq!(target.standings(), [Availability::Ready, Availability::Ejected]);
 }
 
 #[test]
@@ -241,7 +247,7 @@ fn client_timeouts_move_sessions_unlike_cancellations_and_long_polls() {
 #[test]
 fn explanation_reports_target_that_rejects_requests() {
     for (outcome, reason) in
-        [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(Handicap::Refusing))]
+        [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(PenaltyReason::Refusing))]
     {
         let (cells, rule, mut now) = siblings(outcome);
         for seed in 0..1_000 {
@@ -253,6 +259,9 @@ fn explanation_reports_target_that_rejects_requests() {
         let criteria =
             Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
         let all = explain(criteria, None, &candidates, &rule, now).targets;
-        assert_eq!(Handicap::beside_siblings(&all, &candidates, |_, _| true, now), [reason, None]);
+        assert_eq!(
+            PenaltyReason::beside_siblings(&all, &candidates, |_, _| true, now),
+            [reason, None]
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 
 use super::*;
-use crate::balance::Witness;
+use crate::balance::AffectedClient;
 use crate::balance::choose::narrow::BalanceChoice;
 use crate::balance::state::ejection::{Ejection, EjectionState, FailedRequest};
 
@@ -117,7 +117,7 @@ fn ejection_state_machine_follows_transition_table() {
 fn application_errors_eject_target_only_when_confirmed() {
     let outlier = Outlier::default();
     let meets = |ejection: &Ejection, client, path| {
-        let witness = Some(Witness::new(client, path));
+        let witness = Some(AffectedClient::new(client, path));
         let failure = FailedRequest {
             fault: AttemptFault::Application,
             outlier: &outlier,
@@ -130,7 +130,7 @@ fn application_errors_eject_target_only_when_confirmed() {
     };
     let one = Ejection::default();
     assert!((0..100).all(|_| !meets(&one, 1, 1)), "one visitor reloads a page");
-    assert_eq!(one.witnesses.doubted(), Some(Witness::new(1, 1)));
+    assert_eq!(one.witnesses.doubted(), Some(AffectedClient::new(1, 1)));
     assert!(meets(&one, 2, 1), "it fails for somebody else, too");
 
     let fast = Ejection::default();
@@ -191,7 +191,7 @@ fn ejections_respect_max_percentage_and_duration() {
             cell.end(attempt, now, outcome, &selector, &outlier, rng.random_range(0.0..1.0));
 
             let ejected = |index: &usize| {
-                seen_by(&selector, &cells[*index]).standing(now) == Standing::Ejected
+                seen_by(&selector, &cells[*index]).availability(now) == Availability::Ejected
             };
             let in_use = usable_at(now);
             let out = (0..cells.len()).filter(|index| ejected(index) && !in_use.contains(index));

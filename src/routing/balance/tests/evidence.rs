@@ -3,7 +3,7 @@
 use super::*;
 use crate::balance::choose::pick::unmeasured;
 use crate::balance::explain::{BalanceExplanation, explain};
-use crate::balance::handicap::Handicap;
+use crate::balance::penalty_reason::PenaltyReason;
 
 /// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
 struct TwoRegions {
@@ -49,8 +49,8 @@ impl TwoRegions {
         self.cells[0].end(attempt, self.now, outcome, &self.selector, &Outlier::default(), 0.5);
     }
 
-    fn standing(&self) -> Standing {
-        seen_by(&self.selector, &self.cells[0]).standing(self.now)
+    fn availability(&self) -> Availability {
+        seen_by(&self.selector, &self.cells[0]).availability(self.now)
     }
 
     fn candidates(&self) -> [Candidate<'_>; 2] {
@@ -67,9 +67,9 @@ impl TwoRegions {
     }
 
     /// Why requests go to the far target.
-    fn handicap(&self) -> Option<Handicap> {
+    fn handicap(&self) -> Option<PenaltyReason> {
         let all = self.explain().targets;
-        let handicaps = Handicap::of_rule(&all, |_, _| true);
+        let handicaps = PenaltyReason::of_rule(&all, |_, _| true);
         assert_eq!(handicaps[1], None, "no target is farther");
         handicaps[0]
     }
@@ -133,10 +133,10 @@ fn three_overdue_requests_mark_target_as_stalled() {
     let mut lost = vec![regions.begin(500.0)];
     assert_eq!(regions.handicap(), None);
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.handicap(), Some(Handicap::Slower(_))));
+    assert!(matches!(regions.handicap(), Some(PenaltyReason::Slower(_))));
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.handicap(), Some(Handicap::Stalled(factor)) if factor > 20.0));
-    let shown = Handicap::of_target(&regions.cells[0], regions.now).unwrap().to_string();
+    assert!(matches!(regions.handicap(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0));
+    let shown = PenaltyReason::of_target(&regions.cells[0], regions.now).unwrap().to_string();
     assert!(shown.starts_with("it hangs or has become slow"), "{shown}");
     regions.answer(21.0);
     assert_eq!(regions.handicap(), None);
@@ -153,8 +153,8 @@ fn abandoned_requests_penalise_target_without_ejecting_it() {
     assert_eq!(regions.handicap(), None, "they did not wait as long as usual");
     (0..3).for_each(|_| give_up(&mut regions, 7_000.0));
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
-    assert!(matches!(regions.handicap(), Some(Handicap::Stalled(_))));
-    assert_eq!(regions.standing(), Standing::Ready, "clients eject nobody");
+    assert!(matches!(regions.handicap(), Some(PenaltyReason::Stalled(_))));
+    assert_eq!(regions.availability(), Availability::Ready, "clients eject nobody");
 }
 
 #[test]
@@ -177,13 +177,13 @@ fn timeouts_eject_target_that_still_hangs() {
     assert_eq!(regions.next(), 0, "an exploration");
     regions.begin(1_000.0);
     lost.into_iter().for_each(|attempt| regions.end(attempt, TIMED_OUT));
-    assert_eq!(regions.standing(), Standing::Ejected);
+    assert_eq!(regions.availability(), Availability::Ejected);
 }
 
 #[test]
 fn failures_are_reported_as_penalty_reason() {
     let mut regions = TwoRegions::new();
-    for (expected, successes) in [(Handicap::Failing, true), (Handicap::Ejected, false)] {
+    for (expected, successes) in [(PenaltyReason::Failing, true), (PenaltyReason::Ejected, false)] {
         for _ in 0..15 {
             let attempt = regions.begin(1.0);
             regions.end(attempt, FAILURE);

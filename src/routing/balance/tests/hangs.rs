@@ -6,7 +6,7 @@ use tradewind_test_support::sized;
 
 use super::names::{POLICIES, Service};
 use super::*;
-use crate::balance::{HangStep, Stake};
+use crate::balance::{FailoverCost, HangStep};
 
 /// Clients that send 20 requests a second, and give up after some time.
 struct Clients {
@@ -17,7 +17,7 @@ struct Clients {
     waiting: VecDeque<(Moment, TargetCell, Attempt)>,
     /// The rule's `timeouts.request`.
     timeout: Duration,
-    stake: Stake,
+    stake: FailoverCost,
     loses_comparisons: bool,
     comparisons: VecDeque<(Moment, TargetCell)>,
 }
@@ -31,7 +31,7 @@ impl Clients {
             ending: ABANDONED,
             waiting: VecDeque::new(),
             timeout: Duration::from_secs(60),
-            stake: Stake::Moving,
+            stake: FailoverCost::Moving,
             loses_comparisons: true,
             comparisons: VecDeque::new(),
         };
@@ -144,9 +144,11 @@ fn hang_is_detected_even_if_paths_never_repeat() {
 #[test]
 fn stuck_target_fails_over_early_if_clients_leave_or_failover_is_cheap() {
     for balance in &POLICIES {
-        for (patience, stake, is_left) in
-            [(50, Stake::Moving, false), (10, Stake::Moving, true), (50, Stake::Steering, true)]
-        {
+        for (patience, stake, is_left) in [
+            (50, FailoverCost::Moving, false),
+            (10, FailoverCost::Moving, true),
+            (50, FailoverCost::Steering, true),
+        ] {
             let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
             clients.loses_comparisons = false;
             clients.stake = stake;

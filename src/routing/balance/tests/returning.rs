@@ -9,13 +9,13 @@ fn retry_after_sets_ejection_duration() {
     let failed = retry_after(20);
     for _ in 0..4 {
         exchange(&cell, &selector, &mut now, 1.0, failed);
-        let standing = seen_by(&selector, &cell).standing(now);
-        assert_eq!(standing, Standing::Ready, "one caller may be asked to wait");
+        let standing = seen_by(&selector, &cell).availability(now);
+        assert_eq!(standing, Availability::Ready, "one caller may be asked to wait");
     }
     exchange(&cell, &selector, &mut now, 1.0, failed);
     let cell = seen_by(&selector, &cell);
-    assert_eq!(cell.standing(now + Duration::from_secs(19)), Standing::Ejected);
-    assert_eq!(cell.standing(now + Duration::from_secs(21)), Standing::HalfOpen);
+    assert_eq!(cell.availability(now + Duration::from_secs(19)), Availability::Ejected);
+    assert_eq!(cell.availability(now + Duration::from_secs(21)), Availability::HalfOpen);
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn uploads_from_before_ejection_do_not_delay_trial() {
     }
 
     now = now + Duration::from_secs(2);
-    assert_eq!(cell.standing(now), Standing::HalfOpen);
+    assert_eq!(cell.availability(now), Availability::HalfOpen);
     assert!(cell.is_free(), "the uploads began before the ejection");
 
     let later = sending(4, now);
@@ -52,7 +52,7 @@ fn uploads_from_before_ejection_do_not_delay_trial() {
 #[test]
 fn trial_request_to_slow_target_gets_short_timeout() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
-    let place = selector.add_place(cell.location(None), now);
+    let place = selector.add_locality(cell.location(None), now);
     let explore =
         |cell: &TargetCell, now| cell.explore(&cell.estimate(&place, &selector, now), now);
     explore(&cell, now);
@@ -68,7 +68,7 @@ fn trial_request_to_slow_target_gets_short_timeout() {
     assert!(given >= late && given < 2 * late, "{given:?}");
     exchange(&cell, &selector, &mut now, 200.0, TIMED_OUT);
     now = now + Duration::from_secs(2);
-    assert_eq!(cell.standing(now), Standing::HalfOpen);
+    assert_eq!(cell.availability(now), Availability::HalfOpen);
     assert!(cell.trial(&selector, now).is_some(), "after an ejection");
 
     exchange(&cell, &selector, &mut now, 20.0, SUCCESS);
@@ -108,7 +108,7 @@ fn recovered_target_gets_slow_start() {
 
         now = now + Duration::from_secs(2);
         exchange(&cells[0], &selector, &mut now, 10.0, SUCCESS);
-        assert_eq!(cells[0].standing(now), Standing::Ready);
+        assert_eq!(cells[0].availability(now), Availability::Ready);
 
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         for _ in 0..40 {

@@ -135,7 +135,7 @@ impl WeightedPool {
             // From its first error on, the rule has a cell of its own for the target.
             self.cells[target] = seen_by(&self.selector, &self.cells[target]);
         }
-        assert_eq!(self.cells[target].standing(self.now), Standing::Ejected);
+        assert_eq!(self.cells[target].availability(self.now), Availability::Ejected);
     }
 
     /// Each target's share, in whole percent.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::balance::explain::explain;
-use crate::balance::handicap::Handicap;
+use crate::balance::penalty_reason::PenaltyReason;
 
 /// A rule with two near targets and one request a second.
 struct TwoTargets {
@@ -148,10 +148,10 @@ fn explanation_reports_slow_target_as_unused() {
     let criteria = Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
 
     let targets = explain(criteria, None, &candidates, &rule.selector, later).targets;
-    let reasons = Handicap::beside_siblings(&targets, &candidates, |_, _| true, later);
+    let reasons = PenaltyReason::beside_siblings(&targets, &candidates, |_, _| true, later);
 
     assert!(targets[0].share < 0.01, "{targets:?}");
-    assert!(matches!(reasons[..], [Some(Handicap::Reserve(3.0..)), None]), "{reasons:?}");
+    assert!(matches!(reasons[..], [Some(PenaltyReason::Reserve(3.0..)), None]), "{reasons:?}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::names::{POLICIES, Service};
 use super::*;
-use crate::balance::{RequestTraits, Stake, Witness};
+use crate::balance::{AffectedClient, FailoverCost, RequestTraits};
 
 const PAGES: &[&str] = &["/", "/cart", "/search", "/help"];
 const PRIMARY: usize = 0;
@@ -19,7 +19,7 @@ struct Site {
     interval: Duration,
     requests: usize,
     /// The unanswered requests, with the time at which their clients leave.
-    waiting: VecDeque<(Moment, TargetCell, Attempt, Witness, RequestTraits<'static>)>,
+    waiting: VecDeque<(Moment, TargetCell, Attempt, AffectedClient, RequestTraits<'static>)>,
 }
 
 impl Site {
@@ -56,7 +56,7 @@ impl Site {
         self.requests += 1;
         let path = self.paths[self.requests % self.paths.len()];
         let request = RequestTraits { path, has_session: self.has_session };
-        let client = Witness::new(self.requests as u64 % self.clients + 1, 0);
+        let client = AffectedClient::new(self.requests as u64 % self.clients + 1, 0);
         let picked = self.service.pick(self.requests as u64, &[]).unwrap();
 
         let Service { selector, outlier, now, replicas, .. } = &self.service;
@@ -65,7 +65,7 @@ impl Site {
         let cell = cell_of(index);
         let mut attempt = cell.begin(selector, None, *now);
         let timeout = Duration::from_secs(60);
-        cell.ask_for(&mut attempt, path, selector, outlier, timeout, || Stake::Moving);
+        cell.ask_for(&mut attempt, path, selector, outlier, timeout, || FailoverCost::Moving);
 
         if silent.contains(&index) {
             self.waiting.push_back((

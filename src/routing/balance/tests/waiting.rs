@@ -6,7 +6,7 @@ use super::*;
 fn slow_upload_does_not_penalise_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
-    let place = selector.add_place(cell.location(None), begun);
+    let place = selector.add_locality(cell.location(None), begun);
     let cost = |now| cell.estimate(&place, &selector, now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
@@ -56,7 +56,11 @@ fn hanging_target_is_avoided_when_clients_disconnect_early() {
     // Use up the exploration budget, so that it cannot affect the choice.
     while selector.spend(0.0) {}
     assert_eq!(choose(now), Picked::Target(0));
-    assert_eq!(cells[1].standing(now), Standing::Unknown, "not ejected: only a client says so");
+    assert_eq!(
+        cells[1].availability(now),
+        Availability::Unknown,
+        "not ejected: only a client says so"
+    );
 }
 
 #[test]
@@ -100,7 +104,7 @@ fn unproven_target_gets_at_most_four_concurrent_uploads() {
 #[test]
 fn hang_is_reported_only_while_requests_avoid_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
-    selector.add_place(cell.location(None), begun);
+    selector.add_locality(cell.location(None), begun);
     let after = |seconds| begun + Duration::from_secs(seconds);
     let [first, ..] = [0; 3].map(|_| cell.begin(&selector, None, begun));
     for (second, is_reported) in [(2, false), (8, true)] {

@@ -8,8 +8,8 @@
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, ClientScheme};
 
+use super::interpretations::{PathInterpretations, Reading};
 use super::path_condition::{CertainPath, PossiblePath};
-use super::readings::{PathReadings, Reading};
 use crate::matching::condition::{FurtherMatcher, decoded, parameters};
 use crate::matching::matcher;
 use crate::matching::matcher::MatchInput;
@@ -88,7 +88,7 @@ impl ProtectingConditions {
             return holds(Reading::UNUSED);
         }
 
-        let Some(readings) = PathReadings::of(request.path) else {
+        let Some(readings) = PathInterpretations::of(request.path) else {
             return self.sense == Sense::Possibly;
         };
         match self.sense {

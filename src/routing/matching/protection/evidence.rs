@@ -6,7 +6,7 @@
 use tradewind_model::rule::Alternative;
 
 use super::conditions::{ProtectingCondition, RegexMode, Sense};
-use super::readings::{PathReadings, Reading};
+use super::interpretations::{PathInterpretations, Reading};
 use crate::matching::matcher::MatchInput;
 
 /// Why protecting conditions hold or not. `reading` is the interpretation of the path that decided,
@@ -86,9 +86,9 @@ fn compile(alternatives: &[Alternative], sense: Sense) -> Vec<ProtectingConditio
 fn readings<'r>(
     conditions: &[ProtectingCondition],
     request: &MatchInput<'r>,
-) -> Option<PathReadings<'r>> {
+) -> Option<PathInterpretations<'r>> {
     let has_paths = conditions.iter().any(ProtectingCondition::has_path);
-    PathReadings::of(if has_paths { request.path } else { "" })
+    PathInterpretations::of(if has_paths { request.path } else { "" })
 }
 
 fn first_met(

@@ -7,7 +7,7 @@
 use regex_automata::meta::Regex;
 use regex_syntax::hir::{Hir, HirKind, Repetition};
 
-use super::readings::decode;
+use super::interpretations::decode;
 use crate::matching::expression;
 
 /// Compiles an expression so that its literal text ignores case and percent-encoding. Returns

@@ -6,9 +6,9 @@
 
 pub mod conditions;
 pub mod evidence;
+pub mod interpretations;
 mod lenient_regex;
 mod path_condition;
-pub mod readings;
 
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,8 @@
 use regex_automata::meta::Regex;
 use tradewind_model::rule::PathMatch;
 
+use super::interpretations::{Reading, Steps, fold};
 use super::lenient_regex;
-use super::readings::{Reading, Steps, fold};
 use crate::matching::{expression, matcher};
 
 /// A path condition that holds if any target might treat a reading as a match. Case, encoding and a

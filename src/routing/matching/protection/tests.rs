@@ -6,7 +6,7 @@ use tradewind_model::rule::condition::FurtherConditions;
 use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::conditions::{ProtectingConditions, RegexMode, Sense};
-use super::readings::{PathReadings, climbs};
+use super::interpretations::{PathInterpretations, climbs};
 use crate::matching::matcher::MatchInput;
 
 fn path(condition: &str) -> Alternative {
@@ -43,7 +43,7 @@ fn ambiguous_path_expands_to_all_interpretations() {
         ("/%2Fa", &["/%2Fa", "//a", "/a"]),
         ("/a%3A%C3%A9%25%0A%FF", &["/a%3A%C3%A9%25%0A%FF", "/a:é%25%0A%FF"]),
     ] {
-        let readings = PathReadings::of(sent).unwrap();
+        let readings = PathInterpretations::of(sent).unwrap();
         assert_eq!(readings.iter().map(|it| it.path).collect::<Vec<_>>(), expected);
     }
 }

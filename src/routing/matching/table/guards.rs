@@ -22,7 +22,7 @@ use crate::matching::matcher::{MatchInput, Rank};
 use crate::matching::protection::conditions::{
     ProtectingCondition, RegexMode, Sense, has_values_certainly,
 };
-use crate::matching::protection::readings::{PathReadings, Reading, Steps, fold};
+use crate::matching::protection::interpretations::{PathInterpretations, Reading, Steps, fold};
 
 /// The protecting rules and sites, indexed by host and by decoded, lower-case path. Cloning copies
 /// only a few pointers.
@@ -181,7 +181,7 @@ impl<T> Guards<T> {
             }
 
             // Check each way in which a target may interpret the path.
-            match readings.get_or_insert_with(|| PathReadings::of(routed.request.path)) {
+            match readings.get_or_insert_with(|| PathInterpretations::of(routed.request.path)) {
                 Some(readings) => {
                     for reading in readings.iter() {
                         self.find_in(paths, routed, &reading, wanted, &mut found);

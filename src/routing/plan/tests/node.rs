@@ -417,9 +417,9 @@ impl Environment for Node<'_> {
                 is_reachable: !self.unreachable.contains(&path),
                 is_reserve: path.is_detour(),
                 fails_check: self.paths[target]
-                    .standing(AffectedRequests::Check(0), path, now)
+                    .availability(AffectedRequests::Check(0), path, now)
                     .is_avoided(),
-                standing: self.paths[target].standing(AffectedRequests::Target, path, now),
+                standing: self.paths[target].availability(AffectedRequests::Target, path, now),
             });
         }
         candidates.sort_by_key(|it| !it.is_reachable);

@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::schema::problems::Flaw;
+use crate::schema::problems::InvalidValue;
 
 /// Decodes PEM certificates into DER. Errors do not quote the text, because it may contain a
 /// private key.
-pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
+pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let certificate = |block: &str| {
         let (body, _) = block.strip_prefix("CERTIFICATE-----")?.split_once("-----END ")?;
         STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
@@ -15,7 +15,7 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
     let all: Option<Vec<Vec<u8>>> = pem.split("-----BEGIN ").skip(1).map(certificate).collect();
 
     all.filter(|all| !all.is_empty() && pem.trim().contains('\n')).ok_or_else(|| {
-        let flaw = Flaw::new("is not a list of certificates in PEM form");
+        let flaw = InvalidValue::new("is not a list of certificates in PEM form");
         flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key")
     })
 }

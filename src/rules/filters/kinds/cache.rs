@@ -15,7 +15,7 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::{parse_duration_for, show_duration};
 use crate::schema::section::Section;
 use crate::schema::{conditions, text};
@@ -62,7 +62,7 @@ fn read(
 
     let off = settings.flag("off", findings).unwrap_or(false);
     if off && let Some(key) = settings.other_keys(&["off"]).first() {
-        let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("has no effect with off: true").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to(key), flaw.hint("remove off, or all other settings"));
     }
 
@@ -108,7 +108,7 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     let key = "sessionCookies";
     let hint = "list the cookies that the application reads, or write [none] if no cookie matters";
     if settings.has_empty_list(key) {
-        findings.add(&settings.pointer_to(key), Flaw::new("has no name").hint(hint));
+        findings.add(&settings.pointer_to(key), InvalidValue::new("has no name").hint(hint));
     }
 
     let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
@@ -117,36 +117,38 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     }
 
     if names.iter().any(|name| name == NO_COOKIE) {
-        let flaw = Flaw::new("has none beside other names").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("has none beside other names").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to(key), flaw.hint(hint));
     }
 
     (!names.is_empty()).then_some(SessionCookies(names))
 }
 
-fn ttl(text: &str) -> Result<Duration, Flaw> {
+fn ttl(text: &str) -> Result<Duration, InvalidValue> {
     let ttl = duration(text)?;
     if ttl.is_zero() {
         let hint = "leave it out to store only responses that state a lifetime";
-        return Err(Flaw::new("must be longer than zero").hint(hint));
+        return Err(InvalidValue::new("must be longer than zero").hint(hint));
     }
     Ok(ttl)
 }
 
-fn duration(text: &str) -> Result<Duration, Flaw> {
+fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_UNCONFIRMED)?;
     if time > MAX_UNCONFIRMED {
-        let flaw = Flaw::new("is longer than the 30 days for which a node keeps a response");
+        let flaw =
+            InvalidValue::new("is longer than the 30 days for which a node keeps a response");
         return Err(flaw.hint(format!("write at most {}", show_duration(MAX_UNCONFIRMED))));
     }
     Ok(time)
 }
 
 /// Reads the name of a query parameter, or a prefix followed by `*`.
-fn parameter_name(text: &str) -> Result<String, Flaw> {
+fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::query_part(text)?;
     if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {
-        let flaw = Flaw::new(format!("{} is not the name of a query parameter", quoted(text)));
+        let flaw =
+            InvalidValue::new(format!("{} is not the name of a query parameter", quoted(text)));
         return Err(flaw.hint("write a name such as fbclid, or a beginning such as \"utm_*\""));
     }
     Ok(name)

@@ -12,7 +12,7 @@ use crate::filters::auth::{AuthMethod, CertificateAuth, CertificateField, header
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
@@ -49,7 +49,7 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     if !reading.matching.has_hosts_or_own_ports && !reading.matching.has_problems {
-        let flaw = Flaw::new(
+        let flaw = InvalidValue::new(
             "needs match.hosts, because browsers would ask for a certificate at every host",
         );
         findings.add(
@@ -96,23 +96,24 @@ fn read(
 fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) -> Vec<String> {
     let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list(key) {
-        let flaw = Flaw::new("has no name, so that every certificate of the CAs would pass");
+        let flaw =
+            InvalidValue::new("has no name, so that every certificate of the CAs would pass");
         findings
             .add(&settings.pointer_to(key), flaw.hint("list the names, or leave it out for all"));
     }
     names
 }
 
-fn serial(text: &str) -> Result<String, Flaw> {
+fn serial(text: &str) -> Result<String, InvalidValue> {
     hex_digits(text).filter(|it| (1..=MAX_SERIAL_DIGITS).contains(&it.len())).ok_or_else(|| {
-        Flaw::new(format!("{} is not a hexadecimal serial number", quoted(text)))
+        InvalidValue::new(format!("{} is not a hexadecimal serial number", quoted(text)))
             .hint("copy the digits from: openssl x509 -noout -serial -in FILE")
     })
 }
 
-fn fingerprint(text: &str) -> Result<String, Flaw> {
+fn fingerprint(text: &str) -> Result<String, InvalidValue> {
     hex_digits(text).filter(|it| it.len() == FINGERPRINT_DIGITS).ok_or_else(|| {
-        Flaw::new(format!("{} is not a SHA-256 fingerprint", quoted(text)))
+        InvalidValue::new(format!("{} is not a SHA-256 fingerprint", quoted(text)))
             .hint("copy the digits from: openssl x509 -noout -fingerprint -sha256 -in FILE")
     })
 }
@@ -123,39 +124,43 @@ fn hex_digits(text: &str) -> Option<String> {
     digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then_some(digits)
 }
 
-fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
+fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let all = certificates(pem)?;
     if all.len() > CLIENT_AUTHORITIES {
-        let flaw =
-            Flaw::new(format!("has {} CAs, and the limit is {CLIENT_AUTHORITIES}", all.len()));
+        let flaw = InvalidValue::new(format!(
+            "has {} CAs, and the limit is {CLIENT_AUTHORITIES}",
+            all.len()
+        ));
         return Err(flaw
             .code(ProblemCode::TooLarge)
             .hint("list only those that issue your clients' certificates"));
     }
 
     match all.iter().position(|der| !is_whole(der)) {
-        Some(at) => Err(Flaw::new(format!("certificate {} is damaged or incomplete", at + 1))
-            .hint("copy all lines of the CA's file again")),
+        Some(at) => {
+            Err(InvalidValue::new(format!("certificate {} is damaged or incomplete", at + 1))
+                .hint("copy all lines of the CA's file again"))
+        }
         None => Ok(all),
     }
 }
 
 /// Reads the name of a client. Any printable text is allowed, because it may be a common name.
-fn client_name(text: &str) -> Result<String, Flaw> {
+fn client_name(text: &str) -> Result<String, InvalidValue> {
     if text.trim().is_empty() || text.contains(char::is_control) {
-        let flaw = Flaw::new("is empty or has a control character");
+        let flaw = InvalidValue::new("is empty or has a control character");
         return Err(flaw.hint("write a DNS name, a URI or a common name"));
     }
     Ok(text.to_owned())
 }
 
-fn field_name(text: &str) -> Result<String, Flaw> {
+fn field_name(text: &str) -> Result<String, InvalidValue> {
     let names = FIELDS.map(|(name, _)| name);
     if names.contains(&text) {
         return Ok(text.to_owned());
     }
 
-    let flaw = Flaw::new(format!("{} is not a field of a certificate", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not a field of a certificate", quoted(text)));
     Err(flaw.hint(format!("the fields are {}", names.join(", "))))
 }
 

@@ -15,7 +15,7 @@ use crate::filters::coding::{Coding, CompressResponse};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, InvalidValue, quoted};
 use crate::schema::quantity::Size;
 use crate::schema::section::{Normal, Section};
 
@@ -138,10 +138,11 @@ fn forbids_changes(directives: &[u8]) -> bool {
         && directives.split(|byte| *byte == b',').any(is_no_transform)
 }
 
-fn coding(text: &str) -> Result<Coding, Flaw> {
+fn coding(text: &str) -> Result<Coding, InvalidValue> {
     let names = Coding::ALL.map(Coding::name);
     Coding::ALL.into_iter().find(|coding| coding.name() == text).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
+        let flaw =
+            InvalidValue::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
         flaw.suggest(text, &names, &[("brotli", "br"), ("zstandard", "zstd")])
     })
 }
@@ -153,14 +154,14 @@ impl Normal for Coding {
 }
 
 /// Reads a media type such as `text/css`, or a wildcard such as `text/*`.
-fn media_type(text: &str) -> Result<String, Flaw> {
+fn media_type(text: &str) -> Result<String, InvalidValue> {
     let is_token = |part: &str| part == "*" || crate::schema::text::is_token(part);
     match text.split_once('/') {
         Some((kind, name)) if kind != "*" && is_token(kind) && is_token(name) => {
             Ok(text.to_ascii_lowercase())
         }
         _ => {
-            let flaw = Flaw::new(format!("{} is not a media type", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is not a media type", quoted(text)));
             Err(flaw.hint("write it such as text/css or text/*"))
         }
     }

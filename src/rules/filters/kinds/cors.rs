@@ -30,7 +30,7 @@ use crate::filters::vary::vary_by;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -78,7 +78,7 @@ fn read(
     settings.require("origins", findings);
     let origins = settings.read_list("origins", CONDITIONS, OriginPattern::parse, findings);
     if settings.has_empty_list("origins") {
-        let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
+        let flaw = InvalidValue::new("names no origin").hint("\"*\" stands for any");
         findings.add(&settings.pointer_to("origins"), flaw);
     }
 
@@ -89,7 +89,7 @@ fn read(
 
     let credentials = settings.flag("credentials", findings).unwrap_or_default();
     if credentials && origins.contains(&OriginPattern::Any) {
-        let flaw = Flaw::new("would let every site act in the name of its visitors");
+        let flaw = InvalidValue::new("would let every site act in the name of its visitors");
         let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
         findings.add(&settings.pointer_to("credentials"), flaw);
     }
@@ -220,10 +220,13 @@ impl CrossOrigin for ActiveCors {
     }
 }
 
-fn max_age(text: &str) -> Result<Duration, Flaw> {
+fn max_age(text: &str) -> Result<Duration, InvalidValue> {
     let age = parse_duration_for(text, |age| age.subsec_nanos() == 0)?;
     if age.subsec_nanos() > 0 {
-        return Err(Flaw::new(format!("{} is not a number of whole seconds", quoted(text))));
+        return Err(InvalidValue::new(format!(
+            "{} is not a number of whole seconds",
+            quoted(text)
+        )));
     }
     Ok(age)
 }

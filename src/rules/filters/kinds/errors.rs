@@ -11,7 +11,7 @@ use crate::filters::error_response::{ErrorResponse, RenderedErrorPage, ReplaceEr
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};
 
 pub(crate) const KIND: FilterKind = FilterKind {
@@ -67,7 +67,7 @@ fn read(
         if page.has_empty_list("statuses") {
             findings.add(
                 &page.pointer_to("statuses"),
-                Flaw::new("names no status").hint(STATUSES_HINT),
+                InvalidValue::new("names no status").hint(STATUSES_HINT),
             );
         }
 
@@ -82,7 +82,7 @@ fn read(
     }
 
     if settings.has_empty_list("pages") {
-        findings.add(&settings.pointer_to("pages"), Flaw::new("has no page"));
+        findings.add(&settings.pointer_to("pages"), InvalidValue::new("has no page"));
     }
     Some(Filter::Other(Arc::new(ErrorPages(pages))))
 }
@@ -122,13 +122,13 @@ impl ReplaceError for ErrorPages {
     }
 }
 
-fn statuses(text: &str) -> Result<ErrorStatuses, Flaw> {
+fn statuses(text: &str) -> Result<ErrorStatuses, InvalidValue> {
     let one = || text.parse().ok().filter(|code| text.len() == 3 && (400..600).contains(code));
     match text {
         "4xx" => Ok(ErrorStatuses::Client),
         "5xx" => Ok(ErrorStatuses::Server),
         _ => one().map(ErrorStatuses::One).ok_or_else(|| {
-            let flaw = Flaw::new(format!("{} is no status of an error", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is no status of an error", quoted(text)));
             let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
             flaw.hint(STATUSES_HINT).suggest(text, &["4xx", "5xx"], &ranges)
         }),

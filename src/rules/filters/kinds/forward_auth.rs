@@ -16,7 +16,7 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, SignInUrl,
     WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -51,7 +51,7 @@ fn read(
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
     if settings.has_empty_list("copyCookies") {
-        let flaw = Flaw::new("names no cookie").hint("leave it out to pass on all cookies");
+        let flaw = InvalidValue::new("names no cookie").hint("leave it out to pass on all cookies");
         findings.add(&settings.pointer_to("copyCookies"), flaw);
     }
 
@@ -61,7 +61,7 @@ fn read(
         .section("rememberBy", findings)
         .and_then(|mut section| read_remember_by(&mut section, findings));
     if settings.has("rememberBy") && !settings.has("remember") {
-        let flaw = Flaw::new("has no effect without remember").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("has no effect without remember").code(ProblemCode::Conflict);
         findings
             .add(&settings.pointer_to("rememberBy"), flaw.hint("add a time such as remember: 30s"));
     }
@@ -82,12 +82,12 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
     let cookies = section.read_list("cookies", CONDITIONS, text::cookie_name, findings);
     let headers = section.read_list("headers", CONDITIONS, text::header_name, findings);
     if !section.has_content("cookies") && !section.has_content("headers") {
-        let flaw = Flaw::new("needs cookies or headers").code(ProblemCode::Missing);
+        let flaw = InvalidValue::new("needs cookies or headers").code(ProblemCode::Missing);
         findings.add(&section.at, flaw.hint("name the credentials that the auth service reads"));
     }
 
     if !section.has("identityHeader") {
-        let flaw = Flaw::new("is required").code(ProblemCode::Missing);
+        let flaw = InvalidValue::new("is required").code(ProblemCode::Missing);
         let hint = "name the header in which the auth service returns the user";
         findings.add(&section.pointer_to("identityHeader"), flaw.hint(hint));
     }
@@ -120,18 +120,20 @@ impl FilterSettings for ForwardAuth {
     }
 }
 
-fn rule_id(text: &str) -> Result<String, Flaw> {
+fn rule_id(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
     Err(flaw.hint("write a rule for the auth service, and its id here"))
 }
 
-fn remembered(text: &str) -> Result<Duration, Flaw> {
+fn remembered(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_REMEMBER_TIME)?;
     if time > MAX_REMEMBER_TIME {
-        return Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m"));
+        return Err(
+            InvalidValue::new("who logs out stays logged in for so long").hint("at most 5m")
+        );
     }
     Ok(time)
 }

@@ -16,7 +16,7 @@ use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 use crate::filters::kind::RuleMatch;
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::template;
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::tree::Tree;
@@ -112,14 +112,14 @@ pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
 }
 
 /// Reads the name of a header that rules may edit.
-fn header_name(name: &str) -> Result<String, Flaw> {
+fn header_name(name: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = Flaw::new("\"host\" can't be edited");
+        let flaw = InvalidValue::new("\"host\" can't be edited");
         return Err(flaw.hint("a rewrite filter changes the host"));
     }
     if NOT_EDITABLE.contains(&name.as_str()) {
-        return Err(Flaw::new(format!("{} is set by the proxy", quoted(&name))));
+        return Err(InvalidValue::new(format!("{} is set by the proxy", quoted(&name))));
     }
     Ok(name)
 }

@@ -16,7 +16,7 @@ use crate::filters::header_spelling::is_read_as;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
@@ -66,7 +66,7 @@ fn read(
         copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
     };
     if source.header.as_ref().is_some_and(|name| *name != AUTHORIZATION && is_copied_to(name)) {
-        let flaw = Flaw::new("is also a header of copyClaims").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("is also a header of copyClaims").code(ProblemCode::Conflict);
         findings.add(
             &settings.pointer_to("tokenHeader"),
             flaw.hint("copy the claim to another header"),
@@ -92,9 +92,9 @@ fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenLoca
     TokenLocation { header: header.and_then(|name| name.parse().ok()), cookie }
 }
 
-fn token_header(name: &str) -> Result<String, Flaw> {
+fn token_header(name: &str) -> Result<String, InvalidValue> {
     if name.eq_ignore_ascii_case("cookie") {
-        let flaw = Flaw::new("this header holds all cookies");
+        let flaw = InvalidValue::new("this header holds all cookies");
         return Err(flaw.hint("name the cookie with the token in tokenCookie"));
     }
     header(name)
@@ -121,7 +121,7 @@ impl FilterSettings for TokenAuth {
 }
 
 /// Reads the URL of a set of keys.
-fn url(text: &str) -> Result<String, Flaw> {
+fn url(text: &str) -> Result<String, InvalidValue> {
     let uri = text.parse::<http::Uri>().ok();
     let is_web = |uri: &http::Uri| {
         matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some()
@@ -130,6 +130,6 @@ fn url(text: &str) -> Result<String, Flaw> {
         return Ok(text.to_owned());
     }
 
-    let flaw = Flaw::new(format!("{} is not a URL", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not a URL", quoted(text)));
     Err(flaw.hint("issuers name it as jwks_uri in /.well-known/openid-configuration"))
 }

@@ -10,7 +10,7 @@ use crate::filters::mirror::Mirror;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, Size, show_share};
 use crate::schema::section::Section;
 
@@ -43,7 +43,7 @@ fn read(
     let size = settings.read("maxBody", Size::parse, findings).map(|size| size.0);
     let omits_body = settings.flag("omitBody", findings).unwrap_or_default();
     if omits_body && size.is_some() {
-        let flaw = Flaw::new("has no effect with omitBody").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("has no effect with omitBody").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to("maxBody"), flaw.hint("remove one of them"));
     }
 
@@ -51,9 +51,9 @@ fn read(
     Some(Filter::Other(Arc::new(Mirror { rule: rule?, share, max_body })))
 }
 
-fn rule_id(text: &str) -> Result<RuleId, Flaw> {
+fn rule_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
         flaw.hint("write a rule with the targets for the copies, and its id here")
     })
 }

@@ -8,7 +8,7 @@ use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, InvalidValue, quoted};
 use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
@@ -44,7 +44,7 @@ fn read(
 pub(super) fn answers_postgres(settings: &mut Section<'_>, findings: &mut Findings) -> bool {
     let protocol = |text: &str| match text {
         "postgres" => Ok("postgres"),
-        _ => Err(Flaw::new(format!("{} is not a supported protocol", quoted(text)))
+        _ => Err(InvalidValue::new(format!("{} is not a supported protocol", quoted(text)))
             .hint("write postgres; other protocols need a port of their own")),
     };
     settings.read("startTls", protocol, findings).is_some()

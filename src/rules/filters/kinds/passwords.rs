@@ -13,7 +13,7 @@ use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
 use tradewind_model::login::User;
 
 use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
-use crate::schema::problems::{Flaw, quoted};
+use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::section::Normal;
 
 impl Normal for User {
@@ -23,7 +23,7 @@ impl Normal for User {
 }
 
 /// Reads a `NAME:HASH` line. Refuses hashes that are unsupported or take too long to check.
-pub fn read_line(line: &str) -> Result<User, Flaw> {
+pub fn read_line(line: &str) -> Result<User, InvalidValue> {
     let user = read_accepted_line(line)?;
     if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
         let detail = format!(
@@ -31,37 +31,37 @@ pub fn read_line(line: &str) -> Result<User, Flaw> {
              bcrypt and {MAX_SHA_ROUNDS} rounds for SHA crypt",
             quoted(&user.name)
         );
-        return Err(Flaw::new(detail).hint(USAGE));
+        return Err(InvalidValue::new(detail).hint(USAGE));
     }
     Ok(user)
 }
 
 /// Reads a `NAME:HASH` line without limiting its cost. An earlier release may have accepted the
 /// rule with any cost, and the rule's other users must still be able to authenticate.
-pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
+pub(crate) fn read_accepted_line(line: &str) -> Result<User, InvalidValue> {
     let line = line.trim();
     let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {
         // The error does not quote the line, because it may be a password.
-        return Err(Flaw::new("a user is NAME:HASH").hint(USAGE));
+        return Err(InvalidValue::new("a user is NAME:HASH").hint(USAGE));
     };
 
     // Drop a third field, which nginx and Apache treat as a comment.
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
-        let flaw = Flaw::new(format!("the password of {} is not shown here", quoted(name)));
+        let flaw = InvalidValue::new(format!("the password of {} is not shown here", quoted(name)));
         return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
     }
 
     if !HASH_PREFIXES.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
         let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
-        return Err(Flaw::new(detail).hint(USAGE));
+        return Err(InvalidValue::new(detail).hint(USAGE));
     }
 
     Ok(User { name: name.to_owned(), hash: hash.to_owned() })
 }
 
 /// Reads one line that may have `…` in place of its hash. No password matches such a line.
-pub(crate) fn read_shown_line(line: &str) -> Result<User, Flaw> {
+pub(crate) fn read_shown_line(line: &str) -> Result<User, InvalidValue> {
     match line.split_once(':') {
         Some((name, HIDDEN)) => Ok(User { name: name.to_owned(), hash: HIDDEN.to_owned() }),
         _ => read_accepted_line(line),

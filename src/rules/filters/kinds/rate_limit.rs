@@ -18,7 +18,7 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
     WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, InvalidValue, quoted};
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
@@ -145,13 +145,13 @@ enum LimitScope {
     Fleet,
 }
 
-fn scope(text: &str) -> Result<LimitScope, Flaw> {
+fn scope(text: &str) -> Result<LimitScope, InvalidValue> {
     match text {
         "node" => Ok(LimitScope::Node),
         "fleet" => Ok(LimitScope::Fleet),
         _ => {
             let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
-            let flaw = Flaw::new(format!("{} is not node or fleet", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is not node or fleet", quoted(text)));
             Err(flaw.suggest(text, &["node", "fleet"], &others))
         }
     }
@@ -164,8 +164,8 @@ impl Normal for LimitScope {
 }
 
 /// Reads a rate such as `10/s`.
-fn rate(text: &str) -> Result<RequestRate, Flaw> {
-    let wrong = || Flaw::new(format!("{} is not a rate", quoted(text)));
+fn rate(text: &str) -> Result<RequestRate, InvalidValue> {
+    let wrong = || InvalidValue::new(format!("{} is not a rate", quoted(text)));
     let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
 
     let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };

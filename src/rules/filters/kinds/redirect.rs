@@ -13,7 +13,7 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
     WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
@@ -100,10 +100,10 @@ pub(crate) fn read_redirect(
     }
 }
 
-fn redirect_path(text: &str) -> Result<String, Flaw> {
+fn redirect_path(text: &str) -> Result<String, InvalidValue> {
     let path = text::target_path(text)?;
     if path.starts_with("//") {
-        return Err(Flaw::new(format!("{} would be read as another host", quoted(text))));
+        return Err(InvalidValue::new(format!("{} would be read as another host", quoted(text))));
     }
     Ok(path)
 }

@@ -9,7 +9,7 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
@@ -43,7 +43,7 @@ pub(super) fn read_edits(
 ) -> HeaderEdits {
     let edits = header_edits::read(settings, reading.matching, findings);
     if edits.security {
-        let flaw = Flaw::new("these headers are for responses").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("these headers are for responses").code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to("security"), flaw.hint("write it in responseHeaders"));
     }
 

@@ -8,7 +8,7 @@ use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use super::passthrough;
 use crate::filters::{FilterKind, ReadContext};
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
@@ -34,7 +34,7 @@ fn read(
 
     for (key, is_given) in [("alpn", !alpn.is_empty()), ("startTls", answers_postgres)] {
         if is_given && !terminates {
-            let flaw = Flaw::new("has no effect without TLS").code(ProblemCode::Conflict);
+            let flaw = InvalidValue::new("has no effect without TLS").code(ProblemCode::Conflict);
             findings.add(&settings.pointer_to(key), flaw.hint("add terminateTls: true"));
         }
     }
@@ -43,12 +43,12 @@ fn read(
     Some(Filter::Other(Arc::new(Passthrough { carried, alpn, proxy_protocol, answers_postgres })))
 }
 
-fn protocol(text: &str) -> Result<String, Flaw> {
+fn protocol(text: &str) -> Result<String, InvalidValue> {
     if (1..=MAX_PROTOCOL_BYTES).contains(&text.len())
         && text.bytes().all(|it| it.is_ascii_graphic())
     {
         return Ok(text.to_owned());
     }
-    let flaw = Flaw::new(format!("{} is not the name of a protocol", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not the name of a protocol", quoted(text)));
     Err(flaw.hint("write it as clients offer it, such as mqtt or postgresql"))
 }

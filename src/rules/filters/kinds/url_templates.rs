@@ -8,7 +8,7 @@ use tradewind_model::rule::{RequestValue, TemplatePart, UrlTemplates};
 
 use crate::filters::kind::RuleMatch;
 use crate::filters::template;
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, InvalidValue, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 use crate::schema::variable::{self, Braces};
@@ -27,7 +27,7 @@ pub(crate) fn read(
 }
 
 /// Reads `host`, which is the same for every request.
-pub(crate) fn fixed_host(text: &str) -> Result<String, Flaw> {
+pub(crate) fn fixed_host(text: &str) -> Result<String, InvalidValue> {
     text::authority(text).map_err(|flaw| match variable::find(text) {
         Some(_) => {
             flaw.hint("leave it out to keep the requested host, or make one with hostTemplate")
@@ -41,8 +41,8 @@ pub(crate) fn fixed_host(text: &str) -> Result<String, Flaw> {
 fn checked(
     text: &str,
     matching: &RuleMatch,
-    check: fn(Vec<TemplatePart>, &str) -> Result<Vec<TemplatePart>, Flaw>,
-) -> Result<Vec<TemplatePart>, Flaw> {
+    check: fn(Vec<TemplatePart>, &str) -> Result<Vec<TemplatePart>, InvalidValue>,
+) -> Result<Vec<TemplatePart>, InvalidValue> {
     let read = |text: &str| check(template::parse(text, matching)?, text);
     read(text).map_err(|flaw| {
         // nginx's `$request_uri` includes the query. Suggest only `{path}` for it, because a
@@ -55,7 +55,7 @@ fn checked(
     })
 }
 
-fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {
+fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, InvalidValue> {
     let of_host = |part: &TemplatePart| match part {
         TemplatePart::Value(value) => *value == RequestValue::Host,
         TemplatePart::Text(_) | TemplatePart::Captured(_) => true,
@@ -63,7 +63,10 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
         TemplatePart::Header(_) | TemplatePart::Parameter(_) => false,
     };
     if !parts.iter().all(of_host) {
-        let flaw = Flaw::new(format!("{} has a value that is no part of a host", quoted(template)));
+        let flaw = InvalidValue::new(format!(
+            "{} has a value that is no part of a host",
+            quoted(template)
+        ));
         return Err(flaw.hint("a host template can contain only {host} and captured parts"));
     }
 
@@ -71,11 +74,14 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
     Ok(parts)
 }
 
-fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {
+fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, InvalidValue> {
     let example = example(&parts, "/a");
     text::target_path(&example).map_err(|flaw| invalid_url(template, &flaw))?;
     if example.starts_with("//") {
-        return Err(Flaw::new(format!("{} would be read as another host", quoted(template))));
+        return Err(InvalidValue::new(format!(
+            "{} would be read as another host",
+            quoted(template)
+        )));
     }
     Ok(parts)
 }
@@ -90,6 +96,6 @@ fn example(parts: &[TemplatePart], path: &str) -> String {
     parts.iter().map(part).collect()
 }
 
-fn invalid_url(template: &str, example: &Flaw) -> Flaw {
-    Flaw::new(format!("{} gives no valid URL: {}", quoted(template), example.detail))
+fn invalid_url(template: &str, example: &InvalidValue) -> InvalidValue {
+    InvalidValue::new(format!("{} gives no valid URL: {}", quoted(template), example.detail))
 }

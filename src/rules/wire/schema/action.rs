@@ -18,7 +18,7 @@ use tradewind_model::rule::{
 };
 
 use crate::filters::{self, RuleMatch};
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -67,7 +67,7 @@ fn targets(
     findings: &mut Findings,
 ) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
-        let flaw = Flaw::new("empty target list");
+        let flaw = InvalidValue::new("empty target list");
         let hint = "a target with weight 0 stays known and gets no traffic";
         findings.add(&data.pointer_to("targets"), flaw.hint(hint));
         return None;
@@ -144,7 +144,7 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
     let via = section.read("via", |text| via(text, has_region), findings);
     if via.is_some() && !has_region {
-        let flaw = Flaw::new("the target has no region").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("the target has no region").code(ProblemCode::Conflict);
         let hint = "add region: NAME, as the nodes that reach it have in --region";
         findings.add(&section.pointer_to("via"), flaw.hint(hint));
     }
@@ -157,12 +157,12 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
 
     // Refuse TLS settings for a target without TLS.
     if address.scheme != Scheme::Https && section.has("serverName") {
-        let flaw = Flaw::new(format!("{address} does not use TLS"));
+        let flaw = InvalidValue::new(format!("{address} does not use TLS"));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
         findings.add(&section.pointer_to("serverName"), flaw);
     }
     if address.scheme != Scheme::Https && protocol.is_some() {
-        let flaw = Flaw::new("only https:// targets have a protocol");
+        let flaw = InvalidValue::new("only https:// targets have a protocol");
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave it out");
         findings.add(&section.pointer_to("protocol"), flaw);
     }
@@ -183,22 +183,22 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
 }
 
 /// Reads `protocol`, which can only be the ALPN name `http/1.1` (RFC 7301, section 6).
-fn protocol(text: &str) -> Result<&'static str, Flaw> {
+fn protocol(text: &str) -> Result<&'static str, InvalidValue> {
     const HTTP1: &str = "http/1.1";
     if text.eq_ignore_ascii_case(HTTP1) {
         return Ok(HTTP1);
     }
-    let flaw = Flaw::new(format!("{} is not {HTTP1}", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not {HTTP1}", quoted(text)));
     Err(flaw.hint("leave it out for HTTP/2 where the target speaks it"))
 }
 
 /// Reads `via`, which selects how nodes of other regions reach a target.
-fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
+fn via(text: &str, has_region: bool) -> Result<&'static str, InvalidValue> {
     if let Some(value) = ["region", VIA_FALLBACK].into_iter().find(|value| *value == text) {
         return Ok(value);
     }
 
-    let flaw = Flaw::new(format!("{} is not region or fallback", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not region or fallback", quoted(text)));
     let form = match text::label(text) {
         _ if has_region => String::from("via: region"),
         Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),
@@ -211,7 +211,7 @@ fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
 
 /// Reads `serverName`. IP addresses are refused, because SNI allows only names (RFC 6066, section
 /// 3).
-fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
+fn server_name(text: &str) -> Result<Arc<str>, InvalidValue> {
     if text == NAME_OF_HOST {
         return Ok(text.into());
     }
@@ -219,17 +219,17 @@ fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
         return Ok(name.into());
     }
 
-    let flaw = Flaw::new(format!("{} is an address, not a name", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is an address, not a name", quoted(text)));
     Err(flaw.hint("without serverName the certificate has to be for the url's host"))
 }
 
-fn latency_hint(text: &str) -> Result<Duration, Flaw> {
+fn latency_hint(text: &str) -> Result<Duration, InvalidValue> {
     let fits =
         |hint: Duration| !hint.is_zero() && hint <= Duration::from_secs(LATENCY_HINT_SECONDS);
     let hint = parse_duration_for(text, fits)?;
     if !fits(hint) {
         let most = LATENCY_HINT_SECONDS;
-        return Err(Flaw::new(format!("{} is not from 1ms to {most}s", quoted(text))));
+        return Err(InvalidValue::new(format!("{} is not from 1ms to {most}s", quoted(text))));
     }
     Ok(hint)
 }

@@ -13,7 +13,7 @@ use tradewind_model::rule::balance::{
 use tradewind_model::rule::target::Target;
 use tradewind_model::words;
 
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::Percent;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
@@ -40,14 +40,15 @@ pub(super) fn read(
         sticky: sticky(&mut section, findings),
     };
     if options.sticky.is_some() && matches!(balance, Balance::Hash(_)) {
-        let flaw = Flaw::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
+        let flaw =
+            InvalidValue::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
         let hint = "the cookie keeps visitors on their targets: leave policy and hash out";
         findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
     }
 
     let has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
     if has_bounded_load && !section.has("hash") {
-        let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("needs policy: hash").code(ProblemCode::Conflict);
         let hint = "leave it out, or choose by load with policy: least_requests";
         findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
     }
@@ -88,14 +89,15 @@ pub(super) fn check_regions(
         // Report the entry if it applies to no node, or allows no target. The targets of pools are
         // not known here.
         let flaw = if is_shadowed {
-            Flaw::new("never applies, because earlier entries apply to all of its nodes")
+            InvalidValue::new("never applies, because earlier entries apply to all of its nodes")
                 .hint("the first entry for a node applies: move this one up")
         } else if has_pools {
             continue;
         } else if let Some(node) = from.iter().find(lacks_target) {
-            Flaw::new(format!("allows no target for the nodes in {node}")).hint(NO_TARGET_HINT)
+            InvalidValue::new(format!("allows no target for the nodes in {node}"))
+                .hint(NO_TARGET_HINT)
         } else if from.is_empty() && !targets.iter().any(|target| allows(&target.region, target)) {
-            Flaw::new("allows no target for any node").hint(NO_TARGET_HINT)
+            InvalidValue::new("allows no target for any node").hint(NO_TARGET_HINT)
         } else {
             continue;
         };
@@ -114,7 +116,7 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
     if policy == Some(Policy::Hash) {
         section.require("hash", findings);
     } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
-        let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("needs policy: hash").code(ProblemCode::Conflict);
         findings.add(&section.pointer_to("hash"), flaw);
     }
 
@@ -142,11 +144,11 @@ words! {
 }
 
 impl Policy {
-    fn read(text: &str) -> Result<Policy, Flaw> {
+    fn read(text: &str) -> Result<Policy, InvalidValue> {
         Policy::parse(text).ok_or_else(|| {
             let names = Policy::ALL.map(Policy::as_str);
             let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
-            let flaw = Flaw::new(detail);
+            let flaw = InvalidValue::new(detail);
             if ["ip_hash", "source"].contains(&text) {
                 return flaw.hint("write policy: hash, hash: { clientIp: true }");
             }
@@ -186,7 +188,7 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
 
         entry.require("use", findings);
         if entry.has_empty_list("use") {
-            let flaw = Flaw::new("has no step").hint("write it such as [[own], [any]]");
+            let flaw = InvalidValue::new("has no step").hint("write it such as [[own], [any]]");
             findings.add(&entry.pointer_to("use"), flaw);
         }
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
@@ -196,17 +198,17 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
     entries
 }
 
-fn node_region(text: &str) -> Result<String, Flaw> {
+fn node_region(text: &str) -> Result<String, InvalidValue> {
     match region_name(text)? {
         RegionName::Named(region) => Ok(region),
         RegionName::Own | RegionName::Any => {
-            let flaw = Flaw::new(format!("{} is not the name of a region", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is not the name of a region", quoted(text)));
             Err(flaw.hint("leave `from` out for all nodes"))
         }
     }
 }
 
-fn region_name(text: &str) -> Result<RegionName, Flaw> {
+fn region_name(text: &str) -> Result<RegionName, InvalidValue> {
     text::label(text).map(|label| RegionName::of(&label))
 }
 
@@ -226,7 +228,8 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
 
     let cookie = cookie?;
     if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
-        let flaw = Flaw::new("browsers accept a cookie named __Host-… only with the path /");
+        let flaw =
+            InvalidValue::new("browsers accept a cookie named __Host-… only with the path /");
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave path out");
         findings.add(&section.pointer_to("path"), flaw);
     }
@@ -234,31 +237,34 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
     Some(Sticky { cookie, max_age, path, same_site })
 }
 
-fn max_age(text: &str) -> Result<Duration, Flaw> {
+fn max_age(text: &str) -> Result<Duration, InvalidValue> {
     let age = deadline(text)?;
     if age.subsec_nanos() == 0 {
         return Ok(age);
     }
-    Err(Flaw::new(format!("{} is not a whole number of seconds", quoted(text))))
+    Err(InvalidValue::new(format!("{} is not a whole number of seconds", quoted(text))))
 }
 
-fn cookie_path(text: &str) -> Result<String, Flaw> {
+fn cookie_path(text: &str) -> Result<String, InvalidValue> {
     let path = text::target_path(text)?;
     if path.contains([';', '?']) {
         let detail = "contains a \";\" or a \"?\", which the path of a cookie cannot have";
-        return Err(Flaw::new(format!("{} {detail}", quoted(text))));
+        return Err(InvalidValue::new(format!("{} {detail}", quoted(text))));
     }
     if path.len() > COOKIE_PATH_BYTES {
-        let flaw = Flaw::new(format!("the path of a cookie has at most {COOKIE_PATH_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!(
+            "the path of a cookie has at most {COOKIE_PATH_BYTES} bytes"
+        ));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     Ok(path)
 }
 
-fn same_site(text: &str) -> Result<SameSite, Flaw> {
+fn same_site(text: &str) -> Result<SameSite, InvalidValue> {
     SameSite::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
         let names = SameSite::ALL.map(SameSite::as_str);
-        let flaw = Flaw::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
+        let flaw =
+            InvalidValue::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
         flaw.suggest(text, &names, &[])
     })
 }

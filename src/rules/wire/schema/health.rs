@@ -9,7 +9,7 @@ use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe};
 
 use super::policies::deadline;
 use crate::filters::kinds::passwords::HIDDEN;
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, show_duration};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
@@ -94,8 +94,10 @@ fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
         if is_hidden {
             let hint = "read the rule with a token that may write it, or give a new value";
-            findings
-                .add(&check.pointer_to(key), Flaw::new("the value is not shown here").hint(hint));
+            findings.add(
+                &check.pointer_to(key),
+                InvalidValue::new("the value is not shown here").hint(hint),
+            );
         }
     }
 }
@@ -105,7 +107,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let scheme = active.read("scheme", text::client_scheme, findings);
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
     if active.has_empty_list("statuses") {
-        let flaw = Flaw::new("names no status").hint("leave it out for 2xx and 3xx");
+        let flaw = InvalidValue::new("names no status").hint("leave it out for 2xx and 3xx");
         findings.add(&active.pointer_to("statuses"), flaw);
     }
 
@@ -126,37 +128,36 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     }
 }
 
-fn header_name(text: &str) -> Result<String, Flaw> {
+fn header_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     match name.as_str() {
-        "host" => {
-            Err(Flaw::new("Host is not set here").hint("write it in the field host of the check"))
-        }
+        "host" => Err(InvalidValue::new("Host is not set here")
+            .hint("write it in the field host of the check")),
         "content-length" | "transfer-encoding" | "upgrade" => {
-            Err(Flaw::new(format!("a check cannot send {name}")).hint("remove it"))
+            Err(InvalidValue::new(format!("a check cannot send {name}")).hint("remove it"))
         }
         _ => Ok(name),
     }
 }
 
 /// Reads the value of a check's header. Errors do not quote it, because it may be a secret.
-fn header_value(text: &str) -> Result<String, Flaw> {
+fn header_value(text: &str) -> Result<String, InvalidValue> {
     if text == HIDDEN {
         return Ok(HIDDEN.to_owned());
     }
 
     text::bounded_value(text)?;
     text::header_value(text).map_err(|_| {
-        Flaw::new("a header has only visible ASCII characters, with spaces between them")
+        InvalidValue::new("a header has only visible ASCII characters, with spaces between them")
     })
 }
 
-fn dialogue_text(text: &str) -> Result<String, Flaw> {
+fn dialogue_text(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() {
-        return Err(Flaw::new("is empty").hint("leave it out"));
+        return Err(InvalidValue::new("is empty").hint("leave it out"));
     }
     if text.ends_with("\\n") && !text.contains('\n') {
-        return Err(Flaw::new("ends with a backslash and an n, and not with a line break")
+        return Err(InvalidValue::new("ends with a backslash and an n, and not with a line break")
             .hint("in YAML, put the text in double quotes"));
     }
     text::bounded_value(text)
@@ -166,7 +167,7 @@ fn dialogue_text(text: &str) -> Result<String, Flaw> {
 #[derive(PartialEq)]
 struct StatusRange(u16, u16);
 
-fn statuses(text: &str) -> Result<StatusRange, Flaw> {
+fn statuses(text: &str) -> Result<StatusRange, InvalidValue> {
     let code = |digits: &str| {
         let digits =
             text.strip_suffix("xx").map_or(text.to_owned(), |class| class.to_owned() + digits);
@@ -174,7 +175,7 @@ fn statuses(text: &str) -> Result<StatusRange, Flaw> {
     };
 
     code("00").zip(code("99")).map(|(first, last)| StatusRange(first, last)).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not a status from 200 to 599", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not a status from 200 to 599", quoted(text)));
         flaw.hint("list single statuses and classes, such as [2xx, 401]")
     })
 }
@@ -196,7 +197,7 @@ fn grpc_service(active: &mut Section<'_>, findings: &mut Findings) -> Option<Str
 }
 
 /// Reads a fully qualified gRPC service name: identifiers separated by dots.
-fn service_name(text: &str) -> Result<String, Flaw> {
+fn service_name(text: &str) -> Result<String, InvalidValue> {
     let is_identifier = |part: &str| {
         let mut bytes = part.bytes();
         bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || first == b'_')
@@ -206,7 +207,7 @@ fn service_name(text: &str) -> Result<String, Flaw> {
     if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
         Ok(text.to_owned())
     } else {
-        let flaw = Flaw::new(format!("{} is not a service name", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not a service name", quoted(text)));
         Err(flaw.hint("package and service, such as shop.v1.Cart; leave it out for the server"))
     }
 }

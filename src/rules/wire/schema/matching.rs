@@ -8,7 +8,7 @@ use tradewind_model::rule::{Alternative, HostPattern};
 use tradewind_routing::matching::captures;
 
 use crate::filters::RuleMatch;
-use crate::schema::problems::{Findings, Flaw, quoted};
+use crate::schema::problems::{Findings, InvalidValue, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
@@ -44,7 +44,8 @@ pub(super) fn read(
 
         matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
         if section.has_empty_list("ports") {
-            let flaw = Flaw::new("names no port, so the rule would apply at the ordinary ports");
+            let flaw =
+                InvalidValue::new("names no port, so the rule would apply at the ordinary ports");
             findings
                 .add(&section.pointer_to("ports"), flaw.hint("name its ports, or leave it out"));
         }
@@ -71,11 +72,11 @@ pub(super) fn read(
     matching
 }
 
-fn port_name(text: &str) -> Result<String, Flaw> {
+fn port_name(text: &str) -> Result<String, InvalidValue> {
     if is_port_name(text) {
         return Ok(text.to_owned());
     }
-    let flaw = Flaw::new(format!("{} is not a name of {PORT_NAME_FORM}", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not a name of {PORT_NAME_FORM}", quoted(text)));
     Err(flaw.hint("start nodes with --port NAME=ADDRESS, and write that name here"))
 }
 

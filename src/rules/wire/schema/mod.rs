@@ -28,7 +28,7 @@ pub(super) use self::policies::{GRPC_STATUSES, RETRY_WORDS};
 pub(super) use self::readiness::check_drain_id;
 use crate::filters::{self, AllowedIn, ReadContext};
 use crate::schema::descriptor::rule_data;
-use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -160,7 +160,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
 fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
     for key in FOR_TARGETS.into_iter().chain(["notify"]) {
         if data.has(key) {
-            let flaw = Flaw::new("has no effect in a site").code(ProblemCode::Conflict);
+            let flaw = InvalidValue::new("has no effect in a site").code(ProblemCode::Conflict);
             findings
                 .add(&data.pointer_to(key), flaw.hint("write it in the rules with the targets"));
         }
@@ -168,7 +168,8 @@ fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
 
     let matching = data.tree("match");
     if matches!(matching, Some(Tree::Map(entries)) if entries.iter().any(|(key, _)| key == "any")) {
-        let flaw = Flaw::new("a site matches by its hosts alone").code(ProblemCode::Conflict);
+        let flaw =
+            InvalidValue::new("a site matches by its hosts alone").code(ProblemCode::Conflict);
         let hint = "give its filters a `when` with these conditions";
         findings.add(&format!("{}/any", data.pointer_to("match")), flaw.hint(hint));
     }
@@ -193,7 +194,7 @@ fn refuse_grpc_over_http1(
     let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
     let plain = checked.find(|target| target.address.scheme == Scheme::Http);
     if let Some(target) = plain {
-        let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));
+        let flaw = InvalidValue::new(format!("{} does not speak HTTP/2", target.address));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write h2c:// or https://");
         findings.add(&format!("{}/active/grpc", data.pointer_to("health")), flaw);
     }

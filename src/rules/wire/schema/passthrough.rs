@@ -6,14 +6,14 @@ use tradewind_model::rule::{Filter, Rule, Scheme};
 
 use crate::filters::connections::{decides_on_connections, decides_on_handshakes};
 use crate::filters::{CertificateAuth, WithPassthrough, describe, kind_of};
-use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
 use crate::schema::section::Section;
 use crate::wire::fields::rule_fields;
 
 /// Reports the settings that cannot apply to connections. The rule must be otherwise valid.
 pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
     let mut refuse = |at: &str, detail: &str, hint: &str| {
-        let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
+        let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&format!("{}/{at}", data.at), flaw);
     };
 

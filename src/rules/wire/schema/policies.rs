@@ -12,7 +12,7 @@ use tradewind_model::rule::Forwarding;
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
 use tradewind_model::rule::{Buffering, Limits, NodeSelector, Retry, RetryOn};
 
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, Size, parse_duration_for};
 use crate::schema::section::{Normal, Section};
 use crate::schema::{never_matches, text};
@@ -34,7 +34,8 @@ pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> (GivenRe
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
-        let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
+        let flaw =
+            InvalidValue::new("names no failure").hint("attempts: 1 says that nothing is repeated");
         findings.add(&section.pointer_to("on"), flaw);
     }
 
@@ -72,9 +73,9 @@ pub(super) fn forwarding(data: &mut Section<'_>, findings: &mut Findings) -> For
     forwarding
 }
 
-fn host_header(text: &str) -> Result<&'static str, Flaw> {
+fn host_header(text: &str) -> Result<&'static str, InvalidValue> {
     ["client", "target"].into_iter().find(|word| *word == text).ok_or_else(|| {
-        Flaw::new(format!("{} is neither client nor target", quoted(text)))
+        InvalidValue::new(format!("{} is neither client nor target", quoted(text)))
             .hint("for one fixed name, use the filter rewrite with host")
     })
 }
@@ -95,12 +96,12 @@ pub(super) fn buffering(data: &mut Section<'_>, findings: &mut Findings) -> Buff
     Buffering { request, response }
 }
 
-fn buffer_size(text: &str) -> Result<Size, Flaw> {
+fn buffer_size(text: &str) -> Result<Size, InvalidValue> {
     let size = Size::parse(text)?;
     if size.0 <= BUFFER_BYTES {
         return Ok(size);
     }
-    let flaw = Flaw::new(format!("{} is more than 1GiB", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is more than 1GiB", quoted(text)));
     Err(flaw.code(ProblemCode::TooLarge))
 }
 
@@ -116,30 +117,30 @@ pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSele
 }
 
 /// Reads a duration that is longer than zero and at most a day.
-pub(super) fn deadline(text: &str) -> Result<Duration, Flaw> {
+pub(super) fn deadline(text: &str) -> Result<Duration, InvalidValue> {
     let deadline = limit(text)?;
-    if deadline.is_zero() { Err(Flaw::new("has to be more than 0s")) } else { Ok(deadline) }
+    if deadline.is_zero() { Err(InvalidValue::new("has to be more than 0s")) } else { Ok(deadline) }
 }
 
 /// Reads a duration of at most a day. Zero means no limit.
-fn limit(text: &str) -> Result<Duration, Flaw> {
+fn limit(text: &str) -> Result<Duration, InvalidValue> {
     let longest = Duration::from_secs(TIMEOUT_SECONDS);
     let limit = parse_duration_for(text, |limit| limit <= longest)?;
     if limit > longest {
-        Err(Flaw::new(format!("{} is more than a day", quoted(text))))
+        Err(InvalidValue::new(format!("{} is more than a day", quoted(text))))
     } else {
         Ok(limit)
     }
 }
 
-fn retry_on(text: &str) -> Result<RetryOn, Flaw> {
+fn retry_on(text: &str) -> Result<RetryOn, InvalidValue> {
     let status = || text.parse().ok().filter(|code| text.len() == 3 && (400..600).contains(code));
     match text {
         "connect_failure" => Ok(RetryOn::ConnectFailure),
         "refused_stream" => Ok(RetryOn::RefusedStream),
         _ => status().map(RetryOn::Status).ok_or_else(|| {
             let kinds = "connect_failure, refused_stream or a status from 400 to 599";
-            let flaw = Flaw::new(format!("{} is not {kinds}", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is not {kinds}", quoted(text)));
             if grpc_status(text).is_ok() {
                 return flaw.hint("name the statuses of gRPC in retry.grpcStatuses");
             }
@@ -149,10 +150,10 @@ fn retry_on(text: &str) -> Result<RetryOn, Flaw> {
 }
 
 /// Reads the name of a gRPC status, also as Envoy and Linkerd spell it (`resource-exhausted`).
-fn grpc_status(text: &str) -> Result<&'static str, Flaw> {
+fn grpc_status(text: &str) -> Result<&'static str, InvalidValue> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     GRPC_STATUSES.into_iter().find(|known| *known == name).ok_or_else(|| {
-        let flaw = Flaw::new(format!("{} is not the name of a gRPC error", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not the name of a gRPC error", quoted(text)));
         let flaw = flaw.hint("write names such as UNAVAILABLE or RESOURCE_EXHAUSTED");
         flaw.suggest(&name, &GRPC_STATUSES, &[("14", "UNAVAILABLE")])
     })
@@ -169,7 +170,7 @@ impl Normal for RetryOn {
 }
 
 /// Reads a label that may be empty.
-pub(super) fn label_value(text: &str) -> Result<String, Flaw> {
+pub(super) fn label_value(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() { Ok(String::new()) } else { text::label(text) }
 }
 

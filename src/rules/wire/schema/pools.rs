@@ -6,7 +6,7 @@
 use tradewind_model::limits::TARGET_WEIGHT;
 use tradewind_model::rule::pool::{Home, POOLS_PER_RULE, PoolEntry, PoolName};
 
-use crate::schema::problems::{Findings, Flaw, ProblemCode};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::text;
 
@@ -16,7 +16,8 @@ const MAX_PRIORITY: u32 = 7;
 /// Reads the name in `pool`, and refuses every field beside it except `targets`.
 pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<PoolName> {
     for key in data.other_keys(&["pool", "targets"]) {
-        let flaw = Flaw::new("a rule with pool has only targets").code(ProblemCode::Conflict);
+        let flaw =
+            InvalidValue::new("a rule with pool has only targets").code(ProblemCode::Conflict);
         let hint = "write this in the rules that use the pool, with targets: [{ pool: NAME }]";
         findings.add(&data.pointer_to(key), flaw.hint(hint));
     }
@@ -37,7 +38,7 @@ pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
         ("group", "the targets of a pool are one group", "use one pool for each group"),
     ] {
         if target.has(key) {
-            let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
+            let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
             findings.add(&target.pointer_to(key), flaw);
         }
     }
@@ -57,7 +58,7 @@ pub(super) fn add_entry(
 
     // Refuse the settings that belong to single targets.
     for key in target.other_keys(&["pool", "weight", "priority"]) {
-        let flaw = Flaw::new("an entry with pool can have only weight and priority");
+        let flaw = InvalidValue::new("an entry with pool can have only weight and priority");
         let hint = match key {
             "group" => "leave it out: a pool is a group of its own",
             _ => "write this on the targets of the rules that add to the pool",

@@ -10,7 +10,7 @@ use tradewind_model::readiness::{Drain, MAX_REQUIRED_RULES, drain_rule_id};
 use tradewind_model::rule::{Action, Alternative, PathMatch};
 
 use crate::filters::{self, AllowedIn, KINDS};
-use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::{Section, pointer_to};
 use crate::schema::text;
 
@@ -48,7 +48,7 @@ pub(super) fn check_ready(
         let detail = "needs an exact path in every alternative of the match, because it takes \
                       precedence over all other rules";
         let hint = "for example match: { any: [{ path: { exact: /.well-known/ready } }] }";
-        let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
+        let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&data.pointer_to("ready"), flaw);
     }
 
@@ -83,17 +83,17 @@ pub(in crate::wire) fn check_drain_id(
 ) {
     let Action::Drain(Drain { region, .. }) = action else { return };
     if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
-        let flaw = Flaw::new(format!("is valid only in the rule with the id {expected}"));
+        let flaw = InvalidValue::new(format!("is valid only in the rule with the id {expected}"));
         let hint = format!("an operator writes it with `tradewind drain --region {region}`");
         findings.add(&pointer_to(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
     }
 }
 
-fn required_rule(text: &str) -> Result<String, Flaw> {
+fn required_rule(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = Flaw::new(format!("{} is not the id of a rule", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
     Err(flaw.hint("name a rule that has targets and health.active"))
 }
 

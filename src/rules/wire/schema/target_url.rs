@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use tradewind_model::rule::{Scheme, TargetAddress};
 
-use crate::schema::problems::{Flaw, did_you_mean, quoted};
+use crate::schema::problems::{InvalidValue, did_you_mean, quoted};
 use crate::schema::section::Normal;
 use crate::schema::text::{UrlHost, parse_port, split_port};
 
@@ -20,8 +20,8 @@ impl Normal for TargetAddress {
 }
 
 /// Reads `SCHEME://HOST[:PORT]`. A missing port is the scheme's default.
-pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw> {
-    let wrong = |why: &str| Flaw::new(format!("{}: {why}", quoted(text)));
+pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, InvalidValue> {
+    let wrong = |why: &str| InvalidValue::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
         let flaw = wrong("a target begins with http://, https://, h2c:// or tcp://");
         let meant = format!("http://{text}");

@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 
 use crate::access::identity::Cluster;
-use crate::access::rights::Client;
+use crate::access::permissions::Client;
 use crate::harness::{HttpResponse, Process, binary, eventually, free_ports, http, http_with};
 
 pub const WAIT: Duration = Duration::from_secs(40);
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Starts another process, and waits until the running one has left everything to it.
-    pub fn hand_over(&mut self) {
+    pub fn hot_restart(&mut self) {
         let mut old = self.process.replace(Process::of(self.command())).unwrap();
         assert_eq!(old.ended(WAIT), Some(0));
     }

@@ -169,7 +169,7 @@ fn provisional_node_survives_seed_failure_and_restarts() {
     write_rules(&seeds[0], &["after-death".to_owned()]);
     node.serves("after-death");
 
-    node.hand_over();
+    node.hot_restart();
     assert_eq!(node.provisional(), name);
     write_rules(&seeds[0], &["after-hand-over".to_owned()]);
     node.serves("after-hand-over");
@@ -246,9 +246,9 @@ fn group_token_grants_access_only_to_seed_endpoints() {
         assert_eq!(get(seed.peer, &token, path).0, 400, "{path}");
     }
 
-    for (method, path, cells) in crate::access::rights::table() {
+    for (method, path, cells) in crate::access::permissions::table() {
         let is_at_node =
-            crate::access::rights::ports(&cluster, seed.peer, &path).contains(&seed.peer);
+            crate::access::permissions::ports(&cluster, seed.peer, &path).contains(&seed.peer);
         if is_at_node && !cells[0] && !path.starts_with("/v1/seed/") {
             let (status, ..) =
                 ask(seed.peer, Some(&token), None, &method, &path.replace("{}", "a"));

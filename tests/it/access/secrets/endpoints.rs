@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 
 use super::planted::Planted;
 use super::{Output, Searcher};
-use crate::access::rights::{Client, ports, table};
+use crate::access::permissions::{Client, ports, table};
 use crate::harness::respond_rule;
 
 /// How an endpoint is asked for the planted secrets.

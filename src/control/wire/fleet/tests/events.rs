@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
-use tradewind_engine::traffic::turns::{RuleNews, Turns};
+use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::Version;
 use tradewind_model::reports::outcome_counts::{
     OutcomeSummary, Outcomes, RuleOutcomes, TrafficReport,
@@ -40,13 +40,13 @@ impl Fleet {
             (0..count).for_each(|_| self.counters.count(counter));
         }
         let outcomes = RuleOutcomes { events: self.counters.take_events(), ..requests("shop", 1) };
-        self.turns.add(news(outcomes), s(second));
+        self.turns.add(update(outcomes), s(second));
     }
 
     /// Sends a summary over the wire, for which `shop` competes with `busier_rules`.
     fn report(&mut self, second: u64, busier_rules: usize) {
         for number in 0..busier_rules {
-            self.turns.add(news(requests(&format!("busy-{number}"), 100)), s(second));
+            self.turns.add(update(requests(&format!("busy-{number}"), 100)), s(second));
         }
         let mut summary = TrafficSummary::default();
         let mut outcomes = OutcomeSummary::default();
@@ -76,8 +76,8 @@ fn requests(rule: &str, count: u64) -> RuleOutcomes {
     RuleOutcomes { outcomes, ended: count, ..RuleOutcomes::new(id(rule)) }
 }
 
-fn news(outcomes: RuleOutcomes) -> RuleNews {
-    RuleNews { outcomes, version: Some(Version::FIRST), failed_with: 0, targets: Vec::new() }
+fn update(outcomes: RuleOutcomes) -> RuleUpdate {
+    RuleUpdate { outcomes, version: Some(Version::FIRST), failed_with: 0, targets: Vec::new() }
 }
 
 /// Serves `shop` for `SECONDS`, and keeps reporting until half a minute is over.

@@ -7,8 +7,8 @@ use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::protocol::digest::DigestDetails;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::{
-    MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, MAX_SUMMARY_BYTES, Sighting,
-    SignedSummary,
+    IndirectReport, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS,
+    MAX_SUMMARY_BYTES, SignedSummary,
 };
 use tradewind_proto::codecs::{AtMost, Millis, Optional, ReadFirst, Reason};
 use tradewind_proto::convert::Field;
@@ -25,7 +25,7 @@ pub(super) struct DetailsJson {
     live: Option<bool>,
     /// Nodes whose own reports may not reach the orchestrator.
     #[serde(skip_serializing_if = "Option::is_none")]
-    sightings: Option<Vec<SightingJson>>,
+    sightings: Option<Vec<IndirectReportJson>>,
     /// Eight bytes for each bucket of the sender's overrides.
     #[serde(skip_serializing_if = "Option::is_none")]
     buckets: Option<Binary>,
@@ -42,7 +42,7 @@ struct HeadBeaconJson {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct SightingJson {
+struct IndirectReportJson {
     node: String,
     age_ms: u32,
     epoch: u64,
@@ -69,7 +69,7 @@ pub struct RejectedJson {
     pub why: String,
 }
 
-message!(Sighting as SightingJson {
+message!(IndirectReport as IndirectReportJson {
     node,
     age: age_ms = Millis,
     position: Position { epoch, revision },

@@ -12,12 +12,12 @@ use tradewind_model::reports::cache_traffic::{
 use tradewind_model::reports::clients::{ClientSample, ClientSet, SAMPLE_SLOTS};
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
+use tradewind_model::reports::fault_locations::{
+    Dimension, FaultLocation, ReplicaFault, ReplicaSet, RuleFaultLocations,
+};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::{
     OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
-};
-use tradewind_model::reports::places::{
-    Dimension, ReplicaFault, ReplicaSet, RuleSymptomPlaces, SymptomPlace,
 };
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
@@ -225,9 +225,9 @@ fn full_outcomes() -> OutcomeSummary {
             sent: 4,
         }],
         lists_all_checks: true,
-        places: vec![RuleSymptomPlaces {
+        places: vec![RuleFaultLocations {
             rule: RuleId::parse("shop").unwrap(),
-            places: vec![SymptomPlace {
+            places: vec![FaultLocation {
                 symptom: Symptom::Failed,
                 dimension: Dimension::Path,
                 value: "POST /checkout".to_owned(),

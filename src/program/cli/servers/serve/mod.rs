@@ -11,8 +11,8 @@
 //! - `keeper` writes the rules again when they change.
 
 mod arguments;
-mod keeper;
 mod process;
+mod reconciler;
 mod source;
 mod writer;
 

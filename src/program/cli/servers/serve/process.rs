@@ -21,7 +21,7 @@ use tradewind_platform::telemetry::service;
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::arguments::{ServeArguments, ServeSettings, own_host};
-use super::keeper::RuleKeeper;
+use super::reconciler::RuleReconciler;
 use super::source::loopback_targets;
 use super::writer::{RuleWriter, connect};
 use crate::build_info::begin_server_log;
@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             let mut is_written = false;
             let prepared = async {
                 // A refused write does not stop the start: the node serves its stored rules, and
-                // `RuleKeeper` retries and reports the cause.
+                // `RuleReconciler` retries and reports the cause.
                 is_written = writer.write(&rules).await.is_ok();
                 if is_written && orchestrator.fenced().is_none() {
                     wait_for_node(&data, &identity.name).await;
@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             announce(&node, &orchestrator, &data);
 
             // Serve until a signal arrives, and apply changes of the rules file meanwhile.
-            let keeper = RuleKeeper { source, writer, orchestrator: &orchestrator, identity };
+            let keeper = RuleReconciler { source, writer, orchestrator: &orchestrator, identity };
             let keeping = keeper.run(rules, is_written, node.alarm());
             tokio::select! {
                 () = serve(node, None, signals, drain, std::future::pending()) => {}

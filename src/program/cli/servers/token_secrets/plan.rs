@@ -14,7 +14,7 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::group_token::GroupToken;
 use tradewind_platform::identity::name::Role;
 
-use super::setting::{TokenHolder, TokenRights, TokenSecret};
+use super::setting::{TokenHolder, TokenPermissions, TokenSecret};
 
 pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// A token is renewed when its remaining lifetime falls below this. It therefore stays valid during
@@ -26,7 +26,7 @@ const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
 
 /// The parsed contents of a token in a Secret.
 pub(super) struct StoredToken {
-    pub(super) rights: TokenRights,
+    pub(super) rights: TokenPermissions,
     pub(super) cluster: ClusterId,
     signed_by: PublicKey,
     expires: WallTime,
@@ -35,7 +35,7 @@ pub(super) struct StoredToken {
 /// An update of a Secret: the token to issue, and the keys to remove.
 pub(super) struct SecretUpdate {
     /// The rights of the new token.
-    pub(super) rights: TokenRights,
+    pub(super) rights: TokenPermissions,
     pub(super) removed_keys: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl StoredToken {
             let spelt = |prefix: String| if prefix.is_empty() { "*".to_owned() } else { prefix };
             let prefixes = writes.into_iter().map(spelt).collect();
             return Some(StoredToken {
-                rights: TokenRights { holder, prefixes, pools: Vec::new() },
+                rights: TokenPermissions { holder, prefixes, pools: Vec::new() },
                 cluster,
                 signed_by: group.token_key,
                 expires: group.token_expires,
@@ -60,7 +60,7 @@ impl StoredToken {
         let pools = identity.pools().map(str::to_owned).collect();
         let ports = identity.ports().map(str::to_owned).collect();
         let holder = TokenHolder::Writer { name: identity.name, ports };
-        let rights = TokenRights { holder, prefixes: identity.writes, pools };
+        let rights = TokenPermissions { holder, prefixes: identity.writes, pools };
         Some(StoredToken { rights, cluster: identity.cluster, signed_by: key, expires })
     }
 

@@ -18,12 +18,12 @@ pub(crate) struct TokenSecret {
     pub(super) name: String,
     /// The key in the data of the Secret.
     pub(super) key: String,
-    pub(super) rights: TokenRights,
+    pub(super) rights: TokenPermissions,
 }
 
 /// The holder of a token, and the rules and pools that the token may write.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct TokenRights {
+pub(super) struct TokenPermissions {
     pub(super) holder: TokenHolder,
     /// The prefixes of the rule ids that the token may write. Invariant: a writer has at least one,
     /// because an empty list would allow every rule.
@@ -78,7 +78,7 @@ impl FromStr for TokenSecret {
             namespace: kubernetes_name(namespace)?,
             name: kubernetes_name(name)?,
             key: kubernetes_name(fields.remove("key").unwrap_or("token"))?,
-            rights: take_rights(&mut fields, ports)?,
+            rights: take_permissions(&mut fields, ports)?,
         };
 
         match fields.keys().next() {
@@ -88,10 +88,10 @@ impl FromStr for TokenSecret {
     }
 }
 
-fn take_rights(
+fn take_permissions(
     fields: &mut BTreeMap<&str, &str>,
     ports: BTreeSet<String>,
-) -> Result<TokenRights, String> {
+) -> Result<TokenPermissions, String> {
     let prefixes = Vec::from_iter(fields.remove("prefix").map(str::to_owned));
     if let Some(group) = fields.remove("group") {
         if !ports.is_empty() {
@@ -99,7 +99,7 @@ fn take_rights(
         }
         let name = GroupName::parse(group).ok_or("group= takes 1 to 52 of a-z, 0-9 and -")?;
         let region = fields.remove("region").unwrap_or_default().to_owned();
-        return Ok(TokenRights {
+        return Ok(TokenPermissions {
             holder: TokenHolder::Group { name, region },
             prefixes,
             pools: Vec::new(),
@@ -121,7 +121,7 @@ fn take_rights(
         return Err("port= takes the name of a port, or a pattern such as spare-*".to_owned());
     }
 
-    Ok(TokenRights { holder: TokenHolder::Writer { name, ports }, prefixes, pools })
+    Ok(TokenPermissions { holder: TokenHolder::Writer { name, ports }, prefixes, pools })
 }
 
 fn kubernetes_name(name: &str) -> Result<String, String> {

@@ -10,9 +10,9 @@ use tradewind_model::moment::WallTime;
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 use tradewind_platform::telemetry::clock::Clock;
 
-use super::keeper::{TokenKeeper, stored_tokens};
 use super::plan::plan;
-use super::setting::{TokenRights, TokenSecret};
+use super::reconciler::{TokenReconciler, stored_tokens};
+use super::setting::{TokenPermissions, TokenSecret};
 use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_import::kubernetes::api::object::SecretData;
 
@@ -23,7 +23,7 @@ type Secret = Arc<Mutex<Value>>;
 
 struct Fixture {
     orchestrator: Orchestrator,
-    keeper: TokenKeeper,
+    keeper: TokenReconciler,
     secret: Secret,
     _directory: tempfile::TempDir,
 }
@@ -54,7 +54,7 @@ impl Fixture {
         let advertise = Some("127.0.0.1".to_owned());
         let options = OrchestratorOptions { advertise, ..OrchestratorOptions::local(&data) };
         let orchestrator = Orchestrator::start(options).await.unwrap();
-        let keeper = TokenKeeper::new(&data, Some(&kubeconfig)).unwrap();
+        let keeper = TokenReconciler::new(&data, Some(&kubeconfig)).unwrap();
         Fixture { orchestrator, keeper, secret, _directory: directory }
     }
 
@@ -74,7 +74,7 @@ impl Fixture {
         Checked::<SecretData>::read(self.secret()).into_inner()
     }
 
-    fn rights(&self, key: &str) -> Option<TokenRights> {
+    fn permissions(&self, key: &str) -> Option<TokenPermissions> {
         stored_tokens(&self.data()).remove(key).map(|token| token.rights)
     }
 }
@@ -108,7 +108,7 @@ async fn token_secret_is_renewed_after_thirty_days() {
         [GROUP, other_region, "group=edge,prefix=*", WRITER, with_ports, "writer=sync,prefix=b-"]
     {
         assert_eq!(fixture.update(fields, 0).await, Ok(true), "{fields}");
-        assert_eq!(fixture.rights("token"), Some(setting(fields).rights));
+        assert_eq!(fixture.permissions("token"), Some(setting(fields).rights));
         assert_eq!(fixture.update(fields, 29).await, Ok(false), "{fields}");
         assert_eq!(fixture.update(fields, 31).await, Ok(true), "{fields}");
     }
@@ -121,18 +121,18 @@ async fn writer_keeps_previous_permissions_until_old_token_is_removed() {
     for fields in [WRITER, "key=other,writer=other,prefix=c-", changed] {
         fixture.update(fields, 0).await.unwrap();
     }
-    let rights = fixture.rights("new").unwrap();
+    let rights = fixture.permissions("new").unwrap();
     assert_eq!(rights.prefixes, ["b-", "a-"]);
     assert_eq!(rights.pools, ["test/*", "prod/*"]);
 
     // An orchestrator with the former settings still runs, or the change is rolled back.
     fixture.update(WRITER, 0).await.unwrap();
-    assert_eq!(fixture.rights("token").unwrap().prefixes, ["a-", "b-"]);
+    assert_eq!(fixture.permissions("token").unwrap().prefixes, ["a-", "b-"]);
     assert_eq!(fixture.update(changed, 0).await, Ok(false));
 
     fixture.update(changed, 32).await.unwrap();
-    assert_eq!(fixture.rights("new"), Some(setting(changed).rights));
-    assert!(fixture.rights("token").is_none() && fixture.rights("other").is_some());
+    assert_eq!(fixture.permissions("new"), Some(setting(changed).rights));
+    assert!(fixture.permissions("token").is_none() && fixture.permissions("other").is_some());
 }
 
 #[tokio::test]

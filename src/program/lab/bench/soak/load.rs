@@ -208,8 +208,8 @@ async fn change(
     let rule = format!("{{{}}}", changing(&id, &host, number, target));
     operator.push(&rule, ttl).await.map_err(|failure| failure.to_string())?;
 
-    let is_in_force = serves_value(client, &host, number).await;
-    if is_in_force { Ok(()) } else { Err(format!("change {number} is not in force").into()) }
+    let is_active = serves_value(client, &host, number).await;
+    if is_active { Ok(()) } else { Err(format!("change {number} is not in force").into()) }
 }
 
 /// Restarts the target from time to time, alternately with SIGTERM and SIGKILL.

@@ -99,8 +99,12 @@ fn removing_ca_resets_only_protected_http2_streams() {
 
         mtls.proxy.put("api", site(&filters(&authority("next"))));
 
-        assert!(timeout(PATIENCE, http2::whole(protected)).await.unwrap().unwrap_err().is_reset());
+        assert!(
+            timeout(TEST_TIMEOUT, http2::whole(protected)).await.unwrap().unwrap_err().is_reset()
+        );
         upload.send_data("!".into(), false).unwrap();
-        while !timeout(PATIENCE, public.data()).await.unwrap().unwrap().unwrap().contains(&b'!') {}
+        while !timeout(TEST_TIMEOUT, public.data()).await.unwrap().unwrap().unwrap().contains(&b'!')
+        {
+        }
     });
 }

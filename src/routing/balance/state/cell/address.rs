@@ -18,7 +18,7 @@ use super::ages::Ages;
 use super::health::PassiveHealth;
 use crate::balance::estimate::distance::Distance;
 use crate::balance::estimate::errors::RecentErrors;
-use crate::balance::estimate::place::Place;
+use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::shared::{DecayingCount, Float, SharedMoment, ms_between};
 use crate::balance::estimate::slowness::Slowness;
 use crate::balance::estimate::{MIN_MS, TTL};
@@ -91,7 +91,7 @@ pub(crate) struct AddressState {
 
 impl AddressState {
     /// The number of the target's responses, if it was added to `place` after that was created.
-    pub(crate) fn responses_if_added(&self, place: &Place) -> Option<u32> {
+    pub(crate) fn responses_if_added(&self, place: &Locality) -> Option<u32> {
         (self.joined.load() > place.created.load()).then(|| self.responses.load(Relaxed))
     }
 
@@ -100,12 +100,12 @@ impl AddressState {
     }
 
     /// Whether the target recently joined an existing place.
-    pub(crate) fn is_new(&self, place: &Place, now: Moment) -> bool {
+    pub(crate) fn is_new(&self, place: &Locality, now: Moment) -> bool {
         self.responses_if_added(place).is_some_and(|count| is_young(&self.joined, count, now))
     }
 
     /// Whether the target is new or may have just restarted, and so needs requests even if it is slow.
-    pub(crate) fn is_warming_up(&self, place: &Place, now: Moment) -> bool {
+    pub(crate) fn is_warming_up(&self, place: &Locality, now: Moment) -> bool {
         let has_restarted = self.restarted.load() > Moment::START;
         self.is_new(place, now)
             || has_restarted && is_young(&self.restarted, self.slowness.samples(), now)
@@ -114,7 +114,7 @@ impl AddressState {
 
     /// Whether the target's times are left out of the estimate of its place, because it is new. If all
     /// targets are new, only the first minute and the first response of each are left out.
-    pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
+    pub(crate) fn is_cold(&self, place: &Locality, now: Moment) -> bool {
         self.is_new(place, now)
             && (self.joined.age_ms(now) < COLD_MS
                 || self.responses.load(Relaxed) == 0

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tradewind_model::moment::Moment;
 
 use super::address::AddressState;
-use super::{PassiveHealth, Standing, TargetCell};
+use super::{Availability, PassiveHealth, TargetCell};
 use crate::balance::state::ejection::{Ejected, Ejection, EjectionState, FailedRequest};
 
 /// Once this many replicas have failed without any success, the remaining replicas are not tried.
@@ -42,16 +42,16 @@ impl TargetCell {
 
     /// Whether the target may receive requests, taking an ejection of its host `name` into account.
     #[inline]
-    pub(crate) fn standing_in(&self, name: Option<&TargetCell>, now: Moment) -> Standing {
+    pub(crate) fn standing_in(&self, name: Option<&TargetCell>, now: Moment) -> Availability {
         let has_failed = |name: &TargetCell| name.healths().any(|it| it.ejection.has_failures());
         if !name.is_some_and(has_failed) {
-            return self.standing(now);
+            return self.availability(now);
         }
 
         match self.ejections_in(name, now).map(|ejection| ejection.state(now)).max() {
-            Some(EjectionState::Ejected) => Standing::Ejected,
-            Some(EjectionState::HalfOpen) => Standing::HalfOpen,
-            _ => self.standing(now),
+            Some(EjectionState::Ejected) => Availability::Ejected,
+            Some(EjectionState::HalfOpen) => Availability::HalfOpen,
+            _ => self.availability(now),
         }
     }
 

@@ -1,0 +1,310 @@
+//! Finds what the bad requests of one rule have in common, from the recent samples of one node.
+//!
+//! The result is reported when it changes, so the usual 404s of a healthy rule cost a few bytes a second.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use tradewind_model::moment::Moment;
+use tradewind_model::network::is_private;
+use tradewind_model::reports::fault_locations::{Dimension, FaultLocation, RequestSample, Senders};
+use tradewind_model::reports::outcome_counts::Symptom;
+
+use super::contrast::LocationCounts;
+use super::paths::PathHistories;
+use crate::detector::second;
+
+const MAX_SAMPLES: usize = 600;
+/// The maximum number of recent bad requests from which a symptom is examined.
+const MAX_BAD: usize = 30;
+const MIN_BAD: usize = 3;
+/// The share of the requests that a symptom needs to be reported. Half of it is enough once the
+/// symptom is reported. Rarer failures are still reported if a path, host or target stands out.
+const MIN_SHARE: f64 = 0.06;
+/// The interval at which unchanged places are reported again. A symptom that has not occurred for
+/// this long has ended.
+pub(super) const REPEAT_SECONDS: u64 = 30;
+/// A narrower value, such as a longer path prefix, is preferred if it has this share of the wider
+/// value's bad requests.
+const SIMILAR_PART: f64 = 0.9;
+/// The share of the bad requests that a network or client needs to be named as their source.
+const COMMON_PART: f64 = 0.6;
+
+/// The last sampled requests of one rule.
+#[derive(Clone, Debug, Default)]
+pub struct RuleSamples {
+    /// The samples with the second of each, oldest first.
+    samples: VecDeque<(u64, RequestSample)>,
+    paths: PathHistories,
+    reported: Vec<FaultLocation>,
+    reported_at: u64,
+}
+
+/// The samples that are examined for one symptom: its latest bad requests, and all other requests
+/// since the oldest of them.
+struct SymptomWindow<'a> {
+    symptom: Symptom,
+    samples: Vec<&'a RequestSample>,
+    bad: usize,
+    /// How many of the bad requests are from the last `REPEAT_SECONDS`.
+    recent: usize,
+    senders: Option<Senders>,
+}
+
+impl RuleSamples {
+    /// Learns the paths of a rule whose bad requests are not being examined. Returns the places if
+    /// they have to be reported.
+    pub(super) fn learn(
+        &mut self,
+        new: &[RequestSample],
+        now: Moment,
+    ) -> Option<Vec<FaultLocation>> {
+        self.samples = VecDeque::new();
+        for sample in new {
+            self.paths.count(sample, second(now));
+        }
+
+        if new.is_empty() && self.reported.is_empty() {
+            return None;
+        }
+        self.report(Vec::new(), second(now))
+    }
+
+    /// Adds the requests since the last summary, and returns the places if they have to be reported.
+    pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<FaultLocation>> {
+        let second = second(now);
+        for sample in &new {
+            self.paths.count(sample, second);
+        }
+
+        let has_news = new.iter().any(|it| it.symptom.is_some() || !self.reported.is_empty());
+        self.samples.extend(new.into_iter().map(|sample| (second, sample)));
+        self.samples.drain(..self.samples.len().saturating_sub(MAX_SAMPLES));
+        if !has_news && !self.is_due(second) {
+            return None;
+        }
+
+        let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
+        let places: Vec<FaultLocation> = windows
+            .flat_map(|window| {
+                window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
+            })
+            .collect();
+        self.report(places, second)
+    }
+
+    fn is_due(&self, second: u64) -> bool {
+        !self.reported.is_empty() && second >= self.reported_at + REPEAT_SECONDS
+    }
+
+    fn report(
+        &mut self,
+        mut places: Vec<FaultLocation>,
+        second: u64,
+    ) -> Option<Vec<FaultLocation>> {
+        places.extend(self.paths.broken(second));
+        if places == self.reported && !self.is_due(second) {
+            return None;
+        }
+
+        self.reported.clone_from(&places);
+        self.reported_at = second;
+        Some(places)
+    }
+
+    fn window(&self, symptom: Symptom, second: u64) -> Option<SymptomWindow<'_>> {
+        let all = self.samples.iter().enumerate().rev();
+        let mut bad: Vec<(usize, u64)> = all
+            .filter(|(_, (_, it))| it.symptom == Some(symptom))
+            .map(|(index, (at, _))| (index, *at))
+            .take(MAX_BAD)
+            .collect();
+
+        // Use older bad requests only if there are too few recent ones. On a quiet rule, they may
+        // date from long before this fault.
+        let recent = bad.iter().filter(|(_, at)| at + REPEAT_SECONDS >= second).count();
+        bad.truncate(recent.max(MIN_BAD + 1));
+        if recent == 0 || bad.len() < MIN_BAD {
+            return None;
+        }
+
+        let (first, _) = bad.last()?;
+        Some(SymptomWindow {
+            symptom,
+            samples: self.samples.range(first..).map(|(_, it)| it).collect(),
+            bad: bad.len(),
+            recent,
+            senders: self.senders(symptom, &bad),
+        })
+    }
+
+    /// Classifies the senders of the `bad` samples: a single client, such as a bot, or many
+    /// clients. Returns `None` if neither is clear.
+    fn senders(&self, symptom: Symptom, bad: &[(usize, u64)]) -> Option<Senders> {
+        let mut clients: Vec<IpAddr> =
+            bad.iter().map(|(index, _)| sender(&self.samples[*index].1)).collect();
+        clients.sort_unstable();
+        if clients.chunk_by(PartialEq::eq).all(|same| same.len() * MIN_BAD <= clients.len()) {
+            return Some(Senders::Many);
+        }
+
+        let client = clients[clients.len() / 2];
+        let from_client = clients.iter().filter(|other| **other == client).count();
+        if (from_client as f64) < clients.len() as f64 * COMMON_PART {
+            return None;
+        }
+
+        let all = self.samples.iter().map(|(_, sample)| sample);
+        let since_then = all.skip_while(|it| sender(it) != client || it.symptom != Some(symptom));
+        let others = since_then.filter(|it| sender(it) != client);
+        let served = others.clone().filter(|it| it.symptom.is_none()).count();
+        let failed = others.filter(|it| it.symptom == Some(symptom)).count();
+
+        match served {
+            _ if failed as f64 > served as f64 * MIN_SHARE => None,
+            0 => (!is_private(client)).then_some(Senders::OneAlone),
+            _ => Some(Senders::OneAmongOthers),
+        }
+    }
+}
+
+impl SymptomWindow<'_> {
+    fn places(&self, was_reported: bool) -> Vec<FaultLocation> {
+        // Ignore a rare symptom, unless requests fail.
+        let min_share = if was_reported { MIN_SHARE / 2.0 } else { MIN_SHARE };
+        let is_frequent = self.bad as f64 >= self.samples.len() as f64 * min_share;
+        if !is_frequent && self.symptom != Symptom::Failed {
+            return Vec::new();
+        }
+
+        // Find the path, host, replica and target that stand out.
+        let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
+        let mut places: Vec<FaultLocation> =
+            dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
+        if places.is_empty() && !is_frequent {
+            return places;
+        }
+
+        // Add whether one client or many sent the bad requests.
+        if let Some(senders) = self.senders {
+            places.push(FaultLocation {
+                symptom: self.symptom,
+                dimension: Dimension::Client,
+                value: senders.as_str().to_owned(),
+                is_mostly_bad: false,
+            });
+        }
+
+        // Add the commonest status and filter, and the network if its clients seem to be the cause.
+        let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected)
+            || self.senders == Some(Senders::OneAmongOthers);
+        for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
+            let Some((value, count)) = self.commonest(dimension) else { continue };
+            if dimension != Dimension::Network
+                || is_of_clients && count >= self.bad as f64 * COMMON_PART
+            {
+                places.push(FaultLocation {
+                    symptom: self.symptom,
+                    dimension,
+                    value,
+                    is_mostly_bad: false,
+                });
+            }
+        }
+
+        places
+    }
+
+    fn is_bad(&self, sample: &RequestSample) -> bool {
+        sample.symptom == Some(self.symptom)
+    }
+
+    /// Returns the value of `dimension` with the most bad requests, and the number of those
+    /// requests.
+    fn commonest(&self, dimension: Dimension) -> Option<(String, f64)> {
+        let mut counts: BTreeMap<(usize, String), f64> = BTreeMap::new();
+        for sample in self.samples.iter().filter(|it| self.is_bad(it)) {
+            for key in values(sample, dimension).into_iter().enumerate() {
+                *counts.entry(key).or_default() += 1.0;
+            }
+        }
+
+        let most = counts.values().copied().fold(0.0, f64::max);
+        let ((_, value), count) =
+            counts.into_iter().rfind(|(_, count)| *count >= most * SIMILAR_PART)?;
+        Some((value, count))
+    }
+
+    fn standing_out(&self, dimension: Dimension) -> Option<FaultLocation> {
+        let (value, _) = self.commonest(dimension)?;
+
+        let mut own = LocationCounts::default();
+        let mut peers = LocationCounts::default();
+        let mut good_in_a_row = 0.0;
+        for sample in &self.samples {
+            let one = LocationCounts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
+            let values = values(sample, dimension);
+            if values.contains(&value) {
+                own = own.plus(one);
+                good_in_a_row = if self.is_bad(sample) { 0.0 } else { good_in_a_row + 1.0 };
+            } else if !values.is_empty() && (self.is_bad(sample) || sample.symptom.is_none()) {
+                peers = peers.plus(one);
+            }
+        }
+
+        let mut recent = self.samples.iter().rev().filter(|it| self.is_bad(it)).take(self.recent);
+        let is_place = recent.any(|it| values(it, dimension).contains(&value))
+            && own.stands_out(peers, self.bad as f64)
+            && !own.has_recovered(good_in_a_row);
+
+        is_place.then(|| FaultLocation {
+            symptom: self.symptom,
+            dimension,
+            value,
+            is_mostly_bad: own.share() >= 0.5,
+        })
+    }
+}
+
+/// The values that a request has in a dimension, the widest first.
+fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
+    let RequestSample { path, host, client, target, replica, filter, status, .. } = sample;
+    match dimension {
+        Dimension::Path => {
+            let prefixes = path.match_indices([' ', '/']).map(|(at, _)| &path[..at]);
+            prefixes
+                .chain([path.as_str()])
+                .filter(|it| !it.ends_with(' '))
+                .map(str::to_owned)
+                .collect()
+        }
+        Dimension::Replica => Vec::from_iter(
+            target.as_ref().zip(*replica).map(|(url, address)| format!("{address} of {url}")),
+        ),
+        Dimension::Target => Vec::from_iter(target.clone()),
+        Dimension::Status => vec![if *status >= 300 { *status } else { 0 }.to_string()],
+        Dimension::Filter => Vec::from_iter(filter.map(str::to_owned)),
+        Dimension::Network => match client.to_canonical() {
+            IpAddr::V4(it) => [16, 24]
+                .map(|bits| format!("{}/{bits}", it & Ipv4Addr::from_bits(!0 << (32 - bits))))
+                .into(),
+            IpAddr::V6(it) => [32, 48]
+                .map(|bits| format!("{}/{bits}", it & Ipv6Addr::from_bits(!0 << (128 - bits))))
+                .into(),
+        },
+        Dimension::Host => vec![host.clone()],
+        Dimension::Node | Dimension::Region | Dimension::Client | Dimension::BrokenPath => {
+            Vec::new()
+        }
+    }
+}
+
+/// Identifies the client of a request. Public addresses are reduced to their network, because a
+/// crawler uses several addresses in one network.
+fn sender(sample: &RequestSample) -> IpAddr {
+    match sample.client.to_canonical() {
+        address if is_private(address) => address,
+        IpAddr::V4(it) => (it & Ipv4Addr::from_bits(!0 << 8)).into(),
+        IpAddr::V6(it) => (it & Ipv6Addr::from_bits(!0 << 64)).into(),
+    }
+}

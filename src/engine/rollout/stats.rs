@@ -1,0 +1,353 @@
+//! What nodes report of the rules that are being rolled out.
+//!
+//! Nodes send totals since the stage began, so each report replaces the node's previous one. A
+//! restarted orchestrator is therefore up to date after one report from each node. Invariant: at
+//! most `RULES` rules are kept per node, and none for longer than `traffic_retention`.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::limits;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, OutcomeSummary, Outcomes};
+use tradewind_model::reports::traffic::{Figures, RolloutFigures, TrafficSummary};
+
+use super::super::times::TIMES;
+
+/// The latest reports of all nodes that support rollouts.
+#[derive(Clone, Debug, Default)]
+pub struct RolloutTraffic {
+    nodes: BTreeMap<NodeId, NodeRollouts>,
+}
+
+#[derive(Clone, Debug)]
+struct NodeRollouts {
+    at: Moment,
+    // The number of requests in the node's last summary, for all rules together.
+    requests: u64,
+    /// The node's requests per second for all rules, smoothed over the last few summaries.
+    rate: f64,
+    rules: BTreeMap<RuleId, StageReport>,
+}
+
+/// What one node has reported of one rule.
+#[derive(Clone, Debug)]
+struct StageReport {
+    at: Moment,
+    version: Version,
+    /// The `rate` of the node when the rollout began.
+    rate_before: f64,
+    figures: NodeStats,
+    /// The node's figures in the previous stage, if it used the old version then.
+    as_control: Option<Box<NodeStats>>,
+}
+
+/// The requests of one rule at one node.
+#[derive(Clone, Debug, Default)]
+pub struct NodeStats {
+    /// The reporting node. `None` if the figures are the sum of several nodes.
+    pub(crate) node: Option<NodeId>,
+    pub(crate) uses_new: bool,
+    /// The requests since the stage began.
+    pub(crate) now: ObservedTraffic,
+    /// The requests before the rollout.
+    pub(crate) before: ObservedTraffic,
+    pub(crate) waiting: u32,
+    /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
+    pub(crate) is_deserted: bool,
+    /// Requests in this stage that the old version would have matched, and that no rule matches now.
+    pub(crate) unmatched: u64,
+}
+
+/// The figures of one rule in the current stage.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Groups {
+    /// The nodes that use the new version.
+    pub new: Group,
+    /// The nodes that use the old version.
+    pub old: Group,
+    /// The node whose share of bad responses has risen most, if several nodes use the new version.
+    pub worst: Option<Box<Single>>,
+    /// The node that has more than half of the new version's requests, if several nodes use that
+    /// version.
+    pub busiest: Option<Box<Single>>,
+    /// A node that uses the old version and receives requests for the rule.
+    pub asked: Option<NodeId>,
+}
+
+/// The nodes that use one of the two versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Group {
+    /// The number of nodes that have reported.
+    pub nodes: usize,
+    /// The nodes' figures since the stage began.
+    pub now: Figures,
+    /// The nodes' figures before the rollout.
+    pub before: Figures,
+    /// The part of `now` from nodes that had no requests before the rollout, for example because they
+    /// have joined or restarted since.
+    pub without_baseline: Figures,
+    /// Requests that wait for a response.
+    pub waiting: u64,
+}
+
+/// The figures of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Single {
+    /// The node's name.
+    pub node: NodeId,
+    /// The node's figures since the stage began.
+    pub now: Figures,
+    /// The node's figures before the rollout.
+    pub before: Figures,
+    /// Whether the other nodes of the region confirm this node's figures.
+    pub others: Others,
+}
+
+/// Whether a node's bad figures are confirmed by the other nodes of its region that use the new
+/// version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Others {
+    /// The other nodes have bad figures too, or there are fewer than two of them.
+    Agree,
+    /// The other nodes have had too few requests so far.
+    Silent,
+    /// The version works at the other nodes, so this node has a problem of its own or reports wrong
+    /// figures.
+    Disagree,
+}
+
+impl RolloutTraffic {
+    /// Adds a summary that a node has sent, with its outcomes if the node reports them.
+    pub(crate) fn add_summary(
+        &mut self,
+        node: &NodeId,
+        summary: &TrafficSummary,
+        outcomes: Option<&OutcomeSummary>,
+        now: Moment,
+    ) {
+        if !summary.takes_rollouts {
+            self.nodes.remove(node);
+            return;
+        }
+
+        if self.nodes.len() >= limits::FOLLOWERS && !self.nodes.contains_key(node) {
+            self.nodes.retain(|_, reported| now.since(reported.at) < TIMES.traffic_retention);
+        }
+
+        // Update the node's request rate, and drop its expired reports.
+        let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
+        let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
+        let first = || NodeRollouts { at: now, rate, requests: 0, rules: BTreeMap::new() };
+        let reported = self.nodes.entry(node.clone()).or_insert_with(first);
+        reported.at = now;
+        reported.requests = summary.total.answered;
+        reported.rate += (rate - reported.rate) * RATE_GAIN;
+        if !reported.rules.is_empty() {
+            reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
+        }
+
+        // Record the figures of each rule that is being rolled out.
+        for figures in &summary.rollouts {
+            if reported.rules.len() >= RULES && !reported.rules.contains_key(&figures.rule) {
+                continue;
+            }
+
+            let mut all_outcomes = outcomes.iter().flat_map(|outcomes| &outcomes.rollouts);
+            let own_outcomes = all_outcomes.find(|(rule, _)| *rule == figures.rule);
+            let own_outcomes = own_outcomes.map(|(_, outcomes)| *outcomes).unwrap_or_default();
+
+            let mut all_refusals = summary.refusals.iter().flat_map(|refusals| &refusals.rules);
+            let own_refusals = all_refusals.find(|refusals| refusals.rule == figures.rule);
+            let unmatched = own_refusals.map_or(0, |refusals| refusals.unmatched());
+
+            reported.add(node, figures, unmatched, own_outcomes);
+        }
+    }
+
+    /// Drops the reports of a node that has left the fleet.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.nodes.remove(node);
+    }
+
+    /// Returns the number of requests in a node's last summary, or `None` if the node does not
+    /// support rollouts.
+    pub fn requests(&self, node: &NodeId) -> Option<u64> {
+        self.nodes.get(node).map(|reported| reported.requests)
+    }
+
+    /// Returns the reported figures for this version of a rule, both summed by group and for each
+    /// node.
+    ///
+    /// `region` receives a node and whether the node claims to use the new version. It returns the
+    /// node's region, or `None` to leave out a node whose claim is not known to be true.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn by_node<'a>(
+        &self,
+        rule: &RuleId,
+        version: Version,
+        region: impl Fn(&NodeId, bool) -> Option<&'a str>,
+    ) -> (Groups, Vec<NodeStats>) {
+        let mut groups = Groups::default();
+        let mut nodes = Vec::new();
+        let mut new = Vec::new();
+        let mut asked = Vec::new();
+        let mut former_control = Vec::new();
+
+        // Add each node's figures to the group of the version that it uses.
+        for (node, reported) in &self.nodes {
+            let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
+            let Some(StageReport { figures, as_control, .. }) = stage else { continue };
+            let Some(region) = region(node, figures.uses_new) else { continue };
+
+            let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
+            nodes.push(figures.clone());
+            former_control.extend(as_control.as_deref());
+            group.add(&figures.now.figures, &figures.before.figures);
+            group.waiting += u64::from(figures.waiting);
+
+            if figures.uses_new {
+                new.push((node, region, figures));
+            } else if figures.now.figures.requests.answered >= FEW {
+                asked.push((figures.now.figures.requests.answered, node));
+            }
+        }
+
+        if groups.old.nodes == 0 {
+            // No node uses the old version any more, so compare with those that did in the previous
+            // stage. An unrelated cause that they saw, such as a scanner, is still present.
+            nodes.extend(former_control.into_iter().cloned());
+        }
+
+        // Of the old version's nodes that receive requests, pick the median one for widening the
+        // stage.
+        asked.sort_unstable();
+        groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
+
+        // Find the worst and the busiest node with the new version.
+        if new.len() > 1 {
+            groups.worst = worst(&new);
+            let answered = |one: &&Reporting<'_>| one.2.now.figures.requests.answered;
+            let busiest = new.iter().max_by_key(answered);
+            let busiest =
+                busiest.filter(|one| answered(one) > groups.new.now.requests.answered / 2);
+            groups.busiest = busiest.map(|one| Box::new(Single::of(one, Others::Agree)));
+        }
+
+        (groups, nodes)
+    }
+}
+
+impl NodeRollouts {
+    fn add(
+        &mut self,
+        node: &NodeId,
+        new: &RolloutFigures,
+        unmatched: u64,
+        [now, before]: [Outcomes; 2],
+    ) {
+        let now = ObservedTraffic { figures: new.now, outcomes: now };
+        let before = ObservedTraffic { figures: new.before, outcomes: before };
+
+        // Find the node's request rate from before the rollout.
+        let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
+        let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
+        let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
+
+        // Check whether the node has lost most of its clients in this stage.
+        let same_stage = earlier.filter(|it| it.version == new.version);
+        let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
+        let is_deserted = was_deserted || self.rate < rate_before * DESERTED_SHARE;
+
+        let figures = NodeStats {
+            node: Some(node.clone()),
+            uses_new: new.uses_new,
+            now,
+            before,
+            waiting: new.waiting,
+            is_deserted,
+            unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
+        };
+
+        // Keep the previous stage's figures for comparison, if the node used the old version then.
+        let as_control = match same_stage {
+            Some(stage) => stage.as_control.clone(),
+            None => {
+                earlier.filter(|it| !it.figures.uses_new).map(|it| Box::new(it.figures.clone()))
+            }
+        };
+
+        self.rules.insert(
+            new.rule.clone(),
+            StageReport { at: self.at, version: new.version, rate_before, figures, as_control },
+        );
+    }
+}
+
+/// A node with its region and what it reports.
+type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeStats);
+
+/// Finds the node whose share of bad responses has risen most, and whether the other nodes of its
+/// region confirm the rise.
+fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
+    let wrong = |now: &Figures, before: &Figures| now.wrong_share() - before.wrong_share();
+    let of = |one: &Reporting<'_>| wrong(&one.2.now.figures, &one.2.before.figures);
+    let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
+
+    let mut region = Group::default();
+    for (_, _, figures) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
+        region.add(&figures.now.figures, &figures.before.figures);
+    }
+
+    let others = if of(found) < OUTLIER_RISE || region.nodes < 2 {
+        Others::Agree
+    } else if region.now.requests.answered < FEW {
+        Others::Silent
+    } else if wrong(&region.now, &region.before) * 2.0 < of(found) {
+        Others::Disagree
+    } else {
+        Others::Agree
+    };
+    Some(Box::new(Single::of(found, others)))
+}
+
+impl Single {
+    fn of((node, _, figures): &Reporting<'_>, others: Others) -> Single {
+        let now = figures.now.figures;
+        let before = figures.before.figures;
+        Single { node: (*node).clone(), now, before, others }
+    }
+}
+
+impl Group {
+    /// The part of `now` that comes from the same nodes as `before`.
+    pub(crate) fn comparable(&self) -> Figures {
+        self.now.since(&self.without_baseline)
+    }
+
+    /// Adds the figures of one node.
+    fn add(&mut self, now: &Figures, before: &Figures) {
+        self.nodes += 1;
+        self.now.add(now);
+        self.before.add(before);
+        if before.requests.answered == 0 {
+            self.without_baseline.add(now);
+        }
+    }
+}
+
+/// The maximum number of rules whose figures are kept per node, enough for two rollouts of the
+/// largest size.
+const RULES: usize = 2 * limits::ROLLOUT_RULES;
+/// The minimum number of requests for assessing a version.
+pub const FEW: u64 = 10;
+/// The rise in a node's share of bad responses at which the node may be an outlier.
+const OUTLIER_RISE: f64 = 0.2;
+/// The longest period that a baseline covers. Nodes report one to two minutes, or less if the node
+/// or the rule is new.
+const MAX_BASELINE_SECONDS: f64 = 120.0;
+/// The weight of the newest summary in a node's smoothed request rate.
+const RATE_GAIN: f64 = 0.25;
+/// The share of its earlier request rate below which a node is considered to have lost its clients,
+/// as after a drain.
+const DESERTED_SHARE: f64 = 0.4;

@@ -1,0 +1,248 @@
+//! The latency and error statistics of one rule at one place. A place consists of the targets of
+//! one set and region that are about equally far away.
+//!
+//! The statistics outlive individual targets. Each sample records the load of its own target, so
+//! the samples stay valid when the number of targets changes.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tradewind_model::moment::Moment;
+
+use super::distance::is_nearby;
+use super::durations::{Durations, TOLERANCE, sample_interval_ms};
+use super::errors::RecentErrors;
+use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
+use super::history::{LatencySample, LocalityHistory};
+use super::shared::{DecayingCount, Float, SharedMoment};
+use super::silence::{RequestSilence, Stall};
+
+/// The number of a set of targets within its rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct SetNumber(pub(crate) NonZeroU16);
+
+/// What the latency policy knows about one rule.
+#[derive(Debug, Default)]
+pub(crate) struct LatencyState {
+    /// The rule's places, nearest first.
+    pub(crate) places: ArcSwap<Vec<Arc<Locality>>>,
+    /// The service times to the end of the response.
+    pub(crate) durations: Durations,
+    pub(crate) stall: Stall,
+}
+
+/// Where a target or a place is.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct LocalityKey {
+    pub(crate) set: Option<SetNumber>,
+    /// A hash of the region's name; 0 without one.
+    pub(crate) region: u32,
+    /// The round trip in milliseconds. A place keeps the round trip of its first target.
+    pub(crate) net: f32,
+}
+
+/// The statistics of one rule at one place.
+#[derive(Debug, Default)]
+pub(crate) struct Locality {
+    pub(crate) location: LocalityKey,
+    pub(crate) created: SharedMoment,
+    /// When a choice last found a target in this place.
+    pub(crate) seen: SharedMoment,
+    pub(crate) requests: DecayingCount,
+    pub(crate) history: LocalityHistory,
+    pub(crate) silence: RequestSilence,
+    fit: ArcSwap<Fit>,
+    fitted: SharedMoment,
+    pub(crate) failures: RecentErrors,
+    pub(crate) refusals: RecentErrors,
+    /// The start of the latest request that was answered within the usual time.
+    pub(crate) worked: SharedMoment,
+    /// The pause between explorations while the place shows no sign of being better.
+    pub(crate) backoff_ms: Float,
+    /// Whether a deployment has replaced all targets that the last choice found here.
+    pub(crate) has_only_new_targets: AtomicBool,
+    /// For the place of a group: until when a busy member's report that it is slow is valid, and the
+    /// reported factor.
+    pub(crate) reported_until: SharedMoment,
+    pub(crate) reported_factor: Float,
+}
+
+impl LatencyState {
+    /// The minimum time between two samples of a place.
+    pub(crate) fn interval_ms(&self) -> f64 {
+        sample_interval_ms(self.durations.mean()).max(4.0)
+    }
+}
+
+impl LocalityKey {
+    /// Whether a target belongs to the place at this location.
+    pub(crate) fn includes(&self, target: &LocalityKey) -> bool {
+        (self.set, self.region) == (target.set, target.region)
+            && target.net >= NEARER_SHARE * self.net - NEARER_MS
+            && is_nearby(target.net.into(), self.net.into())
+    }
+}
+
+impl Locality {
+    pub(crate) fn new(location: LocalityKey, now: Moment) -> Locality {
+        let place = Locality { location, ..Locality::default() };
+        place.created.store(now);
+        place.seen.store(now);
+        place
+    }
+
+    /// Returns the current regression line of the place, based on the samples of the last
+    /// `memory_ms`. The result is cached for two sample intervals.
+    pub(crate) fn fit(&self, rule: &LatencyState, memory_ms: f64, now: Moment) -> Fit {
+        // Reuse the previous fit if there are no samples, or if it is recent.
+        let mut before = **self.fit.load();
+        let elapsed_ms = self.fitted.age_ms(now);
+        let usual = rule.durations.mean();
+        let has_samples = self.history.newest.load() > Moment::START;
+        if usual == 0.0 || !has_samples {
+            return before;
+        }
+
+        let is_due = self.fitted.claim(2.0 * rule.interval_ms(), now);
+        if !is_due {
+            return before;
+        }
+
+        // Let the slope of a proven queue decay exponentially. New samples may prove it again.
+        before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
+
+        // Collect the samples, looking further back if the place may be the fastest. Proving that
+        // takes many explorations, while too good an estimate is soon corrected.
+        let memory_ms = memory_ms * if self.may_be_fastest(usual) { 3.0 } else { 1.0 };
+        let mut samples = self.history.samples(self.location.net.into(), memory_ms, now);
+
+        // Fit the line. If the service times have changed, use only the samples since the change.
+        let elsewhere = self.best_other(rule).unwrap_or(usual);
+        let fit_to = |samples: &[LatencySample]| {
+            let (count, evidence) = since_change(samples, &rule.durations);
+            let has_changed = evidence > CHANGE_EVIDENCE;
+            let newer = &samples[..if has_changed { count } else { samples.len() }];
+            (Fit::of((newer, has_changed), &rule.durations, elsewhere, &before), count, has_changed)
+        };
+        let (mut fit, mut count, mut has_changed) = fit_to(&samples);
+
+        // In a group, a difference must remain without the member that contributes most to it.
+        let difference = fit.level - usual;
+        let window = &samples[..if has_changed { count } else { samples.len() }];
+        if let Some(member) = main_contributor(window, usual, difference) {
+            samples.retain(|sample| sample.member != member);
+            (fit, count, has_changed) = fit_to(&samples);
+            if (fit.level - usual) * difference < 0.0 {
+                fit.level = usual;
+            }
+        }
+
+        // Note a change that is hinted at but not proven. Ignore such hints in a new place, where
+        // only the short requests have ended so far.
+        let is_settled = self.created.age_ms(now) > 20.0 * usual;
+        fit.is_undecided = is_settled
+            && count > 0
+            && !has_changed
+            && !has_common_cause(fit.level, elsewhere, usual);
+
+        if has_changed
+            && let Some(last) = samples.get(count)
+            && has_common_cause(fit.level, elsewhere, usual)
+        {
+            // All places have slowed down, so discard the samples from before the change. The new
+            // times will soon be the usual ones, and would look like a queue beside the older
+            // samples.
+            self.history.forgotten.advance(now - Duration::from_secs_f64(last.age_ms / 1e3));
+        }
+
+        self.fit.store(Arc::new(fit));
+        fit
+    }
+
+    /// Whether the latest fit rests on any samples.
+    pub(crate) fn has_samples(&self) -> bool {
+        self.fit.load().samples > 0
+    }
+
+    /// How many times as long as usual the place takes, if it is slow while another place is not. That
+    /// place must have answered a request that began after `since`.
+    pub(crate) fn proven_slowdown(&self, rule: &LatencyState, since: Moment) -> Option<f64> {
+        let usual = rule.durations.mean();
+        let factor = self.fit.load().level / usual;
+        let is_proven = factor > TOLERANCE * TOLERANCE
+            && self.best_other(rule)? <= TOLERANCE * usual
+            && rule.places.load().iter().any(|other| other.worked.load() > since);
+        is_proven.then_some(factor)
+    }
+
+    /// Whether the place's samples suggest that it beats the rule's mean by more than its round trip.
+    /// Once they include the rule's rare slow requests, their mean is too uncertain for that.
+    pub(crate) fn may_be_fastest(&self, usual: f64) -> bool {
+        let fit = self.fit.load();
+        fit.samples > 0 && TOLERANCE * fit.highest_mean + f64::from(self.location.net) < usual
+    }
+
+    /// Adds a service time to the rule's distribution, which should describe the best place.
+    ///
+    /// The times of a clearly slower place are ignored. If all places are slow, the time is added
+    /// several times, so that the distribution adapts quickly.
+    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &LatencyState, now: Moment) {
+        let Fit { level, is_undecided, .. } = **self.fit.load();
+        let weight = match self.best_other(rule) {
+            Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
+            Some(other) if level > TOLERANCE * other => 0,
+            // Skip the sample while a change is suspected. A rule with few samples would otherwise
+            // accept the new times as usual before the change is proven.
+            _ => usize::from(!is_undecided),
+        };
+
+        for _ in 0..weight {
+            rule.durations.add(service_ms, now);
+        }
+    }
+
+    /// The lowest `Fit::level` among the other places of the same set that have enough samples.
+    fn best_other(&self, rule: &LatencyState) -> Option<f64> {
+        let places = rule.places.load();
+        let own = self.location;
+
+        let others = places.iter().filter(|it| it.location != own && it.location.set == own.set);
+        let fits = others.map(|other| other.fit.load()).filter(|fit| fit.samples >= FEW_SAMPLES);
+        fits.map(|fit| fit.level).min_by(f64::total_cmp)
+    }
+
+    /// Discards the samples that began up to `begun`, because the place has recovered.
+    pub(crate) fn forget(&self, begun: Moment) {
+        self.history.forgotten.store(begun);
+        self.fitted.store(Moment::START);
+    }
+}
+
+/// Returns the member of a group whose samples add most to the `difference` between a place's level and
+/// the `usual` time. Returns `None` if there is no difference, or the samples are those of one rule.
+fn main_contributor(samples: &[LatencySample], usual: f64, difference: f64) -> Option<u16> {
+    if difference == 0.0 || samples.first()?.member == 0 {
+        return None;
+    }
+
+    let mut sums = BTreeMap::new();
+    for sample in samples {
+        *sums.entry(sample.member).or_insert(0.0) += (sample.ms - usual) * difference;
+    }
+    sums.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).map(|(member, _)| member)
+}
+
+/// Whether both this place (`level`) and the best other place (`elsewhere`) are slower than usual,
+/// as with a slow shared database. Their times then become the usual ones.
+fn has_common_cause(level: f64, elsewhere: f64, usual: f64) -> bool {
+    level.min(elsewhere) > TOLERANCE * usual
+}
+
+/// A target starts a new place if its round trip is below this share of the place's, minus
+/// `NEARER_MS`. A place could otherwise span twice the distance that is considered nearby.
+const NEARER_SHARE: f32 = 0.85;
+const NEARER_MS: f32 = 3.0;
