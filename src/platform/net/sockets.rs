@@ -228,7 +228,7 @@ impl std::fmt::Display for ListenError {
         if self.reason.kind() == io::ErrorKind::AddrInUse {
             f.write_str(
                 ". Another process serves clients there: choose another --listen or --port, or give \
-                 both processes --hand-over for an upgrade",
+                 both processes --hot-restart for an upgrade",
             )?;
         }
         Ok(())

@@ -149,7 +149,7 @@ pub(crate) enum Command {
         name: Option<String>,
     },
     /// List the fleets that you know, and choose the one that commands use
-    #[command(subcommand)]
+    #[command(subcommand, name = "fleet", visible_alias = "cluster")]
     Cluster(ClusterCommand),
     /// Revoke all certificates and tokens that a node, node group, person or program has now
     Revoke(RevokeArguments),

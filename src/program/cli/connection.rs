@@ -23,7 +23,7 @@ use crate::console::output::Format;
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FleetArguments {
-    /// The URL of an orchestrator's gRPC port, or a name from `tradewind cluster list`. Of several
+    /// The URL of an orchestrator's gRPC port, or a name from `tradewind fleet list`. Of several
     /// URLs, the first that answers is used (repeatable) [default: the current fleet]
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
@@ -149,7 +149,7 @@ impl FleetDestination {
     fn explain(&self, failure: CommandFailure) -> CommandFailure {
         match &self.name {
             Some(name) if !failure.is_usage() => failure.next(format!(
-                "this is the fleet {name}; for another one: tradewind cluster use NAME, or \
+                "this is the fleet {name}; for another one: tradewind fleet use NAME, or \
                  --orchestrator URL"
             )),
             _ => failure,
@@ -239,7 +239,7 @@ impl FleetArguments {
         // Use the saved cluster. `--token-file` takes precedence over its token.
         let Some(cluster) = saved.clusters.get(name) else {
             let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
-            return Err(CommandFailure::usage(cause).next("tradewind cluster list"));
+            return Err(CommandFailure::usage(cause).next("tradewind fleet list"));
         };
 
         let credential = match (given, &cluster.token_file) {

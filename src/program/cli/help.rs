@@ -96,7 +96,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Take rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top targets tap explain latency neighbours propagation"),
     ("Operate the fleet", "purge certificate drain undrain forget silence notify healthcheck"),
-    ("Manage access", "login logout cluster token tokens join-token revoke keys password"),
+    ("Manage access", "login logout fleet token tokens join-token revoke keys password"),
     ("Other", "bench completion version"),
 ];
 
@@ -139,7 +139,7 @@ const FLAGS: [(&str, &str); 13] = [
          metrics-status-codes otlp otlp-ca trace-ratio",
     ),
     ("Notifications", "notify notify-ca notify-delay notify-format"),
-    ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
+    ("Shutdown and upgrades", "drain-delay drain-timeout hot-restart"),
 ];
 
 #[cfg(test)]

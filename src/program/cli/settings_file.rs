@@ -78,7 +78,7 @@ impl SettingsReader<'_> {
     /// environment already sets it.
     fn setting(&mut self, name: &str, argument: &Arg, value: &Value) {
         let variable = argument.get_env().and_then(|name| name.to_str());
-        let has_flag = self.rest.iter().any(|word| is_flag(word, name));
+        let has_flag = names(argument).any(|name| self.rest.iter().any(|it| is_flag(it, name)));
 
         // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
@@ -147,7 +147,12 @@ fn file(
 }
 
 fn argument<'a>(role: &'a Command, name: &str) -> Option<&'a Arg> {
-    role.get_arguments().find(|argument| argument.get_long() == Some(name))
+    role.get_arguments().find(|argument| names(argument).any(|known| known == name))
+}
+
+/// The long name of a flag, and its aliases.
+fn names(argument: &Arg) -> impl Iterator<Item = &str> {
+    argument.get_long().into_iter().chain(argument.get_all_aliases().into_iter().flatten())
 }
 
 fn is_flag(word: &OsString, name: &str) -> bool {
@@ -242,6 +247,18 @@ mod tests {
         assert_eq!(node.common.labels, ["disk=fast", "rack=7"]);
         let said = expanded(text, &["--id", "said"], &[]).unwrap();
         assert_eq!(self::node(said).id, "said");
+    }
+
+    #[test]
+    fn both_names_of_hot_restart_work_as_setting_and_flag() {
+        for key in ["hot-restart", "hand-over"] {
+            let text = format!("id = \"a\"\n{key} = \"file.sock\"\n");
+            let socket = |flags| node(expanded(&text, flags, &[]).unwrap()).hot_restart.unwrap();
+
+            assert_eq!(socket(&[]), Path::new("file.sock"));
+            assert_eq!(socket(&["--hot-restart=flag.sock"]), Path::new("flag.sock"));
+            assert_eq!(socket(&["--hand-over=flag.sock"]), Path::new("flag.sock"));
+        }
     }
 
     #[test]

@@ -152,7 +152,7 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
         }
         Some(None) => {
             "this server does not accept the cluster token of your login or of --token-file. Log in \
-             with the right one; or, for another fleet, see `tradewind cluster list` and run \
+             with the right one; or, for another fleet, see `tradewind fleet list` and run \
              `tradewind logout`"
         }
     }

@@ -71,7 +71,7 @@ fn explicit_orchestrator_takes_precedence_over_saved_login() {
     std::fs::remove_dir_all(data).unwrap();
 
     anna.ok(&["cluster", "add", "other", "--orchestrator", &url]);
-    anna.ok(&["cluster", "use", "other"]);
+    anna.ok(&["fleet", "use", "other"]);
     let said = anna.ok(&["apply", "-f", &file]);
     assert!(said.contains("cluster: other, ") && said.contains("unchanged"), "{said}");
     assert!(!anna.ok(&["rule", "list", "--orchestrator", "127.0.0.1"]).contains("one"));

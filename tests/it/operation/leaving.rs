@@ -37,7 +37,7 @@ impl StandaloneNode {
     fn arguments(&self, threads: u32) -> Vec<String> {
         let at = |name: &str| self.directory.path().join(name);
         let (socket, threads) = (self.socket().display().to_string(), threads.to_string());
-        let more = ["--hand-over", &socket, "--traffic-threads", &threads];
+        let more = ["--hot-restart", &socket, "--traffic-threads", &threads];
         with_rules("solo", (self.traffic, self.peer), &at("data"), &at("rules.yaml"), &more)
     }
 
@@ -368,7 +368,7 @@ fn invalid_hot_restart_socket_path_fails_at_startup() {
     let output = run(&words.map(String::as_str).collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(78), "{said}");
-    assert!(said.contains("cannot listen on the socket of --hand-over"), "{said}");
+    assert!(said.contains("cannot listen on the socket of --hot-restart"), "{said}");
     assert!(!node.directory.path().join("data").exists(), "nothing was begun: {said}");
 }
 

@@ -86,7 +86,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailu
     };
 
     say!("logged in at {destination}; the token is in {}", saved.save()?.display());
-    say!("commands now use this fleet, {name}; for another one: tradewind cluster use NAME");
+    say!("commands now use this fleet, {name}; for another one: tradewind fleet use NAME");
     Ok(())
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), CommandFailure> {
             saved
                 .clusters
                 .insert(name.clone(), SavedCluster { orchestrator, token: None, token_file });
-            say!("added {name}; to use it: tradewind cluster use {name}");
+            say!("added {name}; to use it: tradewind fleet use {name}");
         }
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
             biased;
             // Exit on a signal during startup. In a hand-over, the old process keeps serving.
             () = signals.ended() => return Ok(()),
-            started = start(options, admission, passed, arguments.hand_over) => started?,
+            started = start(options, admission, passed, arguments.hot_restart) => started?,
         };
         tracing::info!(
             traffic = ?running.traffic_addrs(), peer = %running.peer_addr(),
@@ -118,7 +118,7 @@ async fn start(
     // node serves anything.
     let handover = path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
         CommandFailure::configuration(format!(
-            "cannot listen on the socket of --hand-over: {error}"
+            "cannot listen on the socket of --hot-restart: {error}"
         ))
     })?;
 

@@ -87,9 +87,9 @@ pub(crate) struct NodeArguments {
     /// the node sees]
     #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
     pub(crate) trust: Vec<String>,
-    /// A Unix socket over which a new process takes over the sockets of the running one
-    #[arg(long, env = "TRADEWIND_HAND_OVER", value_name = "PATH")]
-    pub(crate) hand_over: Option<PathBuf>,
+    /// Enable hot restarts: a new process takes over the running node's listeners through this Unix socket
+    #[arg(long, visible_alias = "hand-over", env = "TRADEWIND_HAND_OVER", value_name = "PATH")]
+    pub(crate) hot_restart: Option<PathBuf>,
     /// A file with simulated distances between regions; for demonstrations only
     #[arg(long, env = "TRADEWIND_SIMULATE")]
     pub(crate) simulate: Option<PathBuf>,
@@ -167,7 +167,7 @@ impl NodeArguments {
             data,
             rules: None,
             trust: Vec::new(),
-            hand_over: None,
+            hot_restart: None,
             simulate: None,
             token_file: None,
             peer_auth: None,
