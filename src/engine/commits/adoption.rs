@@ -135,7 +135,10 @@ impl Commits {
                 }
                 adoption.filed.push(lost);
                 adoption.conflicts.push(offered.id.clone());
-                return answer(SettledOutcome::Conflict, "the ledger had moved on from its base");
+                return answer(
+                    SettledOutcome::Conflict,
+                    "the rule had changed since the version that the override was based on",
+                );
             }
             Some(Void::TooFar) | None => {}
         }
@@ -151,7 +154,9 @@ impl Commits {
         let created = BTreeMap::from([(offered.id.clone(), offered.written)]);
         match self.commit_created(&[change], &created, now) {
             Ok(ledger) => self.ledger = ledger,
-            Err(_) => return answer(SettledOutcome::Refused, "the ledger cannot hold more rules"),
+            Err(_) => {
+                return answer(SettledOutcome::Refused, "the ledger has reached its rule limit");
+            }
         }
 
         self.adopted.insert(offered);
@@ -165,8 +170,10 @@ impl Commits {
         // Record the displaced version as the loser of the conflict. The override had to win,
         // because nodes already use it.
         if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
-            let why =
-                format!("replaced by {version}, which {} wrote without knowing it", offered.node);
+            let why = format!(
+                "replaced by {version}, which {} wrote without having seen this version",
+                offered.node
+            );
             let record = (*displaced).clone();
             let note = CommitNote::new("", &why);
             adoption.filed.push(RuleHistoryEntry {
@@ -177,7 +184,11 @@ impl Commits {
             });
         }
         adoption.conflicts.push(offered.id.clone());
-        answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
+        answer(
+            SettledOutcome::Adopted,
+            "the rule had changed since the version that the override was based on; see the \
+             rule's history",
+        )
     }
 
     /// Returns the reason for refusing each override, or `None` for an acceptable override.
@@ -193,7 +204,8 @@ impl Commits {
         let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
         for (refusal, is_ready) in open.into_iter().zip(ready) {
             if !is_ready {
-                *refusal = Some("it requires another change of its hosts, which was refused");
+                *refusal =
+                    Some("it depends on another change to the same hosts, which was refused");
             }
         }
 
@@ -203,7 +215,7 @@ impl Commits {
     /// Returns why an override is invalid, without looking at its prerequisites.
     fn refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
         if !offered.holds() {
-            return Some("its signature does not hold");
+            return Some("its signature is invalid");
         }
         if let Some(fault) = offered.writer_fault(&self.trust, Some(&self.ledger)) {
             return Some(fault.text());
@@ -214,13 +226,13 @@ impl Commits {
             None => self.author_refusal(offered, is_first),
         };
         let is_too_far = offered.void_beside(Some(&self.ledger)) == Some(Void::TooFar);
-        of_author.or(is_too_far.then_some("its version is too far above the ledger"))
+        of_author.or(is_too_far.then_some("its version is too far ahead of the ledger"))
     }
 
     /// Returns why an author certificate is invalid, or `None` if it is valid.
     fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
         if !self.trust.accepts_certificate(certificate, self.ledger.head().cluster) {
-            return Some("its certificate is not of this fleet");
+            return Some("its certificate was not issued by this fleet");
         }
 
         // Accept a certificate from a retired cluster key only if its node has connected since.
@@ -228,7 +240,8 @@ impl Commits {
         let retired = retirement_of_key(&certificate.issuer);
         let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
         let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
-        (is_retired && !is_member).then_some("its certificate is of a replaced key")
+        (is_retired && !is_member)
+            .then_some("its certificate was signed by a key that has been replaced")
     }
 
     /// Returns why the author of an override without a certificate may not write, or `None` if it
@@ -245,7 +258,9 @@ impl Commits {
             return None;
         }
         if offered.cluster != ClusterId([0; 32]) {
-            return Some("it has no certificate, and is not from before the first orchestrator");
+            return Some(
+                "it has no certificate, and was not written before the first orchestrator started",
+            );
         }
         if self.members.get(&offered.node) == Some(&offered.key) {
             return None;
@@ -253,7 +268,7 @@ impl Commits {
 
         match self.pinned.get(&offered.node) {
             Some(key) if *key == offered.key => None,
-            Some(_) => Some("another key is pinned for its author"),
+            Some(_) => Some("a different key is pinned for its author"),
             None if !is_first => {
                 Some("its author never connected to an orchestrator of this fleet")
             }

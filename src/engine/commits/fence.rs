@@ -16,8 +16,8 @@ use super::known_heads::{KnownHeads, Line};
 pub enum Fence {
     /// The cluster key exists, but the store is missing.
     #[error(
-        "the cluster key is here, but the store is lost; run `tradewind orchestrator recover`, with \
-         `--new-fleet` where there is no fleet"
+        "the cluster key exists, but the store is missing; run `tradewind orchestrator recover`, \
+         and add `--new-fleet` if there is no existing fleet"
     )]
     LostStore,
     /// The shared store contains rules that this orchestrator has not read yet.
@@ -25,8 +25,8 @@ pub enum Fence {
     Unread,
     /// A node is ahead of this orchestrator, so the node's ledger must be merged first.
     #[error(
-        "node {node} holds revision {} of epoch {}, which is beyond this store, and has not sent its \
-         rules yet; to go on without them run `tradewind orchestrator recover`",
+        "node {node} is ahead of this store (at revision {} of epoch {}) and has not sent its \
+         rules yet; to continue without them, run `tradewind orchestrator recover`",
         position.revision, position.epoch
     )]
     Ahead {
@@ -37,8 +37,8 @@ pub enum Fence {
     },
     /// A node holds a different signed history, so the node's ledger must be merged first.
     #[error(
-        "node {node} holds another history at revision {} of epoch {}, and has not sent its rules \
-         yet; to go on without them run `tradewind orchestrator recover`",
+        "node {node} has a diverging history (at revision {} of epoch {}) and has not sent its \
+         rules yet; to continue without them, run `tradewind orchestrator recover`",
         position.revision, position.epoch
     )]
     Forked {
@@ -49,8 +49,8 @@ pub enum Fence {
     },
     /// Another orchestrator signs with the same key while this one runs.
     #[error(
-        "another orchestrator runs with the key of this one: node {} holds revision {} of its epoch \
-         {}; stop one of the two, then run `tradewind orchestrator recover` on the other",
+        "another orchestrator is running with the same key (node {} has revision {} of its epoch \
+         {}); stop one of them, then run `tradewind orchestrator recover` on the other",
         node.as_ref().map_or("(unnamed)", NodeId::as_str), position.revision, position.epoch
     )]
     Twin {
@@ -62,12 +62,12 @@ pub enum Fence {
     /// This orchestrator's cluster key was replaced, and another orchestrator signs with the new
     /// key.
     #[error(
-        "the cluster key was replaced: copy cluster.key and authority.key from the orchestrator where \
-         that was done, and start this one again"
+        "the cluster key was replaced; copy cluster.key and authority.key from the orchestrator \
+         that replaced it, then restart this one"
     )]
     KeyReplaced,
     /// The store has failed, so its contents are unknown.
-    #[error("the store failed ({0}); mend the disk and start again")]
+    #[error("the store failed ({0}); fix the disk, then restart the orchestrator")]
     StoreFailed(String),
 }
 

@@ -68,14 +68,15 @@ impl Recovered {
 pub enum RecoverError {
     /// No node answered with a valid ledger.
     #[error(
-        "no node answered with a ledger of this fleet; name nodes that may hold one with `--from \
-         URL`, or say `--new-fleet` where there is no fleet to lose"
+        "no node returned a ledger for this fleet; pass `--from URL` for nodes that may have \
+         one, or `--new-fleet` if there is no existing fleet"
     )]
     NothingFound,
     /// A node has reported a head that the offered ledgers do not contain.
     #[error(
-        "the best ledger found is at revision {} of epoch {}, but node {node} holds revision {} of \
-         epoch {} and has not sent it; name it with `--from URL`, or go on without it with `--yes`",
+        "the best ledger found is at revision {} of epoch {}, but node {node} has revision {} of \
+         epoch {} and has not sent it; pass that node with `--from URL`, or pass `--yes` to \
+         continue without it",
         .found.revision, .found.epoch, .known.revision, .known.epoch
     )]
     Less {

@@ -234,7 +234,10 @@ impl Commits {
 
     /// Signs the head of the last commit. Must be called before the ledger is published.
     pub fn seal(&mut self, key: &PrivateKey) {
-        assert!(key.public() == self.key, "the key that this ledger was opened with");
+        assert!(
+            key.public() == self.key,
+            "the ledger must be sealed with the key that it was opened with"
+        );
         if self.ledger.signed().signature == UNSIGNED {
             self.ledger = self.ledger.signed_again(|head| head.sign(key));
             self.known.insert(self.ledger.head(), Line::Own);

@@ -14,25 +14,25 @@ use super::fence::Fence;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The orchestrator refuses all writes.
-    #[error("no writes are taken: {0}")]
+    #[error("the orchestrator is not accepting writes: {0}")]
     Fenced(Fence),
     /// The write id was already used for different changes.
     #[error(
-        "write id {0} was used for other changes: a repeat says the same, and another write has an \
-         id of its own"
+        "write id {0} was already used for different changes; a retry must send the same \
+         changes, and a new write needs a new id"
     )]
     OtherWrite(WriteId),
     /// Some rules cannot be written as requested.
     #[error("{0}")]
     Faults(Faults),
     /// One of the write's marks was already added at `Write::unmarked_since` or later.
-    #[error("this was written already")]
+    #[error("this change has already been written")]
     Marked,
     /// The write contains no changes.
     #[error("there is nothing to write")]
     Empty,
     /// More rules than one commit, or the ledger, can hold.
-    #[error("these are more rules than can be held")]
+    #[error("too many rules for one commit or for the ledger")]
     TooMany,
 }
 
@@ -136,20 +136,24 @@ impl fmt::Display for Fault {
         let id = &self.id;
         match &self.kind {
             FaultKind::Mismatch { expected: 0, current } => {
-                write!(f, "rule {id} exists already, at v{current}")
+                write!(f, "rule {id} already exists at v{current}")
             }
             FaultKind::Mismatch { expected, current: 0 } => {
-                write!(f, "rule {id} is not at v{expected}: it does not exist")
+                write!(f, "rule {id} does not exist (expected v{expected})")
             }
             FaultKind::Mismatch { expected, current } => {
                 write!(f, "rule {id} is at v{current}, not at v{expected}")
             }
-            FaultKind::NotFound => write!(f, "there is no rule {id}"),
+            FaultKind::NotFound => write!(f, "rule {id} not found"),
             FaultKind::VersionRange { named, lowest, highest } => {
-                write!(f, "rule {id} cannot take v{named}: v{lowest} to v{highest} are possible")
+                write!(
+                    f,
+                    "invalid version v{named} for rule {id}: must be between v{lowest} and \
+                     v{highest}"
+                )
             }
-            FaultKind::Exhausted => write!(f, "rule {id} is at the highest version there is"),
-            FaultKind::Duplicate => write!(f, "rule {id} stands twice in this write"),
+            FaultKind::Exhausted => write!(f, "rule {id} has reached the maximum version number"),
+            FaultKind::Duplicate => write!(f, "rule {id} appears more than once in this write"),
         }
     }
 }

@@ -53,8 +53,8 @@ impl Incident {
         let percent = 100.0 * Incident::common_share(all);
         let part = match percent {
             99.5.. => "all".to_owned(),
-            ..1.0 => "under 1 % of the".to_owned(),
-            _ => format!("{percent:.0} % of the"),
+            ..1.0 => "under 1 % of".to_owned(),
+            _ => format!("{percent:.0} % of"),
         };
         (rate, part)
     }

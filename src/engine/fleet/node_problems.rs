@@ -107,10 +107,10 @@ pub fn with_revocations(
 /// Merges the findings of many nodes in the same state.
 fn merge_widespread(problems: &mut Vec<Finding>) {
     for (kind, what) in [
-        (ProblemKind::NodeGone, "have lost their streams"),
+        (ProblemKind::NodeGone, "have disconnected from the orchestrator"),
         (ProblemKind::NodeSilent, "have stopped sending reports"),
-        (ProblemKind::NodeBehind, "do not have the newest rules"),
-        (FED, "get their rules from neighbours instead of their streams"),
+        (ProblemKind::NodeBehind, "do not have the latest rules"),
+        (FED, "are getting their rules from neighbours instead of the orchestrator"),
     ] {
         if problems.iter().filter(|found| found.kind == kind).count() >= MIN_MERGED_NODES {
             let same: Vec<Finding> = problems.extract_if(.., |found| found.kind == kind).collect();
@@ -120,9 +120,10 @@ fn merge_widespread(problems: &mut Vec<Finding>) {
 }
 
 fn revoked(follower: &Follower) -> Finding {
-    let text = "it was revoked, and serves its last rules if it still runs".to_owned();
+    let text =
+        "the node was revoked; if it is still running, it keeps serving its last rules".to_owned();
     let forget = format!("tradewind forget {}", follower.hello.node);
-    let next = NextStep::advise("let it join again with a new token, or stop it and", forget);
+    let next = NextStep::advise("rejoin it with a new token, or stop it and run", forget);
     of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }
 
@@ -140,7 +141,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
     let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
     let text = format!("{}{in_region} {what}", named(&nodes, "nodes"));
     let next = NextStep::advise(
-        "check their machines and their network to the orchestrator",
+        "check their machines and their connectivity to the orchestrator",
         "tradewind status",
     );
 
@@ -153,8 +154,11 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
 
 /// Returns a warning if the stream of an up-to-date node lags.
 fn lagging(follower: &Follower) -> Option<Finding> {
-    let text = "its stream lags, so it gets new rules from its neighbours".to_owned();
-    let found = Finding::new(Severity::Warning, FED, text, "check its network to the orchestrator");
+    let text =
+        "its stream from the orchestrator is lagging, so it gets new rules from its neighbours"
+            .to_owned();
+    let found =
+        Finding::new(Severity::Warning, FED, text, "check its connectivity to the orchestrator");
     Some(of_one(follower, found).with_since(follower.lags_since()?))
 }
 

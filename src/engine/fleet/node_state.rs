@@ -157,7 +157,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.extend(fed.sighting.has_alarm.then(|| {
             Condition::new(
                 NodeState::Alarm,
-                "it tells its neighbours that it has an alarm".to_owned(),
+                "its neighbours report that it has raised an alarm".to_owned(),
                 None,
             )
         }));
@@ -177,20 +177,21 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
 
     match state {
         _ if seen.fed(follower, state).is_some() => {
-            "check its log, and its network to the orchestrator".into()
+            "check its log and its connectivity to the orchestrator".into()
         }
         NodeState::Gone if hello.group().is_some() => {
-            format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)).into()
+            format!("nodes in a group are removed automatically after {}", span(LOST_RETENTION))
+                .into()
         }
         NodeState::Gone => {
-            NextStep::advise("check its process, its log and its network, or", command("forget"))
+            NextStep::advise("check its process, log and network, or remove it", command("forget"))
         }
         NodeState::ShutDown => NextStep::advise("if it does not come back", command("forget")),
         NodeState::Silent => {
-            "check that its process is not stopped or overloaded, and its network".into()
+            "check its network, and that its process is not suspended or overloaded".into()
         }
         NodeState::Alarm if follower.is_contested(seen.now) => {
-            "give one of the two nodes another --id".into()
+            "use a different --id for one of the two nodes".into()
         }
         NodeState::Alarm if follower.fed(seen.now).is_none() => NextStep::default(),
         NodeState::Alarm | NodeState::Behind => NextStep::run(command("status --node")),
@@ -198,7 +199,7 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
             follower.rejected().first().map(|it| correct(it, hello.rule_format)).unwrap_or_default()
         }
         NodeState::NoNeighbours => NextStep::from(
-            "check that its peer port and those of other nodes reach each other \
+            "check that this node and the other nodes can reach each other's peer ports \
              (--peer-advertise, firewalls)",
         ),
         NodeState::Draining => NextStep::run(command("undrain")),
@@ -219,7 +220,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     if silence >= seen.longest_silence() {
         return vec![Condition::new(
             NodeState::Silent,
-            format!("its stream is open, and nothing came for {}", span(silence)),
+            format!("it is connected, but has sent nothing for {}", span(silence)),
             follower.last_seen,
         )];
     }
@@ -235,8 +236,8 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.push(Condition::new(
             NodeState::Draining,
             match follower.keeps_drain() {
-                Some(true) => "it is taken out of service, also after a restart".to_owned(),
-                _ => "it is taken out of service".to_owned(),
+                Some(true) => "it is out of service, and will remain so after a restart".to_owned(),
+                _ => "it is out of service".to_owned(),
             },
             follower.since.draining,
         ));
@@ -258,11 +259,14 @@ impl Condition {
         let by = &fed.by;
         let revision = fed.sighting.position.revision;
         let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
-            (true, _) => format!(", but it does not get revision {}", seen.head.revision),
-            (false, false) => " (unconfirmed: it does not say which rules it rejects)".to_owned(),
+            (true, _) => format!(", but it is not receiving revision {}", seen.head.revision),
+            (false, false) => {
+                " (unconfirmed: it does not report which rules it rejects)".to_owned()
+            }
             (false, true) => String::new(),
         };
-        let stream = if self.state == NodeState::Behind { "its stream lags" } else { &self.detail };
+        let stream =
+            if self.state == NodeState::Behind { "its stream is lagging" } else { &self.detail };
 
         self.detail =
             format!("fed by a neighbour: {by} sees it at revision {revision}{doubt}; {stream}");
@@ -279,14 +283,14 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
         let when = ago.unwrap_or_else(|| "before this orchestrator started".to_owned());
         return Condition::new(
             NodeState::ShutDown,
-            format!("it ended normally {when}"),
+            format!("it shut down cleanly {when}"),
             follower.lost,
         );
     }
 
     let started = now.since(Moment::START);
     let detail = match ago {
-        Some(ago) => format!("its stream ended {ago}"),
+        Some(ago) => format!("it disconnected {ago}"),
         None => {
             format!("it has not connected since this orchestrator started {} ago", span(started))
         }
@@ -327,12 +331,12 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 /// What to do about a rule that is rejected.
 pub fn correct(rejected: &RejectedRule, format: u32) -> NextStep {
     if is_too_new(rejected, format) {
-        return "update the node; until then it uses an earlier version, if it has one".into();
+        return "upgrade the node; until then it uses an earlier version, if it has one".into();
     }
 
     let id = &rejected.id;
     let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };
-    NextStep::advise("correct the rule, or", format!("tradewind rule {way} {id}"))
+    NextStep::advise("fix the rule, or run", format!("tradewind rule {way} {id}"))
 }
 
 fn rejecting(follower: &Follower) -> Option<Condition> {
@@ -368,12 +372,13 @@ fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
     }
 
     let active = follower.report.as_ref().and_then(|report| report.active);
-    let at = active.map_or("nothing".to_owned(), |active| format!("revision {}", active.revision));
+    let at =
+        active.map_or("no revision".to_owned(), |active| format!("revision {}", active.revision));
     (behind > TIMES.catching_up).then(|| {
         Condition::new(
             NodeState::Behind,
             format!(
-                "behind for {}: {at} is in force there, and the newest revision is {}",
+                "behind for {}: {at} is active on the node, but the latest revision is {}",
                 span(behind),
                 seen.head.revision
             ),
@@ -387,7 +392,8 @@ fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
     (seen.connected > 1 && seen.now.since(since) >= TIMES.first_neighbour).then(|| {
         Condition::new(
             NodeState::NoNeighbours,
-            "it reaches no other node: without the orchestrator it would get no rules".to_owned(),
+            "it cannot reach any other node, so it depends on the orchestrator for rule updates"
+                .to_owned(),
             Some(since),
         )
     })

@@ -339,7 +339,7 @@ impl Feed {
         }
 
         let behind_for = behind_since.map(|since| now.since(since));
-        debug!(state = state.as_str(), silent, ?behind_for, ?allowance, "judged the stream anew");
+        debug!(state = state.as_str(), silent, ?behind_for, ?allowance, "stream state changed");
         self.state = state;
         Some(state)
     }

@@ -305,7 +305,7 @@ impl Engine {
             return Vec::new();
         }
 
-        debug!(peer = %from, rules = ?ids, "pulling single rules that this node lacks");
+        debug!(peer = %from, rules = ?ids, "pulling missing rules from a peer");
         let ticket = self.next_ticket();
         let until = now + self.config.pace.pull_deadline;
         self.peers.begin_pull(ticket, from, ids.clone(), until);
@@ -483,7 +483,7 @@ impl Engine {
         match &pulled.delta {
             Some(delta) => self.apply(delta, Path::Peer, Some(from), now),
             None if pulled.overrides.is_empty() && pulled.plain.is_empty() => {
-                debug!(peer = %from, "a pull brought nothing, so the peer is avoided for a while");
+                debug!(peer = %from, "pull returned no changes; temporarily avoiding the peer");
                 self.peers.link(from).known = None;
                 self.peers.avoid(from, now + TIMES.avoid);
             }

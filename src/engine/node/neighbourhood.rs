@@ -253,7 +253,7 @@ impl Neighbourhood {
             if active.kind == NeighbourKind::Fixed || active.failures < MAX_FAILURES {
                 return false;
             }
-            debug!(peer = %address, "dropping a neighbour that does not answer");
+            debug!(peer = %address, "dropping an unresponsive neighbour");
             self.active.remove(&address);
             return true;
         }
@@ -291,7 +291,7 @@ impl Neighbourhood {
         }
 
         if fresh > 0 {
-            debug!(peer = %from, candidates = fresh, "a peer has listed new candidates");
+            debug!(peer = %from, candidates = fresh, "received new neighbour candidates from a peer");
             self.explore_anew(now + TIMES.first_explore);
         }
     }
@@ -477,7 +477,7 @@ impl Neighbourhood {
             .collect();
 
         for address in gone {
-            debug!(peer = %address, "dropping an inbound neighbour that sends no digests");
+            debug!(peer = %address, "dropping an inbound neighbour that has stopped sending digests");
             self.active.remove(&address);
             self.turnover.down.push(address);
         }

@@ -63,7 +63,7 @@ impl ReportedAuthFault<'_> {
         let AuthProblem { fault, source, .. } = self.problem;
         let what = match fault {
             AuthFault::UnusableFile | AuthFault::BadLines => "the file",
-            AuthFault::NoKeys | AuthFault::StaleKeys => "the keys of",
+            AuthFault::NoKeys | AuthFault::StaleKeys => "the keys from",
             AuthFault::NoService | AuthFault::ServiceDown => "the auth service",
         };
         format!("{} cannot use {what} {source} for authentication", self.node_names())

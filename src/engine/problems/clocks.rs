@@ -88,12 +88,14 @@ impl Clocks {
                 let direction = if is_ahead { "behind" } else { "ahead of" };
                 format!("the clock of this orchestrator is {by} {direction} {others}")
             }
-            (true, true) => format!("{by} ahead of this orchestrator: the clock of {others}"),
-            (true, false) => format!("{by} behind this orchestrator: the clock of {others}"),
+            (true, true) => format!("the clock of {others} is {by} ahead of this orchestrator"),
+            (true, false) => format!("the clock of {others} is {by} behind this orchestrator"),
             (false, _) => format!("the clocks of {others} differ by up to {by}"),
         };
 
-        let next = "let a time server set the clocks: chronyc tracking, or timedatectl".to_owned();
+        let next = "synchronise the clocks with a time server (check with `chronyc tracking` or \
+            `timedatectl`)"
+            .to_owned();
         Some(Finding::new(Severity::Warning, ProblemKind::Clock, text, next))
     }
 
@@ -144,9 +146,9 @@ mod tests {
         assert_eq!(text(&[("a", 900), ("b", -4_000)]), None);
 
         let one = text(&[("a", 0), ("b", 0), ("c", 60_000)]).unwrap();
-        assert_eq!(one, "60 s ahead of this orchestrator: the clock of c");
+        assert_eq!(one, "the clock of c is 60 s ahead of this orchestrator");
         let one = text(&[("a", -9_000)]).unwrap();
-        assert_eq!(one, "9 s behind this orchestrator: the clock of a");
+        assert_eq!(one, "the clock of a is 9 s behind this orchestrator");
 
         let month = -30 * 86_400_000;
         assert_eq!(

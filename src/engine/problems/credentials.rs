@@ -9,7 +9,7 @@ use crate::fleet::problem_kind::ProblemKind;
 pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(
-        "a former cluster key has certified the credentials of {}",
+        "the credentials of {} were signed by a previous cluster key",
         named(&holders, "holders")
     );
     let next = NextStep::run("tradewind keys");
@@ -22,8 +22,9 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     let problem = |holder: &String| {
         let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));
         let text = format!(
-            "the token of {name} is of an earlier release: rules that it writes at a node while no \
-             orchestrator can be reached carry the name of the node, and it is not limited to hosts"
+            "the token of {name} was issued by an earlier release, so rules written with it at a \
+             node while no orchestrator is reachable are attributed to the node, and it is not \
+             restricted to specific hosts"
         );
         let next = NextStep::run(format!("tradewind token {name} --role {role}"));
         Finding::new(Severity::Notice, ProblemKind::OldToken, text, next).about(name)

@@ -47,12 +47,13 @@ pub fn add_detours<'a>(
                 it.kind != ProblemKind::RelayDegraded || it.region.as_deref() != Some(to)
             });
             let next = format!(
-                "check the network from {from} to {to}, and the firewalls before the --relay-listen \
-                 ports there; requests return by themselves"
+                "check the network from {from} to {to}, and the firewalls in front of the \
+                 --relay-listen ports there; requests return to the direct path automatically"
             );
             (Severity::Warning, next)
         } else {
-            let next = "nothing, unless the traffic costs too much: --detours off".to_owned();
+            let next = "no action needed; if the extra traffic is too expensive, set --detours off"
+                .to_owned();
             (Severity::Notice, next)
         };
 

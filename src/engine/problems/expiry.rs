@@ -28,10 +28,10 @@ pub fn certificate_problems<'a>(
 
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
         let next = if what == OWN_CERTIFICATE {
-            "nodes renew it at an orchestrator, with a valid token if they are in a group; their logs \
-             say what is wrong"
+            "check the nodes' logs; nodes renew it through an orchestrator, and need a valid \
+             token if they are in a group"
         } else {
-            "renew the file: nodes take it by themselves, or their logs say what is wrong"
+            "renew the file; nodes reload it automatically, and log an error if they cannot"
         };
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
         expiry_problem(ProblemKind::CertificateExpires, text, next.to_owned(), at <= now)
@@ -95,6 +95,6 @@ mod tests {
         let held = ["shop.pem", OWN_CERTIFICATE].map(|what| (what.to_owned(), WallTime(0)));
         let problems = certificate_problems([(&node, &held[..])].into_iter(), WallTime(DAY));
         assert!(problems[0].next.starts_with("renew the file"));
-        assert!(problems[1].next.starts_with("nodes renew it at an orchestrator"));
+        assert!(problems[1].next.starts_with("check the nodes' logs; nodes renew it"));
     }
 }

@@ -38,8 +38,8 @@ pub fn certificate_problems<'a>(
     // Add one notice for all certificates whose keys may be exposed.
     if replaced > 0 {
         let text = format!(
-            "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
-             know the private keys",
+            "{} must still be replaced, because a revoked node or anyone with a previous cluster \
+             key may know the private keys",
             plural(replaced, "certificate")
         );
         let next = NextStep::run("tradewind certificate list");
@@ -64,7 +64,7 @@ pub fn of_other_ca<'a>(
     let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
 
     let mut text = format!(
-        "for {}, clients still get a certificate of {issuer} and not of {directory}",
+        "the certificate served for {} is still from {issuer} instead of {directory}",
         named(&names, "names")
     );
     let mut severity = Severity::Warning;
@@ -79,16 +79,16 @@ pub fn of_other_ca<'a>(
 
 /// Warns that the ACME account cannot be moved to another CA, or cannot get a new key.
 pub fn account_failure(why: &str) -> Finding {
-    let text = format!("the ACME account cannot be updated: {why}");
-    let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
+    let text = format!("failed to update the ACME account: {why}");
+    let next = "check the CA and the --acme flags; the orchestrator will retry".to_owned();
     Finding::new(Severity::Warning, ProblemKind::AcmeAccount, text, next)
 }
 
 /// Warns that another orchestrator has moved the fleet from the CA `own` to the CA `of_fleet`.
 pub fn superseded(own: &str, of_fleet: &str) -> Finding {
     let text = format!(
-        "this orchestrator orders no certificates: it has --acme {own}, and another one has moved the \
-         fleet to {of_fleet}"
+        "this orchestrator is not ordering certificates, because it uses --acme {own} and \
+         another orchestrator has moved the fleet to {of_fleet}"
     );
     let next = "start all orchestrators with the same --acme".to_owned();
     Finding::new(Severity::Warning, ProblemKind::AcmeDiffers, text, next)
@@ -100,8 +100,10 @@ pub fn superseded(own: &str, of_fleet: &str) -> Finding {
 pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     let (_, why) = causes.first()?;
     let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
-    let text = format!("--acme-rules orders no certificate for {}: {why}", named(&hosts, "hosts"));
-    let next = "tradewind certificate list; after a correction, tradewind certificate add NAME";
+    let text =
+        format!("--acme-rules did not order a certificate for {}: {why}", named(&hosts, "hosts"));
+    let next =
+        "tradewind certificate list; after fixing the cause, run tradewind certificate add NAME";
     Some(Finding::new(Severity::Notice, ProblemKind::CertificatesSkipped, text, next.to_owned()))
 }
 
@@ -115,8 +117,8 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let at = named(&names, "nodes");
     let text =
-        format!("an earlier release runs at {at}: it does not serve the fleet's certificates");
-    let next = "update the program there".to_owned();
+        format!("the fleet's certificates are not served by the older release running on {at}");
+    let next = "upgrade these nodes".to_owned();
     Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 
@@ -144,7 +146,7 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
     // start it within a second.
     let is_left = !orders && state.order.is_none() && state.retry <= now;
     is_left.then(|| {
-        let text = format!("nobody orders the certificate for {name}");
+        let text = format!("no orchestrator is ordering the certificate for {name}");
         problem(text, "start an orchestrator with --acme".into())
     })
 }
@@ -156,7 +158,8 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     if !certificate.is_late(now) {
         return (state.revoke && !state.failure.is_empty()).then(|| {
             let why = &state.failure;
-            let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
+            let text =
+                format!("the key for {name} may be exposed and has not been replaced: {why}");
             Finding::new(
                 Severity::Warning,
                 ProblemKind::CertificateNotRenewed,
@@ -199,10 +202,10 @@ fn renewal_advice(state: &ManagedName, now: WallTime) -> NextStep {
         format!(" (the next attempt is in {})", span(left))
     };
     let correction = if state.failure.starts_with(CA_UNAVAILABLE) {
-        "check that the CA of --acme is up and that the orchestrator reaches it (a private CA needs \
-         --acme-ca)"
+        "check that the CA set by --acme is up and reachable from the orchestrator (a private CA \
+         needs --acme-ca)"
     } else {
-        "correct it"
+        "fix the cause"
     };
 
     NextStep::advise(", then", format!("tradewind certificate renew {name}"))
@@ -243,18 +246,16 @@ mod tests {
         assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");
         assert_eq!(
             lines(&elsewhere, None, 60),
-            [
-                "there is no certificate for shop.example.com: it leads to 198.51.100.7, which is not a \
-              node; next: correct it, then: tradewind certificate renew shop.example.com (the next \
-              attempt is in 5 min)"
-            ]
+            ["there is no certificate for shop.example.com: it leads to 198.51.100.7, which \
+                is not a node; next: fix the cause, then: tradewind certificate renew \
+                shop.example.com (the next attempt is in 5 min)"]
         );
         assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
 
         let exposed = ManagedName { revoke: true, ..elsewhere.clone() };
         let exposed = lines(&exposed, Some(&certificate), 10);
         assert!(
-            exposed[0].contains("may be exposed, and is not replaced: it leads"),
+            exposed[0].contains("may be exposed and has not been replaced: it leads"),
             "{exposed:?}"
         );
 

@@ -169,8 +169,8 @@ impl Group<'_> {
         }
 
         let text = format!(
-            "a retired cluster key has signed the token of group {} at {}: no node joins or renews \
-             its certificate with it",
+            "the token of group {} on {} was signed by a retired cluster key, so nodes cannot \
+             use it to join or renew their certificates",
             self.name,
             names(&nodes)
         );
@@ -192,11 +192,10 @@ impl Group<'_> {
 
         // Report the loss of all nodes as an error, and any smaller loss as a notice.
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
-            let mut text = format!("group {name} has lost all its nodes without a goodbye");
+            let mut text = format!("group {name} has unexpectedly lost all its nodes");
             let forget =
                 NextStep::advise("; if it was removed", format!("tradewind forget --group {name}"));
-            let mut next =
-                forget.clone().within("check its autoscaler, its machines and their network", "");
+            let mut next = forget.clone().within("check its autoscaler, machines and network", "");
 
             // If their token has expired, advise replacing it instead.
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
@@ -204,14 +203,15 @@ impl Group<'_> {
                 && at <= wall
             {
                 text.push_str(&format!("; their token {}", expires(at, wall)));
-                let advice = "they may still serve, and reconnect without a restart if you ";
+                let advice = "the nodes may still be serving traffic, and will reconnect without a \
+                    restart if you ";
                 next = self.replace_token().within(advice, &forget.text);
             }
 
             Finding::new(Severity::Error, ProblemKind::GroupLost, text, next)
         } else {
             let text = format!(
-                "group {name} has lost {} without a goodbye; lost nodes are forgotten after {}",
+                "group {name} has unexpectedly lost {}; lost nodes are removed after {}",
                 names(&self.lost),
                 span(LOST_RETENTION)
             );
@@ -227,14 +227,17 @@ impl Group<'_> {
         let nodes: Vec<&Follower> = ending.map(|(node, _)| *node).collect();
 
         let mut text = format!(
-            "the token of group {} {} at {}: without a valid one, no node joins or renews its \
-             certificate",
+            "the token of group {} {} on {}; nodes need a valid token to join or renew their \
+             certificates",
             self.name,
             expires(at, now),
             names(&nodes)
         );
         if nodes.iter().any(|node| node.stream.is_none()) {
-            text.push_str("; they still serve, and reconnect without a restart once they have one");
+            text.push_str(
+                "; they still serve traffic, and will reconnect without a restart once they have \
+                 one",
+            );
         }
 
         Some(expiry_problem(ProblemKind::TokenExpires, text, self.replace_token(), at <= now))
@@ -248,8 +251,8 @@ impl Group<'_> {
         }
 
         let text = format!(
-            "the token of group {} is revoked at {}: certificates that are not renewed expire \
-             within seven days",
+            "the token of group {} on {} has been revoked; certificates that are not renewed \
+             will expire within seven days",
             self.name,
             names(&nodes)
         );
@@ -261,7 +264,7 @@ impl Group<'_> {
             "" => String::new(),
             region => format!(" --region {region}"),
         };
-        let advice = "put a new token into the template and into the --join file of the nodes";
+        let advice = "put a new token in the template and in the nodes' --join file";
         NextStep::advise(advice, format!("tradewind join-token --group {}{region}", self.name))
     }
 }

@@ -78,8 +78,8 @@ fn host_finding(
     let nodes = named(&Vec::from_iter(nodes), "nodes");
 
     let (kind, what, next) = if has_certificate {
-        let advice =
-            "check that it is valid and trusted, and that it has its intermediate certificates";
+        let advice = "check that it is valid and trusted, and that it includes its intermediate \
+            certificates";
         (
             ProblemKind::CertificateRejected,
             "clients reject the certificate",
@@ -113,9 +113,10 @@ impl Ordering {
             Ordering::AddedNames => {
                 NextStep::advise("start the orchestrator with --acme-rules, or order this one", add)
             }
-            Ordering::RuleHosts => {
-                NextStep::advise("--acme-rules has skipped it; remove the cause, and order it", add)
-            }
+            Ordering::RuleHosts => NextStep::advise(
+                "--acme-rules skipped this host; fix the cause, then order the certificate",
+                add,
+            ),
         }
     }
 }

@@ -56,7 +56,8 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> 
         more => format!(" and to {more} more"),
     };
     let is_leaving = rule.targets().iter().any(|it| it.leaving && it.priority < *priority);
-    let leaving = if is_leaving { "; one that is `leaving` takes no new visitors" } else { "" };
+    let leaving =
+        if is_leaving { "; targets marked `leaving` do not accept new sessions" } else { "" };
     let text = format!(
         "{id}: requests go to the standby {address} (priority {priority}){others}, because too few \
          targets with a lower priority number are available{leaving}"
@@ -81,14 +82,16 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     let regions: Vec<&str> =
         overview.regions.keys().map(String::as_str).filter(lacks_target).collect();
     let why = match RegionPreference::of_node(entries, regions.first()?) {
-        None => "no entry of balance.regions is for them",
-        Some(_) => "balance.regions leaves out every target that has a weight",
+        None => "no entry in balance.regions applies to them",
+        Some(_) => "balance.regions excludes every target with a non-zero weight",
     };
 
     let text =
-        format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
-    let next =
-        NextStep::advise("allow them a region with a target", format!("tradewind rule get {id}"));
+        format!("{id}: the nodes in {} return 503, because {why}", named(&regions, "regions"));
+    let next = NextStep::advise(
+        "allow these nodes to use a region that has a target",
+        format!("tradewind rule get {id}"),
+    );
     let problem = Finding::new(Severity::Warning, ProblemKind::NoAllowedTarget, text, next);
     Some(problem.with_rule(id.clone()))
 }

@@ -122,14 +122,14 @@ fn loss_finding(
         subject = format!("region {region}");
     }
     let others = if has_moved == Some(true) {
-        "they seem to have moved to other nodes"
+        "the clients appear to have moved to other nodes"
     } else {
-        "other nodes keep theirs"
+        "other nodes are still receiving traffic"
     };
 
-    let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
+    let text = format!("{subject}: client traffic of {rate:.1} requests/s has stopped arriving");
     let next = NextStep::advise(
-        "check the firewall before the client ports, the load balancer and DNS",
+        "check the firewall in front of the client ports, the load balancer and DNS",
         "tradewind top",
     );
 

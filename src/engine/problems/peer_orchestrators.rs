@@ -76,7 +76,7 @@ impl PeerOrchestrator {
     fn finding(&self, url: &str, now: Moment) -> Option<Finding> {
         if let Some(since) = self.silent_since(now) {
             let text = format!("the orchestrator {url} does not answer");
-            let next = "start it again, or look at its machine and its network".to_owned();
+            let next = "restart it, or check its machine and network".to_owned();
             let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
             return Some(gone.about(url).with_since(since));
         }

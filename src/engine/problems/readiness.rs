@@ -102,11 +102,11 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         NotReadyCause::Stalled => (
             Severity::Error,
             "the control tasks are stalled".to_owned(),
-            format!("read the log of {first}").into(),
+            format!("check the log of {first}").into(),
         ),
         NotReadyCause::Starting => (
             Severity::Warning,
-            "the first rules are not loaded completely".to_owned(),
+            "the initial rules have not finished loading".to_owned(),
             NextStep::run(format!("tradewind status --node {first}")),
         ),
         NotReadyCause::Draining => {
@@ -116,7 +116,7 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
 
     let names: Vec<&str> = nodes.iter().map(|(node, _)| node.as_str()).collect();
     let in_region = if region.is_empty() { String::new() } else { format!("region {region}: ") };
-    let text = format!("{in_region}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
+    let text = format!("{in_region}rule {rule} returns 503 at {}: {why}", named(&names, "nodes"));
 
     Some(
         Finding::new(severity, ProblemKind::NotReady, text, next)
@@ -151,14 +151,14 @@ pub fn drain_notices(
         let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
         let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
         let arriving = match rate {
-            0 => "no requests arrive any more".to_owned(),
-            1 => "up to 1 request a second still arrives".to_owned(),
-            rate => format!("{rate} requests a second still arrive"),
+            0 => "requests have stopped arriving".to_owned(),
+            1 => "up to 1 request per second is still arriving".to_owned(),
+            rate => format!("{rate} requests per second are still arriving"),
         };
         let arriving = match uncounted(drained) {
             None => arriving,
             Some(nodes) if rate == 0 => {
-                format!("it is not known whether requests arrive at {nodes}")
+                format!("it is not known whether requests are arriving at {nodes}")
             }
             Some(nodes) => format!("{arriving}, and an unknown number at {nodes}"),
         };
@@ -204,10 +204,11 @@ pub fn drain_problems(
         // Report nodes whose release ignores drains.
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
-                "region {region} is drained, but the release of {older} knows neither drain nor \
-                 ready rules: other rules answer the health checks there, so clients may keep coming"
+                "region {region} is drained, but the release on {older} does not support drains \
+                 or ready rules; other rules respond to health checks there, so clients may keep \
+                 arriving"
             );
-            let next = "update these nodes, or remove their addresses from DNS by hand";
+            let next = "upgrade these nodes, or remove their addresses from DNS manually";
             add(Severity::Error, ProblemKind::DrainIgnored, text, next);
         }
 
@@ -215,11 +216,11 @@ pub fn drain_problems(
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
             let text = format!(
-                "region {region} is drained, but no ready rule applies at {lacking}, so the drain \
-                 moves no client away from there"
+                "region {region} is drained, but no ready rule applies at {lacking}, so the \
+                 drain does not move any clients away"
             );
-            let next = "write a ready rule, and point the health checks of DNS or BGP at it: \
-                        docs/reference/rules.md#ready";
+            let next = "add a ready rule, and point your DNS or BGP health checks at it (see \
+                docs/reference/rules.md#ready)";
             add(Severity::Warning, ProblemKind::DrainWithoutEffect, text, next);
         }
     }
@@ -246,15 +247,15 @@ pub fn ignored_rule_problems(
     let pairs = ready.iter().flat_map(|ready| ready.rules.iter().map(move |id| (ready, id)));
     let problems = pairs.filter_map(|(ready, id)| {
         let (why, remedy) = match required(id) {
-            None => ("does not exist".to_owned(), format!("write rule {id}")),
+            None => ("does not exist".to_owned(), format!("create rule {id}")),
             Some(rule) if !rule.has_health_check => {
-                ("has no health.active".to_owned(), format!("give {id} health.active"))
+                ("has no health.active".to_owned(), format!("add health.active to {id}"))
             }
             Some(rule) => {
                 let nodes = running(followers).filter(|node| selects(&ready.nodes, node));
                 let left_out = names(nodes.filter(|node| !selects(&rule.nodes, node)))?;
-                let why = format!("is not for {left_out}");
-                (why, "give both rules the same `nodes`".to_owned())
+                let why = format!("does not apply to {left_out}");
+                (why, "use the same `nodes` in both rules".to_owned())
             }
         };
 

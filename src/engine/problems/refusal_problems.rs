@@ -265,7 +265,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
             &mut clauses,
         ),
         RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) if cause == RefusalCause::NoRule => (
-            format!("no rule matches {requests} any more"),
+            format!("{requests} no longer match any rule"),
             NextStep::advise(
                 "if that is not intended",
                 format!("tradewind rule history {subject}"),
@@ -273,7 +273,10 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         ),
         RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
-            NextStep::advise("to see which clients", format!("tradewind tap --rule {subject}")),
+            NextStep::advise(
+                "to see which clients are affected",
+                format!("tradewind tap --rule {subject}"),
+            ),
         ),
     };
 
@@ -288,7 +291,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     if let Some((filter, status)) =
         location.value(Dimension::Filter).zip(location.value(Dimension::Status))
     {
-        clauses.push((ClauseRole::Evidence, format!("{filter} answers {status}")));
+        clauses.push((ClauseRole::Evidence, format!("{filter} returns {status}")));
     }
 
     // Build the finding.
@@ -337,7 +340,7 @@ fn refused_requests(group: &[&Judged<'_>]) -> (f64, String) {
         (true, true) => "all of its requests".to_owned(),
         (true, false) => format!("{:.0} % of its requests", share * 100.0),
         (false, true) => format!("all requests for {rules}"),
-        (false, false) => format!("{:.0} % of the requests for {rules}", share * 100.0),
+        (false, false) => format!("{:.0} % of requests for {rules}", share * 100.0),
     };
     (share, text)
 }
@@ -407,8 +410,9 @@ fn credentials_texts(
         None => (
             text,
             format!(
-                "check the password file, the issuer, the auth service or the client certificates of \
-                 {subject}; `auth_failure` in the access log says why each request is refused"
+                "check the password file, the issuer, the auth service or the client \
+                 certificates of {subject}; `auth_failure` in the access log shows why each \
+                 request was refused"
             )
             .into(),
         ),
@@ -427,7 +431,7 @@ fn limit_texts(
         RefusalVerdict::MostClientsLimited => "most clients",
         _ => "every client address",
     };
-    let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
+    let text = format!("the rate limit of {subject} is throttling {whom} and refuses {requests}");
 
     let raise = "raise `rate` in its rateLimit and apply it again";
     clauses
@@ -460,8 +464,8 @@ fn shared_address(
 fn cause_text(cause: RefusalCause) -> &'static str {
     match cause {
         RefusalCause::Access => "its access filter denies them",
-        RefusalCause::NoCredentials => "it requires authentication, and clients do not sign in",
-        RefusalCause::Authentication => "its authentication does not accept their credentials",
+        RefusalCause::NoCredentials => "it requires authentication, and clients are not signing in",
+        RefusalCause::Authentication => "their credentials fail authentication",
         RefusalCause::RateLimit => "they exceed its rate limit",
         RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight",
         RefusalCause::BodyLimit => "they exceed its limits.maxRequestBody",

@@ -55,8 +55,8 @@ impl RelayRegions<'_> {
             return Some(Diagnosis {
                 cause: "the region has no relay".to_owned(),
                 next: format!(
-                    "restart {some_of}{} with --relay-listen :7600, and let other regions connect \
-                     to that port",
+                    "restart {some_of}{} with --relay-listen :7600, and allow other regions to \
+                     connect to that port",
                     names(&nodes)
                 ),
             });
@@ -65,7 +65,7 @@ impl RelayRegions<'_> {
         relays.iter().all(|relay| relay.shut_down).then(|| Diagnosis {
             cause: "all relays of the region are shut down".to_owned(),
             next: format!(
-                "start {} again, or another node of {region} with --relay-listen",
+                "start {} again, or start another node in {region} with --relay-listen",
                 names(&relays)
             ),
         })
@@ -84,8 +84,8 @@ impl RelayRegions<'_> {
         Some(Diagnosis {
             cause: format!("{}, although {node} is running", problem.cause()),
             next: format!(
-                "open the firewalls for TCP from these nodes to {address}; if they cannot route to \
-                 that address, give {node} another --relay-listen"
+                "allow TCP from these nodes to {address} in the firewalls; if they cannot route \
+                 to that address, use a different --relay-listen on {node}"
             ),
         })
     }
@@ -142,8 +142,7 @@ impl RelayRegions<'_> {
         Diagnosis {
             cause: format!("no node is in that region, so it has no relay ({hint})"),
             next: format!(
-                "correct the target's `region`, or let a node join in {region} with --relay-listen \
-                 :7600"
+                "fix the target's `region`, or add a node in {region} with --relay-listen :7600"
             ),
         }
     }

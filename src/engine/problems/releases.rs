@@ -35,7 +35,7 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
         text.push_str(&format!(", and {} more", nodes.len() - MAX_LISTED_RELEASES));
     }
 
-    let next = "finish the upgrade, orchestrators first; older nodes lack newer features";
+    let next = "finish the upgrade, orchestrators first; older nodes do not support newer features";
     Some(Finding::new(Severity::Notice, ProblemKind::MixedVersions, text, next.to_owned()))
 }
 

@@ -14,7 +14,7 @@ use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
-pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit, or add nodes";
+pub(super) const ADVICE: &str = "add cores to the node, raise its CPU limit, or add nodes";
 
 /// Returns a cause such as `fra1 lacks CPU time` if the bad requests of a rule occur at starved
 /// nodes.
@@ -58,7 +58,8 @@ pub(super) fn finding(nodes: &[&NodeId]) -> Finding {
     Finding::new(Severity::Warning, ProblemKind::NodeLacksCpu, text(nodes), ADVICE)
         .with(
             ClauseRole::Evidence,
-            ["a traffic thread is always busy or waits for a core, so targets seem slow"],
+            ["a traffic thread is saturated or waiting for a core, which makes targets appear \
+                slow"],
         )
         .with_nodes(nodes.iter().copied())
 }
@@ -84,9 +85,9 @@ fn if_prevailing<'a>(
 }
 
 fn text(nodes: &[&NodeId]) -> String {
-    let verb = if nodes.len() == 1 { "lacks" } else { "lack" };
+    let verb = if nodes.len() == 1 { "is" } else { "are" };
     format!(
-        "{} {verb} CPU time",
+        "{} {verb} short of CPU",
         named(&Vec::from_iter(nodes.iter().map(|it| it.as_str())), "nodes")
     )
 }

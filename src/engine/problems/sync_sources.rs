@@ -40,7 +40,7 @@ struct LastHeartbeat {
 
 /// The orchestrator has no room for another source. Nothing was recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the orchestrator knows too many sources of `sync`")]
+#[error("the orchestrator has reached its limit of `sync` sources")]
 pub struct TooManySources;
 
 words! {
@@ -154,18 +154,18 @@ impl SyncSources {
             let (severity, state, lacking) = match (names(Some(false)), names(None)) {
                 (lacking, _) if !lacking.is_empty() => (Severity::Error, "is not set", lacking),
                 (_, older) if older.is_empty() => continue,
-                (_, older) => (Severity::Warning, "may be missing, and is not reported,", older),
+                (_, older) => (Severity::Warning, "may be missing (it is not reported)", older),
             };
 
             let text = format!(
-                "the address lists in the rules {prefix}* may admit everybody: ingress-nginx got the \
-                 client's address from a load balancer, but {flag} {state} at {}",
+                "the address lists in the rules {prefix}* may allow all clients: ingress-nginx \
+                 took the client's address from a load balancer, but {flag} {state} at {}",
                 named(&lacking, "nodes")
             );
             let next = format!(
-                "start the nodes with {flag} and the balancer's network ({value} in the chart); if \
-                 clients connect directly, give `sync` a ConfigMap without that setting with \
-                 --nginx-config-map"
+                "start the nodes with {flag} and the balancer's network ({value} in the chart); \
+                 if clients connect directly, use --nginx-config-map to pass `sync` a ConfigMap \
+                 without that setting"
             );
             findings.push(
                 Finding::new(severity, ProblemKind::BalancerNotTrusted, text, next).about(flag),
@@ -280,16 +280,16 @@ impl SourceStatus {
             }
             SourceState::Silent => {
                 let start = match correction {
-                    Some(correction) => format!("{correction}; then start {command} again"),
+                    Some(correction) => format!("{correction}; then restart {command}"),
                     None => format!(
-                        "start {command} again, or if it still runs, see in its log why it cannot \
-                         reach an orchestrator"
+                        "restart {command}, or if it is still running, check its log to see why \
+                         it cannot reach an orchestrator"
                     ),
                 };
                 let marker = Marker::Heartbeat.as_str();
                 let dismiss = NextStep::run(format!("tradewind rule delete {prefix}{marker}"));
                 let next = dismiss.within(&format!("{start}; if it was retired on purpose: "), "");
-                (ProblemKind::SyncSilent, "has stopped or is cut off".to_owned(), next)
+                (ProblemKind::SyncSilent, "has stopped or lost its connection".to_owned(), next)
             }
         };
 
@@ -299,7 +299,7 @@ impl SourceStatus {
             source.kind == SourceKind::Kubernetes && self.state == SourceState::Failing;
         let others = if is_partial { ", or their certificates or addresses," } else { "" };
         let text = format!(
-            "{command} for {} {what}, so the rules {prefix}*{others} are not updated: {}",
+            "{command} for {} {what}, so the rules {prefix}*{others} are not being updated: {}",
             source.description(),
             self.detail(now)
         );

@@ -128,8 +128,10 @@ fn finding(
         let others: Vec<String> =
             same[1..].iter().map(|(address, _)| address.to_string()).collect();
         let others: Vec<&str> = others.iter().map(String::as_str).collect();
-        found = found
-            .with(ClauseRole::Evidence, [format!("likewise {}", named(&others, "more targets"))]);
+        found = found.with(
+            ClauseRole::Evidence,
+            [format!("the same applies to {}", named(&others, "more targets"))],
+        );
     }
 
     // Name the target's rules and region.

@@ -21,8 +21,8 @@ use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_n
 use crate::traffic::replicas::ReplicaRows;
 use crate::traffic::window::WINDOW;
 
-const PASSED_HANDSHAKE: &str =
-    "fails the TLS handshake, which passthrough (`ssl-passthrough` on an Ingress) leaves to it";
+const PASSED_HANDSHAKE: &str = "fails the TLS handshake, which it must handle itself with passthrough (`ssl-passthrough` on \
+    an Ingress)";
 
 /// The worst fault of each target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, TargetFault<'a>>;
@@ -64,19 +64,22 @@ impl TargetFaultKind<'_> {
         let (kind, next) = match self {
             TargetFaultKind::Unreachable => (
                 ProblemKind::TargetUnreachable,
-                format!("check the service at {address}, and the network to it"),
+                format!("check the service at {address} and the network path to it"),
             ),
             TargetFaultKind::Rejects(_) => (
                 ProblemKind::TargetRejects,
-                format!("compare the version and the settings of {address} with theirs"),
+                format!(
+                    "compare the version and settings of {address} with those of the other \
+                     targets"
+                ),
             ),
             TargetFaultKind::NameGone => (
                 ProblemKind::TargetNameGone,
-                format!("restore the DNS record of {}, or correct the target", address.host()),
+                format!("restore the DNS record of {}, or fix the target", address.host()),
             ),
             TargetFaultKind::Ejected => (
                 ProblemKind::TargetEjected,
-                format!("check the service at {address}, and the network from those nodes"),
+                format!("check the service at {address} and the network path from those nodes"),
             ),
             TargetFaultKind::Replicas => (
                 ProblemKind::ReplicasFailing,
@@ -84,13 +87,14 @@ impl TargetFaultKind<'_> {
             ),
             TargetFaultKind::Planned => (
                 ProblemKind::TargetOutOfService,
-                "nothing during a deployment, which may take ten minutes".to_owned(),
+                "no action needed during a deployment, which may take up to ten minutes".to_owned(),
             ),
-            TargetFaultKind::Fallback => {
-                (ProblemKind::FallbackInUse, format!("check the network from there to {address}"))
-            }
+            TargetFaultKind::Fallback => (
+                ProblemKind::FallbackInUse,
+                format!("check the network path from those nodes to {address}"),
+            ),
             TargetFaultKind::Slow => {
-                (ProblemKind::TargetSlow, format!("check the load of the service at {address}"))
+                (ProblemKind::TargetSlow, format!("check the load on the service at {address}"))
             }
         };
 
@@ -293,7 +297,7 @@ fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(TargetFaultKind<'static>, 
     Some((
         kind,
         format!(
-            "has {} of {} replicas out of use at {nodes}: {listed}",
+            "has {} of {} replicas out of rotation at {nodes}: {listed}",
             addresses.len(),
             rows.len()
         ),
@@ -388,8 +392,8 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
                 let status = traffic.watch(id).map_or(0, |watch| watch.rejected_with);
                 let answer =
-                    if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
-                let text = format!("answers {answer} where other targets of {id} succeed");
+                    if status == 0 { "gRPC errors".to_owned() } else { status.to_string() };
+                let text = format!("returns {answer} while other targets of {id} succeed");
                 let fault = TargetFault {
                     kind: TargetFaultKind::Rejects(id),
                     text,

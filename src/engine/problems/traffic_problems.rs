@@ -90,7 +90,10 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
         .filter(|it| it.kind == ProblemKind::RuleFails && it.severity == Severity::Error)
     {
         let Some(node) = &whole.node else { continue };
-        let next = NextStep::advise("check the network from there to the targets", "tradewind top");
+        let next = NextStep::advise(
+            "check the network path from this node to the targets",
+            "tradewind top",
+        );
         let part = Finding::new(
             Severity::Error,
             ProblemKind::NodeFails,
@@ -110,9 +113,10 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
 }
 
 fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
-    let what = "requests are shed with 503, because --max-requests or --max-memory is reached";
-    let advice =
-        "look for a rule whose requests pile up and give it limits.maxInFlight, or add capacity";
+    let what =
+        "requests are shed with 503, because --max-requests or --max-memory has been reached";
+    let advice = "find the rule whose requests are piling up and set limits.maxInFlight on it, or add \
+        capacity";
     of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)
 }
 
@@ -121,10 +125,11 @@ fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
 fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     let malformed = (
         "requests are refused as malformed",
-        "if a load balancer has begun to send the PROXY protocol or TLS, the nodes need --proxy-protocol or --listen-tls",
+        "if a load balancer has started sending the PROXY protocol or TLS, the nodes need \
+         --proxy-protocol or --listen-tls",
     );
     let unknown = (
-        "requests match no rule, and get 404",
+        "requests get 404 because no rule matches",
         "check which Host the load balancer or CDN sends; `tradewind tap --status 404` shows it",
     );
 
@@ -144,15 +149,15 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
 /// Reports nodes at which connections are refused, or fail before the first request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     // Report nodes that refuse connections for lack of capacity.
-    let what = "connections are closed at once, because --max-connections or the limit of open files is reached, \
-        or the CPU cannot keep up with TLS handshakes";
+    let what = "connections are closed immediately, because --max-connections or the open file limit \
+        has been reached, or the CPU cannot keep up with TLS handshakes";
     let full = |node: &NodeWatch| node.refused_connections.incident(second);
     let full = of_nodes(
         traffic,
         full,
         ProblemKind::NodeFull,
         what,
-        "raise these limits, or add capacity; the node's log names the cause",
+        "raise these limits, or add capacity; the node's log shows the cause",
     );
 
     // Report nodes whose connections fail, separately for each kind of fault.
@@ -164,7 +169,8 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
             node.unusable.incident(second).filter(Incident::is_collapse)
         };
         let advice =
-            "the node's log names clients and errors; check the certificates and the load balancer";
+            "see the node's log for the clients and errors, and check the certificates and the \
+             load balancer";
         let what = format!("connections {}", fault.as_str());
         let mut found = of_nodes(traffic, incident, ProblemKind::ConnectionsFail, &what, advice);
 
@@ -221,7 +227,10 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
     Finding::each(&Vec::from_iter(rules.keys()), |ids| {
         let first = ids[0];
         let names: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
-        let text = format!("{}: all clients leave without a response", named(&names, "rules"));
+        let text = format!(
+            "{}: all clients disconnect before they get a response",
+            named(&names, "rules")
+        );
         let next = NextStep::advise(
             "unless these are long polls, check the targets",
             format!("tradewind tap --rule {first}"),

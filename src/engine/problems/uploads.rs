@@ -65,11 +65,12 @@ pub fn displaced_problem(
 
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     let text = format!(
-        "clients get the certificate of a Secret in place of an uploaded or ordered one for {}",
+        "clients get a certificate from a Secret instead of the uploaded or ordered one for {}",
         named(&lines, "names")
     );
-    let next = "take the host out of the object that names the Secret; or, if the Secret is \
-                meant, remove the other certificate: tradewind certificate remove NAME --from SOURCE";
+    let next = "remove the host from the object that references the Secret, or if the Secret is the \
+        right one, remove the other certificate: tradewind certificate remove NAME --from \
+        SOURCE";
     Some(Finding::new(Severity::Warning, ProblemKind::CertificateDisplaced, text, next.to_owned()))
 }
 
@@ -99,7 +100,7 @@ pub fn expiry_problems(
             ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {
             let next = NextStep::advise(
-                "renew that Secret; if no `sync --secrets` follows it any more",
+                "renew that Secret; if `sync --secrets` no longer watches it",
                 format!("tradewind certificate remove --from {source}"),
             );
             (source, next)
@@ -122,12 +123,12 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     }
 
     let text = format!(
-        "a revoked node, or anyone with a former cluster key, may know the private keys of the \
+        "a revoked node or anyone with a previous cluster key may know the private keys of the \
          uploaded certificates for {}",
         named(names, "names")
     );
-    let next = "issue them again with new private keys, and revoke the old ones at their CA; \
-                they are marked in";
+    let next = "reissue them with new private keys, and revoke the old ones at their CA; to see which \
+        are affected";
 
     Some(Finding::new(
         Severity::Warning,
@@ -147,8 +148,8 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     }
 
     let at = named(&names, "nodes");
-    let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
-    let next = "update the program there".to_owned();
+    let text = format!("uploaded certificates are not served by the older release running on {at}");
+    let next = "upgrade these nodes".to_owned();
     Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 

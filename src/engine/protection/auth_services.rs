@@ -33,7 +33,7 @@ pub fn protected_auth_service(
 
         Some(format!(
             "its forwardAuth also protects the rule {id} of its own auth service (for {}), so \
-             visitors cannot reach a sign-in page there",
+             clients cannot reach a sign-in page there",
             host_text(host)
         ))
     })

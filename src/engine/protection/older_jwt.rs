@@ -51,9 +51,9 @@ pub fn refused_tokens<'a>(
 
 fn describe(id: &RuleId, outline: &Outline, claim: &str, nodes: &[&str]) -> Finding {
     let cause = if claim.contains('.') {
-        format!("does not look for the nested claim `{claim}`")
+        format!("does not support the nested claim `{claim}`")
     } else {
-        format!("refuses tokens whose `{claim}` has further words")
+        format!("refuses tokens whose `{claim}` contains additional words")
     };
 
     let noun = outline.noun();
@@ -63,7 +63,7 @@ fn describe(id: &RuleId, outline: &Outline, claim: &str, nodes: &[&str]) -> Find
          {cause}"
     );
 
-    let next = "update these nodes".to_owned();
+    let next = "upgrade these nodes".to_owned();
     let problem = Finding::new(Severity::Warning, ProblemKind::JwtOlderRelease, text, next);
     problem.with_rule(id.clone())
 }

@@ -30,9 +30,9 @@ const NAMED_PORTS: u32 = 17;
 /// written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{noun} {rule} {feature}, and cannot be put in force at {}, whose release is too old \
-     for it{}; update these nodes, or `tradewind forget` those that are gone; --force writes it all \
-     the same",
+    "{noun} {rule} {feature}, and cannot be put in force at {}, whose release is too old for \
+     it{}; upgrade these nodes, `tradewind forget` any that are gone, or pass --force to write it \
+     anyway",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes"),
     .older_site.as_ref().map(|id| format!(" and applies only the older site {id}")).unwrap_or_default()
 )]
@@ -155,11 +155,11 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
     if !rest.is_empty() {
         let hosts = rest.iter().take(MAX_LISTED_HOSTS).map(|((host, ..), _)| host_text(*host));
         let text = format!(
-            "{} more hosts are open at nodes of earlier releases, among them {}",
+            "{} more hosts are unprotected on nodes that run earlier releases, including {}",
             rest.len(),
             hosts.collect::<Vec<_>>().join(", ")
         );
-        let group = Arc::new(Finding::new(Severity::Error, KIND, text, "update these nodes"));
+        let group = Arc::new(Finding::new(Severity::Error, KIND, text, "upgrade these nodes"));
         problems.extend(rest.iter().map(|(gap, nodes)| Finding {
             group: Some(group.clone()),
             ..describe(*gap, rules[gap.1], nodes)
@@ -183,13 +183,14 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     older.retain(|node| selects(outline, node));
 
     let text = format!(
-        "requests for {} get 503 at {}, whose release takes the {} of {} {id} for that of the ordinary ports",
+        "requests for {} get 503 at {}, whose release wrongly treats the {} of {} {id} as \
+         applying to the ordinary ports",
         host_text(outline.hosts.first()),
         named(&Vec::from_iter(older.iter().map(|node| node.node.as_str())), "nodes"),
         outline.kinds(),
         outline.noun(),
     );
-    let next = "update these nodes, or keep the rule from them with `nodes`";
+    let next = "upgrade these nodes, or exclude them from the rule with `nodes`";
     Some(Finding::new(Severity::Error, ProblemKind::HostClosed, text, next).with_rule(id.clone()))
 }
 
@@ -254,9 +255,9 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
 fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     let Held { id, outline, .. } = rule;
     let (why, or) = match cause {
-        GapCause::NotUnderstood => ("does not understand it".to_owned(), String::new()),
+        GapCause::NotUnderstood => ("does not support it".to_owned(), String::new()),
         GapCause::Rejected => {
-            ("rejects it and serves the host all the same".to_owned(), format!(", or correct {id}"))
+            ("rejects it but still serves the host".to_owned(), format!(", or fix {id}"))
         }
         GapCause::OlderSite(older) => (
             format!("applies only the older site {older}"),
@@ -265,7 +266,8 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     };
 
     let text = format!(
-        "{} is open at {}: it lacks the {} of {} {id}, because the earlier release there {why}",
+        "{} is unprotected on {}: the {} of {} {id} is not enforced, because the earlier release \
+         there {why}",
         host_text(host),
         named(nodes, "nodes"),
         outline.kinds(),
@@ -273,7 +275,7 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     );
 
     let node = if let [only] = nodes { NodeId::parse(only) } else { None };
-    let next = format!("update these nodes{or}");
+    let next = format!("upgrade these nodes{or}");
     Finding { rule: Some(id.clone()), node, ..Finding::new(Severity::Error, KIND, text, next) }
 }
 

@@ -121,11 +121,11 @@ fn warns_when_change_removes_authentication_from_host() {
 
     for after in weaker.map(Some).into_iter().chain([None]) {
         let text = warned(&to(after.clone()), &[]);
-        assert!(text.contains("authentication from requests of 2 hosts"), "{after:?}: {text}");
+        assert!(text.contains("authentication from requests for 2 hosts"), "{after:?}: {text}");
         assert_eq!(warned(&to(after), &[site("*.shop")]), "");
     }
 
-    assert!(warned(&to(Some(protected("a.shop", "anna"))), &[]).ends_with("of b.shop"));
+    assert!(warned(&to(Some(protected("a.shop", "anna"))), &[]).ends_with("for b.shop"));
     assert!(warned(&to(None), &[site("a.shop"), protected("b.shop", "ben")]).ends_with("b.shop"));
     assert_eq!(warned(&to(Some(protected("*.shop", "ben"))), &[]), "");
 
@@ -170,8 +170,8 @@ fn reports_hosts_left_unprotected_on_old_nodes() {
     assert_eq!(hosts(open(("n1", 1, &["headers"]))), "", "the second site applies then");
     assert_eq!(hosts(open(("n2", 2, &["blog"]))), "", "it answers 503");
 
-    let text = "shop is open at n1: it lacks the authentication of site staff, because the earlier \
-                release there applies only the older site headers";
+    let text = "shop is unprotected on n1: the authentication of site staff is not enforced, because \
+        the earlier release there applies only the older site headers";
     assert_eq!(open(("n1", 1, &[])), [text]);
 }
 

@@ -37,8 +37,8 @@ pub enum FilterComparison {
 }
 
 /// What to do about protection that `unenforced_protection` finds.
-pub const UNENFORCED_REMEDY: &str = "move the protecting filters to the rule that takes the requests, or to a \
-                                     site; or delete that rule";
+pub const UNENFORCED_REMEDY: &str = "move the protecting filters to a site or to the rule that handles the requests, or delete \
+    that rule";
 
 /// Returns a warning for each change that removes protection from hosts.
 ///
@@ -54,7 +54,7 @@ pub fn removed_protection<'a>(
         let hosts: Vec<String> = losses.iter().map(|loss| host_text(loss.host)).collect();
         let hosts = named(&hosts.iter().map(String::as_str).collect::<Vec<_>>(), "hosts");
         let kinds = ProtectionKind::list(losses.iter().flat_map(|loss| &loss.kinds).copied());
-        (losses[0].rule.clone(), format!("this change removes {kinds} from requests of {hosts}"))
+        (losses[0].rule.clone(), format!("this change removes {kinds} from requests for {hosts}"))
     };
 
     let mut losses = lost_protection(changes, others, FilterComparison::Kinds);
@@ -131,8 +131,8 @@ pub fn applies_nowhere(rule: &Outline, followers: &Followers) -> Option<String> 
         && !nodes.any(|node| rule.nodes.selects(&node.region, &node.labels));
     is_unused.then(|| {
         format!(
-            "its {} applies at no node, because no known node has the region and the labels in its \
-             `nodes`",
+            "its {} does not apply on any node, because no known node matches the region and \
+             labels in its `nodes`",
             rule.kinds()
         )
     })

@@ -79,12 +79,12 @@ pub enum PurgeEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PurgeRefused {
     /// Too many purges wait for their batch.
-    #[error("too many purges are waiting: repeat the request in a second")]
+    #[error("too many pending purges; retry in a second")]
     TooMany,
     /// The node has no author certificate, so no other node would accept its batches.
     #[error(
-        "no orchestrator took the purge, and this node may not issue purges itself because it has no \
-         right to write rules: purge at an orchestrator or at another node"
+        "no orchestrator accepted the purge, and this node cannot issue it because it does not \
+         have permission to write rules; send the purge to an orchestrator or another node"
     )]
     NotCertified,
 }

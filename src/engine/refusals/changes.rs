@@ -254,13 +254,13 @@ impl SuspectChange<'_> {
         let id = self.id;
         if let Some(source) = &self.after.sync_source {
             return NextStep::from(format!(
-                "{id} follows {source}, so correct it there: check that its container is running and has \
-                 the right labels, or check its Kubernetes objects"
+                "{id} is synced from {source}, so fix it there: check that its container is \
+                 running and has the right labels, or check its Kubernetes objects"
             ));
         }
 
         let Some(command) = self.undo_command() else {
-            let advice = "if that is not intended, correct the rule and apply it again";
+            let advice = "if that is not intended, fix the rule and apply it again";
             return NextStep::advise(advice, format!("tradewind get {id}"));
         };
 

@@ -130,7 +130,8 @@ impl<'a> VersionComparison<'a> {
         let what = measure.what;
         let at = nodes(new.len());
         Some(format!(
-            "{what} of {} requests was {took} at {at}; {usual} of {} before the rollout",
+            "{what} latency of {} requests was {took} at {at}, compared with {usual} for {} \
+             requests before the rollout",
             now.count(),
             before.count()
         ))
@@ -159,7 +160,7 @@ impl<'a> VersionComparison<'a> {
             let observed = (measure.count)(&sum(new.iter().map(|node| &node.now)), &self.fleet);
             let evidence =
                 measure.alone.map_or(0.0, |tolerated| against(observed, (0, 0), |_| tolerated));
-            (observed, evidence, "there is nothing to compare it with".to_owned())
+            (observed, evidence, "there is no baseline to compare with".to_owned())
         };
 
         if evidence < SUSPICIOUS_EVIDENCE {

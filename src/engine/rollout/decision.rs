@@ -167,9 +167,8 @@ fn misses_requests(
         let is_unmatched = unmatched >= FEW as f64 && came < unmatched * MIN_ARRIVED_SHARE;
 
         let expected = if misses { expected } else { unmatched };
-        (misses || is_unmatched).then(|| {
-            format!("{rule}: {came} requests came where about {expected:.0} were expected")
-        })
+        (misses || is_unmatched)
+            .then(|| format!("{rule}: received {came} requests, but expected about {expected:.0}"))
     })
 }
 
@@ -195,9 +194,9 @@ fn unfinished(
     let is_enough = came >= ENOUGH && (busiest == 0 || came - busiest >= ENOUGH / 10);
     if elapsed < LEAST_TIME || !is_enough && elapsed < rollout.stage_time {
         let what = if came < ENOUGH || is_enough {
-            format!("{came} of {ENOUGH} requests of {rule}")
+            format!("{came} of {ENOUGH} requests for {rule}")
         } else {
-            format!("{} of {} requests of {rule} at other nodes", came - busiest, ENOUGH / 10)
+            format!("{} of {} requests for {rule} at other nodes", came - busiest, ENOUGH / 10)
         };
         return Some(Decision::Wait(what));
     }
@@ -213,7 +212,7 @@ fn unfinished(
         return hanging;
     }
     if let Some(doubt) = doubt {
-        return Some(Decision::Unclear(format!("more requests are needed to tell: {doubt}")));
+        return Some(Decision::Unclear(format!("more requests are needed to decide: {doubt}")));
     }
 
     (came < FEW).then(|| {
@@ -221,7 +220,7 @@ fn unfinished(
         // only at certain nodes.
         let asked = groups.asked.as_ref().and_then(|node| with_node(rollout, node));
         let waits =
-            || Decision::Unclear(format!("too few requests to tell: {came} of {FEW} of {rule}"));
+            || Decision::Unclear(format!("too few requests to decide: {came} of {FEW} for {rule}"));
         asked.map_or_else(waits, Decision::Advance)
     })
 }
@@ -247,7 +246,7 @@ fn hangs(
     }
 
     let text = format!(
-        "{rule}: {} requests wait for a response, {} got one",
+        "{rule}: {} requests are waiting for a response, and {} have received one",
         new.waiting, new.now.requests.answered
     );
 

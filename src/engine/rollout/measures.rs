@@ -40,16 +40,16 @@ pub(super) const ENDINGS: [Measure; 8] = [
     measure("requests failed", (0.01, 0.5), Some(0.05), |of, _| {
         (of.figures.requests.failed, of.figures.requests.answered)
     }),
-    measure("responses broke off", (0.01, 0.5), Some(0.05), |of, _| {
+    measure("responses were truncated", (0.01, 0.5), Some(0.05), |of, _| {
         responses(of, of.figures.responses.broken())
     }),
-    measure("responses had a status 4xx", (0.05, 0.5), Some(0.5), |of, _| {
+    measure("responses had a 4xx status", (0.05, 0.5), Some(0.5), |of, _| {
         responses(of, of.figures.responses.refused())
     }),
     measure("responses were redirects", (0.2, 0.0), None, |of, _| {
         responses(of, of.figures.responses.redirected())
     }),
-    measure("responses had no content or next to none", (0.2, 0.0), None, |of, usual| {
+    measure("responses were empty or nearly empty", (0.2, 0.0), None, |of, usual| {
         responses(of, of.figures.responses.small(&usual.figures.responses))
     }),
     measure("requests were cancelled", (0.05, 1.0), None, |of, _| with(of, Symptom::Cancelled)),

@@ -49,7 +49,7 @@ fn node_is_marked_silent_after_missed_reports() {
     let mut fleet = TwoNodeFleet::new();
     assert_eq!(fleet.all(1, 14), [NodeState::Live]);
     assert_eq!(fleet.all(1, 15), [NodeState::Silent]);
-    assert_eq!(fleet.now(1, 55).detail, "its stream is open, and nothing came for 45 s");
+    assert_eq!(fleet.now(1, 55).detail, "it is connected, but has sent nothing for 45 s");
     assert_eq!(fleet.now(1, 55).since, Some(s(10)));
     fleet.report(report(1), 1, 56);
     assert_eq!(fleet.all(1, 56), [NodeState::Live]);
@@ -74,7 +74,7 @@ fn graceful_node_shutdown_is_distinguished_from_crash() {
     let mut fleet = TwoNodeFleet::new();
     fleet.followers.gone(&fleet.a, fleet.stream, s(12));
     assert_eq!(fleet.now(1, 53).state, NodeState::Gone);
-    assert_eq!(fleet.now(1, 53).detail, "its stream ended 41 s ago");
+    assert_eq!(fleet.now(1, 53).detail, "it disconnected 41 s ago");
     assert_eq!(fleet.followers.iter().next().unwrap().last_seen, Some(s(10)), "its last message");
 
     (fleet.stream, _) = fleet.followers.hello(hello("a"), s(60)).unwrap();

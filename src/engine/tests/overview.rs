@@ -195,7 +195,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
         ("fra", "any", 0, 0, None),
         ("fra", "any", 1, 0, Some(on_standby)),
         ("fra", "ams", 1, 0, None),
-        ("ams", "any", 9, 10, Some("shop: the nodes in fra answer 503, because no entry")),
+        ("ams", "any", 9, 10, Some("shop: the nodes in fra return 503, because no entry")),
     ] {
         let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
         for now in 0..5 {
@@ -365,7 +365,8 @@ fn reports_dead_replicas_until_they_recover() {
     };
 
     assert!(
-        report(Some(ReplicaFault::Down)).contains("has 1 of 2 replicas out of use at a: 10.2.0.1;")
+        report(Some(ReplicaFault::Down))
+            .contains("has 1 of 2 replicas out of rotation at a: 10.2.0.1;")
     );
     assert_eq!(report(None), "");
 }
@@ -428,7 +429,7 @@ fn latency_baseline_does_not_drift_during_slowdown() {
 #[test]
 fn reports_stopped_traffic_only_if_it_was_steady() {
     for (seconds, expected) in
-        [(300, &["shop: the traffic of 10.0 requests/s has stopped"][..]), (30, &[])]
+        [(300, &["shop: traffic has stopped (previously 10.0 requests/s)"][..]), (30, &[])]
     {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         respond_in(&mut traffic, 0..seconds, 100);
@@ -493,9 +494,11 @@ fn losing_last_target_is_urgent_outside_maintenance() {
 
 #[test]
 fn cpu_starved_node_is_reported_only_when_latency_rises() {
-    for (lacks_cpu, later_ms, expected) in
-        [(true, 150, Some("fra1 lacks")), (false, 150, Some("http://10.")), (true, 5, None)]
-    {
+    for (lacks_cpu, later_ms, expected) in [
+        (true, 150, Some("fra1 is short of CPU")),
+        (false, 150, Some("http://10.")),
+        (true, 5, None),
+    ] {
         let mut traffic = FleetTraffic::default();
         let outcomes = OutcomeSummary { lacks_cpu, ..OutcomeSummary::default() };
 

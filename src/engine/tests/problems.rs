@@ -34,7 +34,7 @@ fn identical_node_problems_are_merged() {
     assert_eq!(
         texts,
         [
-            "o: its stream ended 4 s ago",
+            "o: it disconnected 4 s ago",
             "2 nodes (n4, n5): the disk is full",
             "rule shop v3 is rejected at 5 nodes (n1, n2, n3 and 2 more): no such region",
         ]

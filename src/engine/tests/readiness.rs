@@ -59,8 +59,8 @@ fn reports_unready_regions_with_cause() {
     assert_eq!(severities, [Severity::Error, Severity::Notice]);
     assert_eq!(
         problems[0].text(),
-        "region sin: rule ready answers 503 at 2 nodes (sin1, sin2): rule shop has no usable target \
-         there"
+        "region sin: rule ready returns 503 at 2 nodes (sin1, sin2): rule shop has no usable \
+         target there"
     );
 
     assert!(not_ready_problems(&traffic, NOW + Duration::from_secs(60)).is_empty());
@@ -69,11 +69,11 @@ fn reports_unready_regions_with_cause() {
 #[test]
 fn drain_notice_shows_remaining_request_rate() {
     for (answered, silent, expected) in [
-        (0, "fra1", "no requests arrive any more"),
-        (1, "fra1", "up to 1 request a second still arrives"),
-        (120, "fra1", "24 requests a second still arrive"),
-        (0, "sin2", "it is not known whether requests arrive at sin2"),
-        (120, "sin2", "24 requests a second still arrive, and an unknown number at sin2"),
+        (0, "fra1", "requests have stopped arriving"),
+        (1, "fra1", "up to 1 request per second is still arriving"),
+        (120, "fra1", "24 requests per second are still arriving"),
+        (0, "sin2", "it is not known whether requests are arriving at sin2"),
+        (120, "sin2", "24 requests per second are still arriving, and an unknown number at sin2"),
     ] {
         let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));
         let summary =
@@ -125,7 +125,7 @@ fn warns_when_readiness_depends_on_unusable_rule() {
     };
     assert_eq!(warning(&[], Some((&[], true))), None);
     assert_eq!(warning(&["fra"], Some((&["fra"], true))), None);
-    assert_eq!(warning(&[], Some((&["fra"], true))).unwrap(), "shop is not for sin1");
+    assert_eq!(warning(&[], Some((&["fra"], true))).unwrap(), "shop does not apply to sin1");
     assert_eq!(warning(&[], Some((&[], false))).unwrap(), "shop has no health.active");
     assert_eq!(warning(&[], None).unwrap(), "shop does not exist");
 }

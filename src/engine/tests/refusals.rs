@@ -630,8 +630,8 @@ fn suggests_trusted_proxies_when_all_clients_share_one_address() {
     let problem = node.problem().unwrap();
     assert_eq!(
         problem.text(),
-        "the rate limit of office refuses every client address, and 95 % of the requests for shop; \
-         all clients are counted as 10.0.0.5"
+        "the rate limit of office is throttling every client address and refuses 95 % of \
+         requests for shop; all clients are counted as 10.0.0.5"
     );
     assert!(problem.next.contains("`--trusted-proxies 10.0.0.5`"), "{}", problem.next);
     assert_eq!(node.command(), "tradewind get office");

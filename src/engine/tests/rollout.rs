@@ -238,18 +238,18 @@ fn good_rollouts_complete_despite_noise() {
 #[ignore = "nightly: needs an optimised build"]
 fn nightly_at_most_one_in_thousand_good_rollouts_is_reverted() {
     let reverted = wrongly_reverted(1_000..11_000);
-    println!("{} were taken back: {reverted:?}", reverted.len());
+    println!("{} were rolled back: {reverted:?}", reverted.len());
     assert!(reverted.len() <= 10, "seeds: {reverted:?}");
 }
 
 /// What a version can do to every request without a status from 500 on, and what is said then.
 const WRONG: [(Quality, &str); 6] = [
     (Quality { failed: 1.0, ..GOOD }, "requests failed"),
-    (Quality { usual: (404, Some(20)), ..GOOD }, "had a status 4xx"),
+    (Quality { usual: (404, Some(20)), ..GOOD }, "had a 4xx status"),
     (Quality { usual: (307, Some(0)), ..GOOD }, "were redirects"),
-    (Quality { usual: (200, Some(0)), ..GOOD }, "had no content or next to none"),
-    (Quality { usual: (200, Some(5)), ..GOOD }, "had no content or next to none"),
-    (Quality { usual: (200, None), ..GOOD }, "broke off"),
+    (Quality { usual: (200, Some(0)), ..GOOD }, "were empty or nearly empty"),
+    (Quality { usual: (200, Some(5)), ..GOOD }, "were empty or nearly empty"),
+    (Quality { usual: (200, None), ..GOOD }, "were truncated"),
 ];
 
 #[test]
@@ -276,7 +276,7 @@ fn rollout_stage_waits_for_enough_requests() {
     (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
 
     (0..3_600).for_each(|_| sim.second());
-    let unclear = "too few requests to tell: 0 of 10 of shop";
+    let unclear = "too few requests to decide: 0 of 10 for shop";
     assert_eq!(sim.decide(), Decision::Unclear(unclear.to_owned()));
 
     let hour = Duration::from_secs(3_600);
@@ -363,7 +363,7 @@ fn three_times_slower_version_is_rolled_back() {
         let mut sim = RolloutSimulation::new(seed, 12, 50.0, slow);
         let (used, why) = sim.run();
         let why = why.unwrap_or_else(|| panic!("seed {seed}: it completed"));
-        assert!(used == 1 && why.contains("the median of"), "seed {seed}: {why}");
+        assert!(used == 1 && why.contains("the median latency of"), "seed {seed}: {why}");
         let took = sim.now.since(sim.since);
         assert!(took <= Duration::from_secs(6), "seed {seed}: after {took:?}: {why}");
     }
@@ -375,7 +375,7 @@ fn version_matching_no_requests_is_rolled_back() {
     sim.misses = true;
     let (used, why) = sim.run();
     assert_eq!(used, 1);
-    assert_eq!(why.unwrap(), "shop: 0 requests came where about 250 were expected");
+    assert_eq!(why.unwrap(), "shop: received 0 requests, but expected about 250");
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn traffic_growth_on_other_nodes_does_not_revert_rollout() {
     for rate in [0.5, 5.0, 50.0] {
         assert_eq!(run(rate, false), (12, None), "{rate} requests/s");
         let (used, why) = run(rate, true);
-        assert!(used == 1 && why.unwrap().contains("0 requests came"), "{rate} requests/s");
+        assert!(used == 1 && why.unwrap().contains("received 0 requests"), "{rate} requests/s");
     }
 }
 
@@ -406,7 +406,7 @@ fn rollout_detects_missing_traffic_with_short_baseline() {
     for node in 0..12 {
         sim.figures[node].1 = sim.requests(node, 150.0, GOOD);
     }
-    let why = "shop: 0 requests came where about 250 were expected";
+    let why = "shop: received 0 requests, but expected about 250";
     assert_eq!(sim.run(), (1, Some(why.to_owned())));
 }
 
@@ -424,8 +424,8 @@ fn rollout_verdict_is_unaffected_by_new_nodes() {
     assert_eq!(run(1, GOOD, false), None);
     assert_eq!(run(2, GOOD, false), None);
     let slow = Quality { millis: GOOD.millis * 3.0, ..GOOD };
-    assert!(run(2, slow, false).unwrap().contains("the median of"));
-    assert_eq!(run(2, GOOD, true).unwrap(), "shop: 0 requests came where about 250 were expected");
+    assert!(run(2, slow, false).unwrap().contains("the median latency of"));
+    assert_eq!(run(2, GOOD, true).unwrap(), "shop: received 0 requests, but expected about 250");
 }
 
 #[test]
@@ -523,7 +523,7 @@ fn hanging_requests_revert_rollout_at_stage_timeout() {
     assert!(matches!(decide(&sim.rollout, &situation, &nodes), Decision::Wait(_)));
     situation.elapsed = sim.rollout.stage_time;
     let Decision::Revert(why) = decide(&sim.rollout, &situation, &nodes) else { panic!() };
-    assert_eq!(why, "shop: 40 requests wait for a response, 0 got one");
+    assert_eq!(why, "shop: 40 requests are waiting for a response, and 0 have received one");
 }
 
 #[test]
@@ -541,10 +541,7 @@ fn version_rejected_by_node_is_rolled_back() {
 fn misspelt_host_stops_rollout_at_first_node() {
     let mut sim = RolloutSimulation::new(7, 3, 1.0, GOOD);
     (sim.misses, sim.is_unmatched) = (true, true);
-    assert_eq!(
-        sim.run(),
-        (1, Some("shop: 0 requests came where about 10 were expected".to_owned()))
-    );
+    assert_eq!(sim.run(), (1, Some("shop: received 0 requests, but expected about 10".to_owned())));
 }
 
 #[test]

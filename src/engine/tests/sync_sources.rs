@@ -61,12 +61,10 @@ fn sync_source_is_reported_after_heartbeat_timeout() {
     assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
     assert_eq!(
         lines(&sources, &registered(), 160),
-        [
-            "`sync docker` for the Docker daemon of web1 has stopped or is cut off, so the rules a-* \
-          are not updated: no heartbeat for 60 s; next: start `sync docker` again, or if it still \
-          runs, see in its log why it cannot reach an orchestrator; if it was retired on purpose: \
-          tradewind rule delete a-sync.heartbeat"
-        ]
+        ["`sync docker` for the Docker daemon of web1 has stopped or lost its connection, so \
+            the rules a-* are not being updated: no heartbeat for 60 s; next: restart `sync \
+            docker`, or if it is still running, check its log to see why it cannot reach an \
+            orchestrator; if it was retired on purpose: tradewind rule delete a-sync.heartbeat"]
     );
     assert_eq!(statuses(&sources, &owned(), 160), [], "it is dismissed");
     sources.reported(&without_warnings(working()), &registered(), at(900)).unwrap();
@@ -106,7 +104,7 @@ fn sync_failures_are_reported_after_timeout() {
 
     let line = lines(&sources, &registered(), 120).remove(0);
     assert!(
-        line.contains("its last error was: no socket; next: start Docker; then start"),
+        line.contains("its last error was: no socket; next: start Docker; then restart"),
         "{line}"
     );
 

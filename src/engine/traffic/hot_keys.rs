@@ -29,8 +29,8 @@ pub(crate) fn advice<'r>(
         };
         if let Some((target, share)) = hot_target(rule.targets(), requests) {
             let text = format!(
-                "the hash of {id} sends it {:.0} % of the requests, which `balance.boundedLoad: true` \
-                 would spread if sessions allow that",
+                "hash-based balancing in {id} sends it {:.0} % of requests; set \
+                 `balance.boundedLoad: true` to spread them, if your sessions allow it",
                 100.0 * share
             );
             advice.insert(&target.address, text);

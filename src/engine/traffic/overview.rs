@@ -102,9 +102,9 @@ words! {
         /// The target's health check fails.
         Check = "fails its health check",
         /// The target answers with errors.
-        Errors = "answers with errors",
+        Errors = "responds with errors",
         /// The target does not answer in time.
-        Late = "does not answer in time",
+        Late = "does not respond in time",
         /// Nodes cannot connect to the target.
         Refusal = "refuses connections",
     }

@@ -33,7 +33,7 @@ impl Neighbourhood {
                 return;
             }
 
-            debug!(peer = %worst, rtt = ?worst_rtt, "replacing a neighbour by a closer one");
+            debug!(peer = %worst, rtt = ?worst_rtt, "replacing a neighbour with a closer one");
             self.demote(worst);
             self.promote(address, NeighbourKind::Near, now);
         }
@@ -65,7 +65,7 @@ impl Neighbourhood {
                 && has_replacement
                 && held.len() >= far
             {
-                debug!(peer = %old, "drawing another far neighbour, as is done regularly");
+                debug!(peer = %old, "replacing a far neighbour as part of periodic rotation");
                 self.demote(*old);
             }
         }

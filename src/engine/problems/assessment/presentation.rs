@@ -133,9 +133,9 @@ fn victims(finding: &Finding) -> String {
     }
 
     let (who, preposition) = match finding.share {
-        Some(ALL_SHARE..) => ("all visitors".to_owned(), "of"),
-        Some(share @ 0.01..) => (format!("{:.0}\u{a0}% of the requests", 100.0 * share), "at"),
-        _ => ("some of the requests".to_owned(), "at"),
+        Some(ALL_SHARE..) => ("all clients".to_owned(), "of"),
+        Some(share @ 0.01..) => (format!("{:.0}\u{a0}% of requests", 100.0 * share), "at"),
+        _ => ("some requests".to_owned(), "at"),
     };
     match finding.node.as_ref().map(NodeId::as_str).or(finding.region.as_deref()) {
         Some(place) => format!("{who} {preposition} {place}"),

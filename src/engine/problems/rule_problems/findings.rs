@@ -110,7 +110,7 @@ impl RuleIncident<'_> {
         match self.symptom {
             Symptom::Failed if self.is_passed => "fail".into(),
             Symptom::Failed if failed_with == 0 => {
-                "fail with a response that breaks off, or a gRPC error".into()
+                "fail with a truncated response or a gRPC error".into()
             }
             Symptom::Failed => format!("fail with {failed_with}"),
             Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
@@ -140,9 +140,10 @@ impl RuleIncident<'_> {
                 NextStep::advise("if that is not intended, delete the new rule", command)
             }
             (Some(change), ..) => change.undo_step(),
-            (None, Some(address), _) => {
-                NextStep::advise(&format!("check the service at {address}, or"), history)
-            }
+            (None, Some(address), _) => NextStep::advise(
+                &format!("check the service at {address}, or look for a recent change"),
+                history,
+            ),
             (None, None, None) => self.next_at_location(),
         }
     }

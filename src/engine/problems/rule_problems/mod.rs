@@ -335,7 +335,7 @@ impl<'a> RuleFacts<'a> {
         }
 
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
-            causes.clauses.push(format!("likewise {}", plural(more, "more target")));
+            causes.clauses.push(format!("the same applies to {}", plural(more, "more target")));
         }
 
         // For symptoms other than failures, blame a sole target unless a node, region, path or host
@@ -369,7 +369,7 @@ impl<'a> RuleFacts<'a> {
         if let Some(by) =
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
-            causes.clauses.push(format!("they exceed limits.maxInFlight of {by}"));
+            causes.clauses.push(format!("the requests exceed limits.maxInFlight of {by}"));
             let advice = "raise that limit, unless the targets have become slow";
             causes
                 .next

@@ -121,9 +121,11 @@ fn stopped(rules: &[(&RuleId, Incident)]) -> Finding {
     let names: Vec<&str> = rules.iter().map(|(id, _)| id.as_str()).collect();
     let rate: f64 = rules.iter().map(|(_, traffic_drop)| traffic_drop.rate).sum();
 
-    let text =
-        format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
-    let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
+    let text = format!(
+        "{}: traffic has stopped (previously {rate:.1} requests/s)",
+        named(&names, "rules")
+    );
+    let advice = "if that is not expected, check DNS, the load balancer and recent changes";
     let next = NextStep::advise(advice, "tradewind rule history");
 
     let found = Finding::new(Severity::Notice, ProblemKind::TrafficStopped, text, next);
