@@ -98,7 +98,7 @@ impl MissingChoice {
             Entrance::IngressClass => "--ingress-class",
             Entrance::Gateway => "--gateway",
         };
-        format!("name each one that this fleet serves with {flag} NAME")
+        format!("pass {flag} NAME for each one that this fleet should serve")
     }
 }
 

@@ -86,7 +86,8 @@ impl Documents {
             return Ok(());
         }
 
-        let detail = "neither a dynamic file of Traefik, a Compose file, nor objects of Kubernetes";
+        let detail = "unrecognised file format: expected a Traefik dynamic configuration, a Compose file \
+             or Kubernetes manifests";
         Err(Problems::whole(ProblemCode::Unsupported, detail))
     }
 
@@ -98,8 +99,8 @@ impl Documents {
             return false;
         }
 
-        let what = "it is skipped, because it cannot be read as the configuration of a proxy";
-        self.translation.note(name, Note::new(what, "name the file to see the reason"));
+        let what = "skipped the file because it is not a valid proxy configuration";
+        self.translation.note(name, Note::new(what, "pass the file explicitly to see the error"));
         true
     }
 
@@ -164,7 +165,7 @@ impl Documents {
         }
 
         for (key, _) in rest {
-            let note = Note::new(format!("{key}: not known"), "see docs/reference/rules.md");
+            let note = Note::new(format!("unknown key {key}"), "see docs/reference/rules.md");
             self.translation.note(name, note);
         }
         true
@@ -181,7 +182,7 @@ impl Documents {
             }
             "ingress-nginx" if is_chart => {
                 let what = format!(
-                    "{kind} ingress-nginx: its values are not read, and may protect routes"
+                    "the values of {kind} ingress-nginx are not imported and may protect routes"
                 );
                 self.translation.note(file, Note::new(what, "import the controller's ConfigMap"));
             }
@@ -226,7 +227,7 @@ fn misplaced_key(document: &Value) -> Option<String> {
 
     let mut root = UnreadFields::of(document.clone());
     if let Some(key) = SECTIONS.iter().find(|key| root.take(key).is_some()) {
-        return Some(format!("{key} has to be inside of http"));
+        return Some(format!("{key} must be nested under `http`"));
     }
 
     let mut http = root.section("http")?;
@@ -237,7 +238,7 @@ fn misplaced_key(document: &Value) -> Option<String> {
     }
 
     http.ignore(&SECTIONS);
-    http.rest().first().map(|(key, _)| format!("http.{key} is not known"))
+    http.rest().first().map(|(key, _)| format!("unknown key http.{key}"))
 }
 
 /// Whether a text has a top-level section of a dynamic file. The text is not parsed, because
@@ -264,8 +265,9 @@ fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Prob
         }
 
         let line = template::render(line, &Value::Null, variables).map_err(|why| {
-            let detail = format!("line {} has a Go template, and {why}", index + 1);
-            let hint = "export the variables that Traefik has, or write the result into the file";
+            let detail = format!("failed to render the Go template on line {}: {why}", index + 1);
+            let hint = "export the environment variables that Traefik uses, or replace the template \
+                 with its output";
             Problems::whole(ProblemCode::Unsupported, detail).hint(hint.to_owned())
         })?;
         rendered.push_str(&line);
@@ -276,6 +278,6 @@ fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Prob
 
 fn parse_toml(text: &str) -> Result<Tree, Problems> {
     toml::from_str(text).map_err(|error| {
-        Problems::whole(ProblemCode::Syntax, format!("not TOML: {}", error.message()))
+        Problems::whole(ProblemCode::Syntax, format!("invalid TOML: {}", error.message()))
     })
 }

@@ -56,8 +56,9 @@ pub(super) fn ignored() -> Note {
 }
 
 pub(super) fn left_out(why: &str) -> Note {
-    let instead = "correct that, or write the filter by hand: docs/reference/filters.md#mirror";
-    Note::fault(format!("a mirror is left out: {why}"), instead)
+    let instead =
+        "fix the mirror, or add the filter manually; see docs/reference/filters.md#mirror";
+    Note::fault(format!("skipped a mirror: {why}"), instead)
 }
 
 fn invalid_setting(service: &Draft) -> Option<String> {
@@ -65,7 +66,7 @@ fn invalid_setting(service: &Draft) -> Option<String> {
         return Some(note.what.clone());
     }
     if !service.has_targets() {
-        return Some("it has no servers".to_owned());
+        return Some("the mirror service has no servers".to_owned());
     }
 
     service.check("mirror").err()?.list().first().map(ToString::to_string)

@@ -46,11 +46,9 @@ impl Note {
     /// Creates a note that closes the route, for a setting that is neither translated nor known to
     /// be harmless.
     pub(super) fn unknown(setting: &str) -> Note {
-        let instead = "check what it does, and write that as a filter if the route needs it";
-        Note::closing(
-            format!("{setting}: this setting is not known, and may protect the route"),
-            instead,
-        )
+        let instead =
+            "check what the setting does, and add an equivalent filter if the route needs it";
+        Note::closing(format!("{setting}: unknown setting that may protect the route"), instead)
     }
 
     /// The words with which a message about this note begins.
@@ -90,51 +88,55 @@ impl Missing {
     fn texts(self) -> (&'static str, &'static str, bool) {
         match self {
             Missing::ClientShare => (
-                "rules do not limit how much of a target one client has at a time",
-                "the filter rateLimit, and limits.maxInFlight for all clients together",
+                "per-client concurrency limits are not supported",
+                "use the rateLimit filter, and limits.maxInFlight for a limit across all clients",
                 false,
             ),
             Missing::Digest => (
-                "rules ask for passwords with Basic only",
-                "the filter basicAuth, with lines from: tradewind password NAME",
+                "only Basic authentication is supported for passwords",
+                "use the basicAuth filter, and generate its entries with `tradewind password NAME`",
                 true,
             ),
             Missing::LoginService => (
-                "the auth service needs a rule of its own",
-                "the filter forwardAuth: docs/reference/filters.md#forwardauth",
+                "the auth service requires its own rule",
+                "use the forwardAuth filter; see docs/reference/filters.md#forwardauth",
                 true,
             ),
             Missing::ClientCertificate => (
-                "nodes pass on only certificates that they verify, and in other headers",
-                "the filter clientCertificate: docs/reference/filters.md#clientcertificate",
+                "nodes only forward client certificates that they have verified, and use \
+                 different headers",
+                "use the clientCertificate filter; see docs/reference/filters.md#clientcertificate",
                 true,
             ),
             Missing::ErrorService => (
-                "error pages come from the rule, not from a service",
-                "write them into a filter: errors: { pages: [{ statuses, html }] }",
+                "serving error pages from a service is not supported",
+                "define the error pages in a filter: `errors: { pages: [{ statuses, html }] }`",
                 false,
             ),
             Missing::Plugin => (
-                "there are no plugins",
-                "see whether filters with `when` do it; a service as target can do the rest",
+                "plugins are not supported",
+                "use filters with `when` conditions where possible, and move any remaining \
+                 logic to a target service",
                 true,
             ),
             Missing::GrpcWeb => (
                 "gRPC-Web is not translated",
-                "put a gRPC-Web proxy such as Envoy in front as target",
+                "use a gRPC-Web proxy such as Envoy as the target",
                 false,
             ),
             Missing::Snippet => (
-                "lines of nginx's configuration are not translated",
-                "write what they do as filters: docs/guides/migrating.md#terms-of-other-proxies",
+                "nginx configuration snippets are not translated",
+                "recreate the snippets with filters; see \
+                 docs/guides/migrating.md#terms-of-other-proxies",
                 true,
             ),
             Missing::Tcp => (
-                "TCP is translated only at a mapped port, by server name and client address",
+                "TCP routes are only translated on a mapped port, and can only match on server \
+                 name and client address",
                 "see docs/guides/ports.md#from-traefik-and-kubernetes",
                 false,
             ),
-            Missing::Udp => ("nodes do not forward UDP", "keep another proxy for it", false),
+            Missing::Udp => ("nodes do not forward UDP", "keep using another proxy for UDP", false),
         }
     }
 }

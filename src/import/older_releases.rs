@@ -10,8 +10,8 @@ use tradewind_rules::wire::document::ParsedRule;
 use super::draft::Draft;
 use super::missing::Note;
 
-const WHY: &str = "the fleet has nodes or an orchestrator of an earlier release";
-const INSTEAD: &str = "upgrade them, or `tradewind forget` nodes that are gone";
+const WHY: &str = "some nodes or an orchestrator are running an earlier release";
+const INSTEAD: &str = "upgrade the fleet, or run `tradewind forget` for nodes that no longer exist";
 /// The factor by which a primary target's weight is multiplied where priorities are not available.
 /// The standby then gets about one request in a million.
 const PRIMARY_WEIGHT: u64 = 999_999;
@@ -54,14 +54,15 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
             older.set_in("balance", "policy", json!("first"));
         }
 
-        let what = format!("failover: the fallback gets one request in a million, because {WHY}");
+        let what =
+            format!("failover: the fallback receives one in a million requests because {WHY}");
         notes.push(Note::new(what, INSTEAD));
     }
 
     // Replace the sticky cookie by a hash of the client's address.
     if draft.is_sticky() {
         older.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
-        let what = format!("sticky cookie: clients keep their target by address, because {WHY}");
+        let what = format!("sticky cookie: using client address affinity instead because {WHY}");
         notes.push(Note::new(what, INSTEAD));
     }
 

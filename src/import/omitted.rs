@@ -33,8 +33,9 @@ const BY_HAND: [(&str, &str); 10] = [
 /// Builds the note for the untranslated setting `key`. `location` names the setting in the message.
 pub(crate) fn note(location: &str, key: &str) -> Note {
     let instead = match find(&BY_HAND, key) {
-        Some(field) => format!("write it with {}", field.replace("filters.", "the filter ")),
-        None => "docs/guides/migrating.md#terms-of-other-proxies has what comes closest".to_owned(),
+        Some(field) => format!("configure it manually with `{field}`"),
+        None => "see docs/guides/migrating.md#terms-of-other-proxies for the closest equivalent"
+            .to_owned(),
     };
     Note::new(format!("{location}: {}", reason(key)), instead)
 }
@@ -42,9 +43,9 @@ pub(crate) fn note(location: &str, key: &str) -> Note {
 /// Why a setting is left out.
 pub(crate) fn reason(key: &str) -> &'static str {
     if find(&LACKING, key).is_some() {
-        "rules have no such setting"
+        "this setting is not supported"
     } else {
-        "it is not translated"
+        "this setting is not translated"
     }
 }
 

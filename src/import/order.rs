@@ -105,8 +105,12 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> Vec<EarlierAltern
                 // Warn that the earlier route's own `not` is lost, because `not` cannot be nested.
                 // This rule therefore excludes more requests than that route takes.
                 notes.push(Note::new(
-                    format!("priority: this rule does not get the requests that {} excludes", earlier.source),
-                    "add an alternative for them to this rule; tradewind explain URL names the rule",
+                    format!(
+                        "priority: requests excluded by {} do not fall through to this rule",
+                        earlier.source
+                    ),
+                    "add a match alternative for those requests to this rule; `tradewind \
+                     explain URL` shows which rule matches",
                 ));
                 original.is_reserved = draft.withholds_requests();
             }

@@ -81,17 +81,18 @@ pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, 
     };
     let gives_way = first.carried == Some(Carried::TerminatedTls) && drafts.iter().any(has_name);
 
-    let instead =
-        "give it a named port of its own: docs/guides/ports.md#from-traefik-and-kubernetes";
+    let instead = "move the route to its own named port; see \
+         docs/guides/ports.md#from-traefik-and-kubernetes";
     if let Some(port) = &first.port
         && !gives_way
     {
-        let what = format!("it is left out, because {} takes the whole port {port}", first.source);
+        let what =
+            format!("skipped the route because {} uses port {port} exclusively", first.source);
         let owner = drafts.remove(index);
         return Some((std::mem::replace(drafts, vec![owner]), Note::fault(what, instead)));
     }
 
-    let what = "it is left out, because TCP without a server name cannot share a port";
+    let what = "skipped the route because a TCP route without a server name cannot share a port";
     Some((drafts.extract_if(.., |it| it.takes_whole_port()).collect(), Note::fault(what, instead)))
 }
 
@@ -141,10 +142,8 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
 /// the HTTPS route.
 pub(super) fn omission_note(host: &str, website: &str) -> Note {
     Note::new(
-        format!(
-            "TLS passthrough for {host} is left out, because {website} serves that host over HTTPS"
-        ),
-        "give one of the two routes another host",
+        format!("skipped TLS passthrough for {host} because {website} serves that host over HTTPS"),
+        "use a different host for one of the two routes",
     )
 }
 

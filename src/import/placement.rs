@@ -98,7 +98,7 @@ impl AllowedRegions {
 
 fn note_missing_region(draft: &mut Draft) {
     let instead = "start sync with --region REGION";
-    if let Some(note) = draft.regions.note("the region of the targets is not known", instead) {
+    if let Some(note) = draft.regions.note("the region of the targets is unknown", instead) {
         draft.note(note);
     }
 }

@@ -118,9 +118,9 @@ pub(super) fn pool_rule(id: &str, name: &str, set: TargetSet) -> Option<Imported
         check(id, name, &targets)
     })?;
 
-    let what = format!("{} of its {count} endpoints are left out", count - targets.len());
+    let what = format!("skipped {} of the pool's {count} endpoints", count - targets.len());
     let instead = format!(
-        "give the service at most {TARGETS_PER_RULE} different addresses that rules allow: \
+        "limit the service to {TARGETS_PER_RULE} distinct, valid target addresses; see \
          docs/reference/rules.md#targets"
     );
     Some(Imported { recipe, ..Imported::new(rule, source, vec![Note::new(what, instead)]) })

@@ -57,7 +57,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
 
         let mut site = Draft {
             name: format!("{}-site", hosts[0].trim_start_matches("*.")),
-            source: format!("what they have in common: {sources}"),
+            source: format!("settings shared by {sources}"),
             hosts: hosts.clone(),
             ..Draft::default()
         };

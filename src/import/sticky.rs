@@ -39,14 +39,17 @@ impl Cookie {
         // Copy each attribute of the cookie, or note why it differs.
         match &self.name {
             Some(name) if text::cookie_name(name).is_ok() => sticky["cookie"] = json!(name),
-            Some(_) => ignore("the cookie's name is not valid, so it gets another", "correct it"),
+            Some(_) => ignore(
+                "invalid cookie name, using a generated name instead",
+                "correct the cookie name",
+            ),
             None => {}
         }
 
         if let Some(age) = self.max_age.filter(|age| age.as_secs() > 0) {
             if age > MAX_AGE {
-                let what = "the cookie expires after 24 hours without a request";
-                ignore(what, "keep longer sessions in a store that all targets share");
+                let what = "the cookie expires after 24 hours of inactivity";
+                ignore(what, "for longer sessions, use a session store that all targets share");
             }
             let seconds = Duration::from_secs(age.min(MAX_AGE).as_secs());
             sticky["maxAge"] = json!(show_duration(seconds));
@@ -55,18 +58,20 @@ impl Cookie {
         match self.path.as_deref() {
             None | Some("/") => {}
             Some(path) if allows_path(self.name.as_deref(), path) => sticky["path"] = json!(path),
-            Some(_) => ignore("the cookie's path is not valid, so it is /", "correct it"),
+            Some(_) => ignore("invalid cookie path, defaulting to /", "correct the cookie path"),
         }
 
         match self.same_site.map(|word| word.to_ascii_lowercase()).as_deref() {
             None | Some("lax") => {}
             Some(word @ ("strict" | "none")) => sticky["sameSite"] = json!(word),
-            Some(_) => ignore("SameSite is not known, so it is lax", "write lax, strict or none"),
+            Some(_) => {
+                ignore("unknown SameSite value, defaulting to lax", "use lax, strict or none")
+            }
         }
 
         if self.has_domain {
-            let what = "the cookie has no domain, so each host has its own";
-            ignore(what, "use balance.hash with a cookie of the application");
+            let what = "the cookie domain is ignored, so each host gets its own cookie";
+            ignore(what, "use balance.hash with an application cookie");
         }
 
         // Replace a hash policy by the cookie.

@@ -15,14 +15,14 @@ pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Resu
     let mut rendered = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
-        let (action, next) = after.split_once("}}").ok_or("{{ is not closed")?;
+        let (action, next) = after.split_once("}}").ok_or("unclosed {{")?;
         rendered.push_str(if action.starts_with("- ") { before.trim_end() } else { before });
         rest = if action.ends_with(" -") { next.trim_start() } else { next };
 
         let mut reader = TemplateEvaluator { rest: action.trim_matches('-'), data, variables };
         match reader.pipeline(0)? {
             Value::String(value) if reader.rest.is_empty() => rendered.push_str(&value),
-            _ => return Err(format!("{{{{{action}}}}} does not result in a string")),
+            _ => return Err(format!("{{{{{action}}}}} does not evaluate to a string")),
         }
     }
 
@@ -38,7 +38,7 @@ struct TemplateEvaluator<'a> {
 impl<'a> TemplateEvaluator<'a> {
     fn pipeline(&mut self, depth: usize) -> Result<Value, String> {
         if depth > MAX_DEPTH {
-            return Err("the parentheses are nested too deeply".to_owned());
+            return Err("parentheses are nested too deeply".to_owned());
         }
 
         let mut value = self.command(None, depth)?;
@@ -69,14 +69,15 @@ impl<'a> TemplateEvaluator<'a> {
         if self.consume('(') {
             let value = self.pipeline(depth + 1)?;
             if !self.consume(')') {
-                return Err("( is not closed".to_owned());
+                return Err("unclosed parenthesis".to_owned());
             }
             return Ok(value);
         }
 
         for quote in ['"', '`'] {
             if self.consume(quote) {
-                let (text, rest) = self.rest.split_once(quote).ok_or("a quote is not closed")?;
+                let (text, rest) =
+                    self.rest.split_once(quote).ok_or("unterminated quoted string")?;
                 self.rest = rest;
                 return Ok(json!(text));
             }
@@ -93,7 +94,10 @@ impl<'a> TemplateEvaluator<'a> {
 
         Ok(match (function, arguments) {
             ("env", [Text(name)]) => {
-                json!((self.variables)(name).ok_or(format!("the variable {name} is not set"))?)
+                json!(
+                    (self.variables)(name)
+                        .ok_or(format!("environment variable {name} is not set"))?
+                )
             }
             ("index", [Object(entries), Text(key)]) => {
                 entries.get(key).cloned().unwrap_or(json!(""))

@@ -137,8 +137,7 @@ impl Translation {
     /// Notes a part of the source that could not be read.
     pub(super) fn note_gap(&mut self, location: &str, what: &str, instead: &str) {
         self.input.is_incomplete = true;
-        let what =
-            format!("{what}; served routes keep their protection, but new paths may lack it");
+        let what = format!("{what}; existing routes remain protected, but new paths may not be");
         self.note(location, Note::fault(what, instead));
     }
 
@@ -280,8 +279,8 @@ impl Translation {
             Err(left) => left,
         };
 
-        let what = "it has no rule at all, because none of its hosts is valid";
-        let why = Note::advice(what, "replace variables such as ${DOMAIN} by their values");
+        let what = "no rule was generated because none of the route's hosts are valid";
+        let why = Note::advice(what, "replace variables such as ${DOMAIN} with their values");
         self.notes.extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));
         None
     }
@@ -291,10 +290,12 @@ impl Translation {
         let remaining: BTreeSet<&str> = self.drafts.iter().map(|it| it.source.as_str()).collect();
         for Draft { source, mut notes, .. } in shadowed {
             if !remaining.contains(source.as_str()) {
-                let what =
-                    "it has no rule, because routes with a higher priority take all its requests";
-                notes
-                    .push(Note::advice(what, "give it a host or a path of its own if you need it"));
+                let what = "no rule was generated because higher-priority routes match all of this \
+                     route's requests";
+                notes.push(Note::advice(
+                    what,
+                    "if you need this route, use a distinct host or path for it",
+                ));
             }
             self.notes.extend(notes.into_iter().map(|note| (source.clone(), note)));
         }
@@ -304,8 +305,8 @@ impl Translation {
 fn invalid(problems: &Problems) -> Note {
     let why: Vec<String> = problems.list().iter().map(ToString::to_string).collect();
     Note::closing(
-        format!("it gives no valid rule: {}", why.join("; ")),
-        "write this rule by hand: docs/reference/rules.md",
+        format!("the generated rule is invalid: {}", why.join("; ")),
+        "create this rule manually; see docs/reference/rules.md",
     )
 }
 
@@ -340,7 +341,8 @@ impl Import {
 }
 
 fn comment(before: &str, note: &Note) -> String {
-    let closed = if note.closes { " (closed until then: see the filter access)" } else { "" };
+    let closed =
+        if note.closes { " (until then, the `access` filter denies all requests)" } else { "" };
     let step = if note.is_advice { "Next" } else { "Instead" };
     format!("# {before}{}. {step}: {}{closed}\n", one_line(&note.what), one_line(&note.instead))
 }

@@ -27,8 +27,9 @@ pub(super) fn note(text: &str) -> Note {
     let mut names: Vec<&str> = text.split(DELIMITER).skip(1).step_by(2).collect();
     names.sort_unstable();
     names.dedup();
-    let instead = "set them in the environment or in .env; write $$ for a dollar sign";
-    Note::closing(format!("variables without a value: {}", names.join(", ")), instead)
+    let instead =
+        "set the variables in the environment or in .env, or use $$ for a literal dollar sign";
+    Note::closing(format!("unset variables: {}", names.join(", ")), instead)
 }
 
 /// Replaces each mark. `replacement` receives the text before the mark, and the name of the

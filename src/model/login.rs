@@ -66,12 +66,20 @@ impl AuthFault {
     /// Describes the effect of this fault on requests.
     pub fn consequence(self) -> &'static str {
         match self {
-            AuthFault::UnusableFile => "requests get a 503 because a file cannot be used",
-            AuthFault::NoKeys => "requests get a 503 because no key of the issuer is known",
-            AuthFault::NoService => "requests get a 503 because `forwardAuth.rule` cannot be used",
+            AuthFault::UnusableFile => {
+                "requests fail with 503 because a required file cannot be used"
+            }
+            AuthFault::NoKeys => {
+                "requests fail with 503 because no signing keys are available for the issuer"
+            }
+            AuthFault::NoService => {
+                "requests fail with 503 because `forwardAuth.rule` cannot be used"
+            }
             AuthFault::ServiceDown => "requests fail because the auth service is down",
-            AuthFault::StaleKeys => "the keys cannot be fetched, and the former keys stay in use",
-            AuthFault::BadLines => "some lines of a password file are ignored",
+            AuthFault::StaleKeys => {
+                "failed to fetch the issuer's keys, so the previous keys remain in use"
+            }
+            AuthFault::BadLines => "some lines in a password file are ignored",
         }
     }
 
@@ -79,20 +87,22 @@ impl AuthFault {
     pub fn next_step(self) -> &'static str {
         match self {
             AuthFault::UnusableFile => {
-                "put a readable file of that name into the directory `logins` of the node's --data"
+                "put a readable file with that name in the `logins` directory under the node's \
+                 --data directory"
             }
             AuthFault::NoKeys | AuthFault::StaleKeys => {
-                "check that the issuer is up, that `keysUrl` is right and that the node reaches it \
-                 (a private CA needs --target-ca); nodes try again by themselves"
+                "check that the issuer is up, that `keysUrl` is correct and that the node can \
+                 reach it (a private CA requires --target-ca); nodes retry automatically"
             }
             AuthFault::ServiceDown => {
-                "start the auth service, or check the network to it; nodes try it again with the \
-                 next requests"
+                "start the auth service, or check that nodes can reach it; nodes retry on \
+                 subsequent requests"
             }
             AuthFault::NoService => {
-                "correct `forwardAuth.rule`, or apply a rule with that id and targets for these nodes"
+                "correct `forwardAuth.rule`, or apply a rule that has that id and has targets \
+                 for these nodes"
             }
-            AuthFault::BadLines => "make new lines with: tradewind password NAME",
+            AuthFault::BadLines => "regenerate the lines with `tradewind password NAME`",
         }
     }
 }

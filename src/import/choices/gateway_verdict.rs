@@ -83,7 +83,7 @@ impl GatewayObstacle {
         match self {
             GatewayObstacle::OtherRelease => RouteCondition::fails(
                 "UnlistedClass",
-                "another release of the chart owns its class",
+                "the GatewayClass is owned by another release of the Helm chart",
             ),
             GatewayObstacle::UnlistedClass(class) => {
                 let message = format!("sync does not serve the GatewayClass {class}");
@@ -93,7 +93,7 @@ impl GatewayObstacle {
                 condition.clone()
             }
             GatewayObstacle::OutdatedService => {
-                RouteCondition::fails("Pending", "its Service does not have its new settings yet")
+                RouteCondition::fails("Pending", "the Gateway's Service has not been updated yet")
             }
         }
     }
@@ -101,12 +101,13 @@ impl GatewayObstacle {
     pub fn next_step(&self) -> &'static str {
         match self {
             GatewayObstacle::OtherRelease | GatewayObstacle::UnlistedClass(_) => {
-                "if this fleet should serve the class, add it to --gateway-class \
+                "if this fleet should serve the GatewayClass, add it to --gateway-class \
                  (sync.extraGatewayClasses in the chart); otherwise see \
                  docs/guides/gateway-api.md#classes"
             }
             GatewayObstacle::MissingAddress(_) => {
-                "correct or remove its spec.addresses; see docs/guides/gateway-api.md#addresses"
+                "correct or remove the Gateway's spec.addresses; see \
+                 docs/guides/gateway-api.md#addresses"
             }
             GatewayObstacle::Refused(_) | GatewayObstacle::OutdatedService => {
                 "see docs/guides/gateway-api.md#addresses"

@@ -82,7 +82,7 @@ impl<'a> Loader<'a> {
     ) -> Result<Value, Problems> {
         self.includes.set(self.includes.get() + 1);
         if scope.depth > MAX_DEPTH || self.includes.get() > MAX_INCLUDES {
-            return Err(problem(from, "include: the files include each other"));
+            return Err(problem(from, "include: circular reference between files"));
         }
 
         // Find the included files and their base directory.
@@ -94,7 +94,8 @@ impl<'a> Loader<'a> {
                 .collect()
         };
         let named = paths(entry.get("path").unwrap_or(entry));
-        let first = named.first().ok_or_else(|| problem(from, "include: an entry has no path"))?;
+        let first =
+            named.first().ok_or_else(|| problem(from, "include: each entry must have a path"))?;
         let directory = paths(&entry["project_directory"]).pop().unwrap_or(directory_of(first));
 
         // Read the entry's env files. Variables of the including project take precedence.
@@ -120,14 +121,14 @@ impl<'a> Loader<'a> {
     fn service(&self, file: &File, name: &str, scope: LoadContext<'_>) -> Result<Value, Problems> {
         let service = file.document["services"].get(name);
         let service = service
-            .ok_or_else(|| problem(&file.path, &format!("extends: there is no service {name}")))?;
+            .ok_or_else(|| problem(&file.path, &format!("extends: service {name} not found")))?;
 
         let extends = &service["extends"];
         let Some(base_name) = extends.as_str().or(extends["service"].as_str()) else {
             return Ok(service.clone());
         };
         if scope.depth > MAX_DEPTH {
-            return Err(problem(&file.path, "extends: the services extend each other"));
+            return Err(problem(&file.path, "extends: circular reference between services"));
         }
 
         let scope = LoadContext { depth: scope.depth + 1, ..scope };
@@ -173,12 +174,14 @@ impl<'a> Loader<'a> {
     }
 
     pub(super) fn text(&self, path: &Path) -> Result<String, Problems> {
-        let detail = "a Compose file refers to this file, but it does not exist";
+        let detail = "file not found (referenced by a Compose file)";
         self.optional_text(path)?.ok_or_else(|| problem(path, detail))
     }
 
     pub(super) fn optional_text(&self, path: &Path) -> Result<Option<String>, Problems> {
-        self.host.read(path).map_err(|error| problem(path, &format!("it cannot be read: {error}")))
+        self.host
+            .read(path)
+            .map_err(|error| problem(path, &format!("failed to read the file: {error}")))
     }
 }
 

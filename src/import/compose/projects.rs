@@ -73,9 +73,11 @@ pub(crate) fn resolve(
 
         // Add the file, and tell the user if it is merged into another.
         if let Some(base) = groups[index].first().filter(|base| base.path != file.path) {
-            let what =
-                format!("it is merged into {}, as by docker compose -f", base.path.display());
-            let instead = "if it is a separate project, give each file a different `name`";
+            let what = format!(
+                "this file is merged into {}, as with `docker compose -f`",
+                base.path.display()
+            );
+            let instead = "if it is a separate project, set a different `name` in each file";
             all.note(&file.path.display().to_string(), Note::advice(what, instead));
         }
         groups[index].push(file);
@@ -100,8 +102,9 @@ fn resolve_project(
     // Add the override files that Compose would read by itself.
     if files.len() == 1 && is_default(&files[0].path) {
         for path in unnamed_files(&files[0].path, variables("COMPOSE_FILE"), loader)? {
-            let what = "this file was not named, but is merged because docker compose uses it";
-            let instead = "to leave it out: docker compose -f FILE config | tradewind import -";
+            let what = "this file was merged automatically because docker compose also loads it";
+            let instead =
+                "to exclude the file, run `docker compose -f FILE config | tradewind import -`";
             all.note(&path.display().to_string(), Note::advice(what, instead));
             files.push(loader.file(&path)?);
         }

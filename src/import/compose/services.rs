@@ -101,8 +101,9 @@ fn address(
     }
 
     if mode(owner) == "host" {
-        let what = "network_mode: host: the target is 127.0.0.1";
-        let instead = "unless nodes run in the network of that machine, write its address";
+        let what = "network_mode: host: using 127.0.0.1 as the target address";
+        let instead = "set the target to the Docker host's address, unless the nodes run in that host's \
+             network";
         return ("127.0.0.1".to_owned(), Some(Note::new(what, instead)));
     }
 
@@ -110,9 +111,12 @@ fn address(
     let (address, note) = match mode(owner).strip_prefix("container:") {
         Some(container) => (container.to_owned(), None),
         None if uses.get(owner).is_some_and(|projects| *projects > 1) => {
-            let what =
-                format!("several projects have a service {owner}, so the target is its container");
-            let instead = "add a target for each further replica, or use tradewind sync docker";
+            let what = format!(
+                "service {owner} is defined in several projects, so its container name is \
+                     used as the target"
+            );
+            let instead =
+                "add a target for each additional replica, or use `tradewind sync docker`";
             (container_name(project, owner), Some(Note::advice(what, instead)))
         }
         None => (owner.to_owned(), None),

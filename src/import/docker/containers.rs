@@ -151,8 +151,12 @@ fn complete_section(
         match (&named, services.keys().next()) {
             (None, Some(only)) if services.len() == 1 => router["service"] = json!(only),
             (None, _) => {
-                let what = "the container has several services";
-                notes.push(Note::closing(what, "name one in the label …routers.NAME.service"));
+                let what =
+                    "the container defines several services, but the router does not select one";
+                notes.push(Note::closing(
+                    what,
+                    "select a service with the label …routers.NAME.service",
+                ));
             }
             _ => {}
         }
@@ -183,8 +187,7 @@ fn provider_of<'a>(
     // Read `traefik.enable`. An invalid value keeps the container, but closes its routes.
     let enable = label(&container.labels, "traefik.enable").map(|text| {
         boolean(text).unwrap_or_else(|| {
-            let wrong =
-                Note::closing("traefik.enable: the value is not a boolean", "write true or false");
+            let wrong = Note::closing("traefik.enable must be a boolean", "use true or false");
             notes.push(if unset::is_in(text) { unset::note(text) } else { wrong });
             true
         })
@@ -196,8 +199,11 @@ fn provider_of<'a>(
     let has_labels = container.labels.keys().any(|name| setting(name).is_some());
     let Some(provider) = exposing.first() else {
         if has_labels && enable != Some(false) {
-            let what = "it is left out, because exposedByDefault or constraints exclude it";
-            all.note(&container.source, Note::advice(what, "change its labels to publish it"));
+            let what = "skipped the container because exposedByDefault or constraints exclude it";
+            all.note(
+                &container.source,
+                Note::advice(what, "change the container's labels to expose it"),
+            );
         }
         return None;
     };
@@ -205,17 +211,21 @@ fn provider_of<'a>(
     // Leave out a container without Traefik labels.
     if !has_labels {
         if provider.default_rule.is_some() {
-            let what = "it is left out, although Traefik may serve it with defaultRule";
-            all.note(&container.source, Note::new(what, "give it the label traefik.enable=true"));
+            let what = "skipped the container, although Traefik may serve it through defaultRule";
+            all.note(
+                &container.source,
+                Note::new(what, "add the label traefik.enable=true to the container"),
+            );
         }
         return None;
     }
 
     // Close the routes if the providers disagree about the container.
     if exposing.len() < providers.len() {
-        let what = "there are several Traefik configurations, and only some serve this container";
-        let instead =
-            "use only the one that this fleet replaces; for sync docker: --traefik-config";
+        let what =
+            "found several Traefik configurations, and only some of them serve this container";
+        let instead = "use only the configuration that this fleet replaces (with `sync docker`, pass it \
+             with --traefik-config)";
         notes.push(Note::closing(what, instead));
     }
     notes.extend(exposing.iter().flat_map(|provider| provider.notes.clone()));
@@ -295,7 +305,7 @@ fn complete_router(
     // Take the router's own rule, or else the provider's default.
     let rule = UnreadFields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
     let rule = rule.map_or_else(|| default_rule(container, provider), Ok).unwrap_or_else(|why| {
-        let instead = "give the container the label …routers.NAME.rule";
+        let instead = "add the label …routers.NAME.rule to the container";
         notes.push(Note::closing(format!("defaultRule: {why}"), instead));
         format!("Host(`{}.invalid`)", container.service_name())
     });
@@ -378,22 +388,22 @@ fn url_of(
     let in_network = provider.network.as_ref().and_then(|name| container.networks.get(name));
     let Some(host) = in_network.or(container.host.as_ref()) else {
         let what = format!("service {name}: the container has no address");
-        return (None, Some(Note::new(what, "start it, and connect it to a network")));
+        return (None, Some(Note::new(what, "start the container and connect it to a network")));
     };
 
     // Take the port from the label, else from the container, else assume 80.
-    let how = "name it in the label …services.NAME.loadbalancer.server.port";
+    let how = "set the port with the label …services.NAME.loadbalancer.server.port";
     let (port, note) = match (server.text("port").map(|port| port.trim().parse()), container.port) {
         (Some(Ok(port)), _) | (None, Some(port)) => (port, None),
         (Some(Err(_)), _) => {
-            return (
-                None,
-                Some(Note::closing(format!("service {name}: the port is invalid"), how)),
-            );
+            return (None, Some(Note::closing(format!("service {name}: invalid port"), how)));
         }
         (None, None) => (
             80,
-            Some(Note::new(format!("service {name}: the port is unknown, so 80 is used"), how)),
+            Some(Note::new(
+                format!("service {name}: failed to detect the port, defaulting to 80"),
+                how,
+            )),
         ),
     };
 
@@ -401,7 +411,10 @@ fn url_of(
     let outside = container.published.as_ref().map_or(Some(&port), |ports| ports.get(&port));
     let Some(outside) = outside else {
         let what = format!("service {name}: port {port} is not published");
-        return (None, Some(Note::new(what, format!("publish it: ports: [\"{port}\"]"))));
+        return (
+            None,
+            Some(Note::new(what, format!("publish the port with `ports: [\"{port}\"]`"))),
+        );
     };
 
     let scheme = server.text("scheme").unwrap_or_else(|| "http".to_owned());

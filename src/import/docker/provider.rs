@@ -69,17 +69,22 @@ impl Providers {
                 }
                 "providersthrottleduration" => {}
                 "precedence" => {
-                    let what = "providers.precedence: it does not order routers of equal priority";
-                    providers.notes.push(Note::new(what, "give such routers a priority"));
+                    let what = "providers.precedence is not supported, so it does not order routers of \
+                         equal priority";
+                    providers
+                        .notes
+                        .push(Note::new(what, "set an explicit priority on those routers"));
                 }
                 // Kubernetes objects are imported separately. Their ingress class or Gateway
                 // decides whether they are served.
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
-                        "providers.{name}: its configuration is not read, and may protect the route"
+                        "providers.{name} is not supported, and its configuration may protect \
+                         the route"
                     );
-                    let instead = "write it as a dynamic file, and remove the provider";
+                    let instead = "move its configuration to a dynamic configuration file and remove the \
+                         provider";
                     providers.notes.push(Note::closing(what, instead));
                 }
             }
@@ -111,8 +116,8 @@ impl DockerProvider {
         match exposed.as_deref().map_or(Some(true), boolean) {
             Some(is_exposed) => provider.needs_enable_label = !is_exposed,
             None => {
-                let what = format!("providers.{name}.exposedByDefault: the value is not a boolean");
-                provider.notes.push(Note::closing(what, "write true or false"));
+                let what = format!("providers.{name}.exposedByDefault must be a boolean");
+                provider.notes.push(Note::closing(what, "use true or false"));
             }
         }
 
@@ -126,14 +131,19 @@ impl DockerProvider {
 
         // Report the settings that are not translated.
         if settings.flag("useBindPortIP") {
-            let what =
-                format!("providers.{name}.useBindPortIP: published ports are not the targets");
-            provider.notes.push(Note::new(what, "tradewind sync docker --published-at HOST"));
+            let what = format!(
+                "providers.{name}.useBindPortIP is ignored, so published ports are not used \
+                     as targets"
+            );
+            provider.notes.push(Note::new(what, "run `tradewind sync docker --published-at HOST`"));
         }
         if settings.flag("allowEmptyServices") {
-            let what =
-                format!("providers.{name}.allowEmptyServices: sync skips unhealthy containers");
-            let instead = "write a rule with `respond` for their hosts if clients need a 503";
+            let what = format!(
+                "providers.{name}.allowEmptyServices is ignored because sync skips \
+                     unhealthy containers"
+            );
+            let instead =
+                "if clients need a 503, add a `respond` rule for the hosts of those containers";
             provider.notes.push(Note::advice(what, instead));
         }
 

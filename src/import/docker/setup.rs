@@ -35,8 +35,8 @@ const HARMLESS_IF_UNSET: [&str; 12] = [
     "network",
     "tracing",
 ];
-const HOW_TO_ADD_FILES: &str = "name it in the same import, or give it to sync docker with \
-                                --traefik-config (static) or --traefik-dynamic";
+const HOW_TO_ADD_FILES: &str = "include the file in the same import, or pass it to `sync docker` \
+     with --traefik-config (static) or --traefik-dynamic";
 
 /// All inputs that configure Traefik.
 #[derive(Debug, Default)]
@@ -64,9 +64,10 @@ impl TraefikSetup {
     pub(crate) fn translate(mut self, host: &dyn ConfigHost, all: &mut Translation) -> Vec<Note> {
         // Close all routes if the static configuration exists only in a form that is not read.
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
-            let what = format!("{object}: its settings are not read, and may protect the route");
-            let instead =
-                "write its entry points into a static file of Traefik, and import that too";
+            let what =
+                format!("the settings of {object} are not imported and may protect the route");
+            let instead = "copy its entry points to a Traefik static configuration file, and import that \
+                 file too";
             self.notes.push(Note::closing(what, instead));
         }
 
@@ -133,8 +134,11 @@ impl TraefikSetup {
 
         let mut provider = DockerProvider::default();
         if self.has_other_providers {
-            let what = "Traefik has no Docker provider, so it does not serve this container";
-            provider.notes.push(Note::closing(what, "add providers.docker to its settings"));
+            let what =
+                "Traefik does not serve this container because its Docker provider is not enabled";
+            provider
+                .notes
+                .push(Note::closing(what, "add providers.docker to the Traefik configuration"));
         }
         self.providers.push(provider);
     }
@@ -145,26 +149,37 @@ impl TraefikSetup {
         } else if instance.flags().iter().any(|(name, _)| !name.eq_ignore_ascii_case("configFile"))
             || !instance.variables().is_empty()
         {
-            let what = "Traefik ignores its flags and variables, because it has a static file";
-            all.note(&instance.source, Note::advice(what, "move those that you need to the file"));
+            let what = "Traefik ignores its flags and environment variables because it has a static \
+                 configuration file";
+            all.note(
+                &instance.source,
+                Note::advice(
+                    what,
+                    "move any settings that you need to the static configuration file",
+                ),
+            );
         }
     }
 
     /// Adds the flags or the variables of a Traefik that has no static file.
     fn add_instance(&mut self, instance: &Instance, host: &dyn ConfigHost, all: &mut Translation) {
         // Like Traefik, use the variables only if there are no flags.
-        let mut source = "the flags of Traefik";
+        let mut source = "Traefik's command-line flags";
         let mut settings = instance.flags();
         if settings.is_empty() {
-            source = "the variables of Traefik";
+            source = "Traefik's environment variables";
             settings = instance.variables();
             for path in &instance.unread_env_files {
-                let what = format!("Traefik may take settings from {path}, which cannot be read");
-                self.notes.push(Note::closing(what, "run the import where this file is"));
+                let what = format!("failed to read {path}, which may contain Traefik settings");
+                self.notes.push(Note::closing(what, "run the import where this file is available"));
             }
         } else if !instance.variables().is_empty() {
-            let what = "Traefik ignores its TRAEFIK_ variables, because it has flags";
-            all.note(&instance.source, Note::advice(what, "write those that you need as flags"));
+            let what = "Traefik ignores its TRAEFIK_ environment variables because command-line flags \
+                 are set";
+            all.note(
+                &instance.source,
+                Note::advice(what, "convert any variables that you need to flags"),
+            );
         }
 
         // Report arguments that begin with an unset variable, which may stand for entire flags.
@@ -251,7 +266,8 @@ impl TraefikSetup {
     fn note_unread(&mut self, source: &str, path: &Path) {
         let path = unset::replace(&path.display().to_string(), |_, name| format!("${{{name}}}"));
         let what = format!(
-            "according to {source}, Traefik reads {path}, which was not given and may protect routes"
+            "Traefik loads {path} (according to {source}), but the file was not provided and \
+             may protect routes"
         );
         self.unread_files.push(Note::closing(what, HOW_TO_ADD_FILES));
     }

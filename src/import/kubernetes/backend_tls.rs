@@ -21,7 +21,7 @@ impl<'a> BackendTls<'a> {
         let validation = policy.spec.validation.as_ref();
         let named = validation.and_then(|it| Some((it.hostname.as_ref()?, &it.subject_alt_names)));
         let (hostname, names) =
-            named.ok_or_else(|| format!("{source} has no validation.hostname"))?;
+            named.ok_or_else(|| format!("{source} is missing validation.hostname"))?;
 
         if !names.is_empty() && !names.iter().any(|name| name.hostname == *hostname) {
             return Err(format!("the subjectAltNames of {source} must include its hostname"));

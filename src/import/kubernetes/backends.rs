@@ -82,9 +82,12 @@ impl Backends {
 
             // Add the Service, if the route may refer to it.
             if kind != "Service" || !matches!(&*reference.group, "" | "core") {
-                backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
+                backends.fail("InvalidKind", format!("{kind} {name} is not a Service"));
             } else if !may_use(route, namespace, name, cluster) {
-                let message = format!("no ReferenceGrant allows the Service {namespace}/{name}");
+                let message = format!(
+                    "reference to Service {namespace}/{name} is not permitted by any \
+                     ReferenceGrant"
+                );
                 backends.fail("RefNotPermitted", message);
             } else {
                 if namespace != route.namespace() {
@@ -134,7 +137,8 @@ impl Backends {
         match policy.map(|policy| BackendTls::read(policy, cluster)) {
             None => self.add(plain, cluster),
             Some(_) if plain.scheme == "tcp" => {
-                let why = "a BackendTLSPolicy requires TLS, but TCP reaches its targets without it";
+                let why = "a BackendTLSPolicy requires TLS, but TCP routes connect to their targets \
+                     without TLS";
                 self.fail("InvalidBackendTLS", why.to_owned());
             }
             Some(Ok(BackendTls { hostname, authorities })) => {
@@ -159,13 +163,14 @@ impl Backends {
         // Find the Service and its port. Manifests need not contain the Service.
         let service = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
         if service.is_none() && cluster.is_live() {
-            return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
+            return self.fail("BackendNotFound", format!("Service {namespace}/{name} not found"));
         }
 
         let is_external = service.is_some_and(|one| one.r#type == "ExternalName");
         if is_external && cluster.is_live() && !cluster.allows_external_names {
             let message = format!(
-                "the Service {namespace}/{name} is an ExternalName, which needs sync --external-names"
+                "Service {namespace}/{name} is of type ExternalName, which requires running \
+                 sync with --external-names"
             );
             return self.fail("BackendNotFound", message);
         }
@@ -176,7 +181,7 @@ impl Backends {
         let number =
             if has_port { declared.map_or(port.number(), |declared| declared.port) } else { None };
         let Some(number) = number else {
-            let message = format!("{namespace}/{name} has no port {}", json!(port));
+            let message = format!("Service {namespace}/{name} has no port {}", json!(port));
             return self.fail("BackendNotFound", message);
         };
 
@@ -240,10 +245,10 @@ impl Backends {
     pub(super) fn write(self, draft: &mut Draft) {
         if let Some(failure) = &self.failure {
             let instead = if self.failing_weight > 0 {
-                "correct that; until then its share of the requests gets a 500"
+                "fix the backend; until then, its share of requests fails with 500"
             } else {
-                "correct that; until then the other Services of the rule get its share, or clients \
-                 a 500 if there is none"
+                "fix the backend; until then, its traffic goes to the rule's other Services, or \
+                 fails with 500 if there are none"
             };
             draft.note(Note::fault(format!("backend: {}", failure.message), instead));
         }

@@ -118,8 +118,8 @@ impl Cluster {
             || is_traefik_object(group, &object.key.0)
         {
             if self.objects.contains_key(&object.key) {
-                let what = "there is another object of this kind and name, which takes precedence";
-                return all.note(&object.source(), Note::new(what, "remove one of them"));
+                let what = "another object with the same kind and name takes precedence";
+                return all.note(&object.source(), Note::new(what, "remove one of the duplicates"));
             }
             self.put(object);
         } else if object.key.0 == "UDPRoute" {
@@ -127,9 +127,9 @@ impl Cluster {
         } else if object.key.0 == "TCPRoute" {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
-            let what = format!("objects of {group} of this kind are not read");
-            let instead =
-                "write what it does as rules: docs/guides/migrating.md#terms-of-other-proxies";
+            let what = format!("this kind of {group} object is not supported");
+            let instead = "recreate its behaviour with rules; see \
+                 docs/guides/migrating.md#terms-of-other-proxies";
             all.note(&object.source(), Note::new(what, instead));
         }
     }

@@ -163,16 +163,16 @@ impl Gateways {
             self.names.iter().filter(|it| !self.serves(it) && !self.choices.maps_gateway(it))
         {
             let routes = left_out.get(name).map_or_else(String::new, |routes| {
-                format!(", so these routes are left out: {}", routes.join(", "))
+                format!(", so these routes are skipped: {}", routes.join(", "))
             });
-            let what = format!("this fleet does not serve it{routes}");
-            let instead = format!("if it should, add --gateway {name}");
+            let what = format!("this fleet does not serve the Gateway{routes}");
+            let instead = format!("to serve the Gateway, pass --gateway {name}");
             all.note(&format!("Gateway {name}"), Note::advice(what, instead));
         }
 
         for chosen in &self.choices.gateways {
             if !self.names.iter().any(|name| is_named(name, chosen)) {
-                let note = Note::fault("there is no such Gateway", "correct the name");
+                let note = Note::fault("Gateway not found", "correct the name");
                 all.note(&format!("--gateway {chosen}"), note);
             }
         }
@@ -187,11 +187,11 @@ impl Gateways {
             let mut at_port = listeners.all().filter(|it| it.spec.has_port(&[*port]));
             let what = match cluster.gateways().find(|it| it.full_name() == *name) {
                 Some(gateway) if at_port.any(|it| it.gateway.key == gateway.key) => continue,
-                Some(_) => "the Gateway has no listener at this port",
-                None => "there is no such Gateway",
+                Some(_) => "the Gateway has no listener on this port",
+                None => "Gateway not found",
             };
 
-            let note = Note::fault(what, "correct the flag, or add the Gateway with this listener");
+            let note = Note::fault(what, "correct the flag, or add a Gateway with this listener");
             all.note(&format!("--map-listener {name}:{port}"), note);
         }
     }

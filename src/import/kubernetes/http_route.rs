@@ -23,7 +23,10 @@ impl Match {
         let is_supported = regex_syntax::Parser::new().parse(expression).is_ok();
         if !is_supported {
             let what = format!("matches: the regular expression {expression} is not supported");
-            self.notes.push(Note::closing(what, "write it without look-around or back-references"));
+            self.notes.push(Note::closing(
+                what,
+                "rewrite the expression without look-around or backreferences",
+            ));
         }
         is_supported
     }

@@ -26,20 +26,24 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
     notes.extend(listener.notes(&format!("{location}.listeners")));
 
     if listener.tls.mode == Some(TlsMode::Passthrough) && listener.is_https() {
-        let what = format!("{location}.listeners: the mode Passthrough needs the protocol TLS");
-        notes.push(Note::closing(what, "write protocol: TLS, and attach a TLSRoute"));
+        let what = format!("{location}.listeners: Passthrough mode requires protocol TLS");
+        notes.push(Note::closing(what, "set `protocol: TLS` and attach a TLSRoute"));
     }
     if spec.backend_tls.is_some() || spec.tls.backend.is_some() {
-        let what = format!("{location}: its client certificate is not presented to targets");
-        notes.push(Note::new(what, "let the targets accept nodes without it"));
+        let what =
+            format!("{location}: the Gateway's client certificate is not presented to targets");
+        notes.push(Note::new(
+            what,
+            "configure the targets to accept connections from nodes without this certificate",
+        ));
     }
 
     let setting = format!("{location}.infrastructure.parametersRef");
     if has_unknown_parameters(gateway) {
         notes.push(Note::unknown(&setting));
     } else if spec.infrastructure.parameters_ref.is_some() {
-        let what = format!("{setting}: it configures another proxy, and is not read");
-        notes.push(Note::advice(what, "set the flags of the nodes: docs/reference/cli.md"));
+        let what = format!("{setting} is ignored because it configures a different proxy");
+        notes.push(Note::advice(what, "configure the nodes with flags; see docs/reference/cli.md"));
     }
 
     notes
@@ -103,8 +107,9 @@ pub(super) fn check_clients(
     let texts = client_authorities(gateway, listener, cluster).unwrap_or_default();
     host.client_check = ClientCheck::trusting(&texts);
     if host.client_check.is_none() {
-        let what = format!("{location}: ca.crt of one of its caCertificateRefs was not found");
-        let instead = "provide that object, with a ReferenceGrant if it is in another namespace";
+        let what = format!("{location}: ca.crt not found for one of the caCertificateRefs");
+        let instead =
+            "provide the referenced object, and a ReferenceGrant if it is in another namespace";
         host.notes.push(Note::closing(what, instead));
 
         // Set `lacks_ca` only if the CA is certainly missing, because it splits the rule by scheme.
@@ -125,7 +130,9 @@ pub fn client_authorities(
     let read = |key: Key| {
         let (kind, namespace, name) = &key;
         if !is_granted(kind, namespace, name, gateway, cluster) {
-            let message = format!("no ReferenceGrant allows the {kind} {namespace}/{name}");
+            let message = format!(
+                "reference to {kind} {namespace}/{name} is not permitted by any ReferenceGrant"
+            );
             return Err(RouteCondition::fails("RefNotPermitted", message));
         }
         secrets::referenced_ca(cluster, &key, gateway, "InvalidCACertificateKind")

@@ -20,7 +20,7 @@ use crate::choices::gateway_verdict::{GatewayObstacle, GatewayPlace};
 use crate::condition::RouteCondition;
 use crate::missing::Note;
 
-const UNMAPPED: &str = "its listener is served only if --map-listener gives it a named port";
+const UNMAPPED: &str = "the route's listener must be mapped to a named port with --map-listener";
 
 /// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +87,7 @@ impl Attachment {
             // Close the route if the input has Gateways. It is attached to none of them, so it was
             // not public before.
             if !gateways.names.is_empty() {
-                let what = "parentRefs: the route names no Gateway";
+                let what = "parentRefs: the route does not reference a Gateway";
                 notes.push(Note::closing(what, "add the Gateway to parentRefs"));
             }
             attachment
@@ -105,7 +105,9 @@ impl Attachment {
         let is_lost = |host: &&String| self.hosts.iter().all(|it| it.host.as_ref() != Some(host));
         self.notes.extend(self.isolated.iter().filter(is_lost).map(|host| {
             Note::fault(
-                format!("hostname {host}: a more specific listener gets its requests"),
+                format!(
+                    "hostname {host}: a more specific listener receives the requests for this host"
+                ),
                 "attach the route to that listener, or remove the host",
             )
         }));
@@ -117,9 +119,12 @@ impl Attachment {
         let Some(port) = self.ports.first() else { return };
         if !named.is_empty() && !named.iter().any(|it| self.ports.contains(&u64::from(*it))) {
             self.notes.push(Note::fault(
-                format!("it is still public, although --listener-port leaves out its port {port}"),
-                "add that port to --listener-port; or, to withdraw the route, stop sync, delete \
-                 its rules with `tradewind rule delete`, and start sync again",
+                format!(
+                    "the route is still public, although --listener-port does not include its \
+                     port {port}"
+                ),
+                "add the port to --listener-port, or withdraw the route: stop sync, delete the \
+                 route's rules with `tradewind rule delete`, and restart sync",
             ));
         }
     }
@@ -162,8 +167,10 @@ impl Attachment {
         if let Some(owner) = gateway.set.map(|it| &**it).or(gateway.object.map(|it| &**it)) {
             self.add_listeners(gateway, owner, &mut parent, route, surroundings);
         } else if is_mapped {
-            parent.accepted =
-                RouteCondition::fails("NoMatchingParent", "its Gateway is not in the input");
+            parent.accepted = RouteCondition::fails(
+                "NoMatchingParent",
+                "the route's Gateway was not found in the input",
+            );
         } else {
             let section = reference.section_name.as_deref();
             let notes = listener_settings::policy_notes(gateway, section, policies);
@@ -191,11 +198,14 @@ impl Attachment {
         let mut referenced = surroundings.listeners.of_owner(owner).to_vec();
         referenced.retain(|it| it.conflict.is_none() && is_referenced(it.spec, &parent.reference));
         let mut refusal = if referenced.is_empty() {
-            RouteCondition::fails("NoMatchingParent", "no accepted listener has this name or port")
+            RouteCondition::fails(
+                "NoMatchingParent",
+                "no accepted listener matches this name or port",
+            )
         } else {
             RouteCondition::fails(
                 "NotAllowedByListeners",
-                "no such listener takes this kind of route",
+                "no matching listener allows this route kind",
             )
         };
         referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
@@ -239,7 +249,7 @@ impl Attachment {
         match at.allows_route() {
             Some(true) => {}
             Some(false) => {
-                let message = "allowedRoutes leaves this route out";
+                let message = "the route is not permitted by the listener's allowedRoutes";
                 return Err(RouteCondition::fails("NotAllowedByListeners", message));
             }
             // In a live cluster, withhold the route rather than close it. With a closed rule, a
@@ -251,7 +261,7 @@ impl Attachment {
         // Find the hosts of the route that this listener receives.
         let mut hosts = common_hosts(route, listener.spec.host().as_deref());
         if hosts.is_empty() {
-            let message = "no host of the route is one of the listener's";
+            let message = "none of the route's hostnames match the listener's hostname";
             return Err(RouteCondition::fails("NoMatchingListenerHostname", message));
         }
 
@@ -298,7 +308,8 @@ impl Attachment {
 
     fn refuse_new_route(&mut self, gateway: &Object, obstacle: &GatewayObstacle) -> RouteCondition {
         let condition = obstacle.condition();
-        let message = format!("{} takes no new routes: {}", gateway.source(), condition.message);
+        let message =
+            format!("{} is not accepting new routes: {}", gateway.source(), condition.message);
         if *obstacle == GatewayObstacle::OutdatedService {
             // The Service is usually updated within moments, so no warning is recorded.
             return RouteCondition { message, ..condition };
@@ -315,13 +326,14 @@ impl Attachment {
 
     /// Handles a parent that is not a Gateway. This applies only to manifests.
     fn add_other_parent(&mut self, reference: &ParentReference, route: &Route) {
-        let kind = reference.kind.as_deref().unwrap_or("Gateway of another group");
+        let kind = reference.kind.as_deref().unwrap_or("Gateway from another API group");
         if kind == "Service" {
-            let what = "parentRefs: a route for a Service applies inside a mesh, and is left out";
-            return self.notes.push(Note::advice(what, "keep it in the mesh"));
+            let what = "parentRefs: skipped the route because a route attached to a Service only \
+                 applies inside a service mesh";
+            return self.notes.push(Note::advice(what, "keep the route in the service mesh"));
         }
 
-        let what = format!("parentRefs: a {kind} is not read, and may be private");
+        let what = format!("parentRefs: a {kind} is not supported as a parent and may be private");
         let note = Note::closing(what, "attach the route to a Gateway");
         self.serve(
             common_hosts(route, None),
@@ -350,7 +362,9 @@ impl AtListener<'_> {
             None if gateways.choices.verdict(&name).has_own_address() => Ok(None),
             None if gateways.serves(&name) || gateways.needs_choice() => Ok(Some(None)),
             None => {
-                let message = format!("its listener needs --gateway {name} or --map-listener");
+                let message = format!(
+                    "the route's listener is not served; pass --gateway {name} or --map-listener"
+                );
                 Err(RouteCondition::fails("NoMatchingParent", message))
             }
         }
@@ -406,10 +420,12 @@ impl AtListener<'_> {
                 &settings.port,
             ) {
                 let gateway = self.listener.gateway.source();
-                let what =
-                    format!("it stays closed at an address where {gateway} takes no new routes");
+                let what = format!(
+                    "the route stays closed on an address where {gateway} is not accepting \
+                         new routes"
+                );
                 let mut closed = self.served(host, settings);
-                closed.notes.push(Note::closing(what, "see the status of the Gateway"));
+                closed.notes.push(Note::closing(what, "check the status of the Gateway"));
                 kept.push(closed);
             }
         }
@@ -452,19 +468,20 @@ fn names_tls_listener(reference: &ParentReference) -> bool {
 
 fn held_back(listener: &Listener) -> Note {
     Note::new(
-        format!("this fleet does not serve the listener at port {}", json!(listener.port)),
-        "name each port whose routes are public with --listener-port, or use --map-listener",
+        format!("this fleet does not serve the listener on port {}", json!(listener.port)),
+        "pass --listener-port for each port whose routes are public, or use --map-listener",
     )
 }
 
 fn unknown_labels(route: &Route, cluster: &Cluster) -> Note {
     let namespace = route.namespace();
     let what = format!(
-        "a listener selects namespaces by their labels, and those of {namespace} are not known"
+        "a listener selects namespaces by label, but the labels of namespace {namespace} are \
+         unknown"
     );
     if cluster.is_live() {
         let instead =
-            "allow sync to list and watch namespaces: docs/guides/kubernetes.md#permissions";
+            "allow sync to list and watch namespaces; see docs/guides/kubernetes.md#permissions";
         return Note::new(what, instead);
     }
     Note::closing(what, "import the Namespace too")

@@ -81,10 +81,11 @@ pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
         _ => contains_any(name, PROTECTING) && !contains_any(name, NOT_PROTECTING),
     };
 
-    let instead = "write what it does as filters: docs/guides/migrating.md#terms-of-other-proxies";
+    let instead =
+        "recreate its behaviour with filters (see docs/guides/migrating.md#terms-of-other-proxies)";
     AnnotationEffect::Untranslated(if protects {
-        let what = format!("{key}: this annotation is not translated, and protects the route");
-        Note::closing(what, format!("{instead}; or remove the annotation"))
+        let what = format!("{key}: this annotation protects the route but is not translated");
+        Note::closing(what, format!("{instead}, or remove the annotation"))
     } else {
         Note::new(format!("{key}: this annotation is not translated"), instead)
     })
@@ -97,8 +98,12 @@ pub(crate) fn protection_of_service(service: &Object) -> Vec<Note> {
 
 fn service_protection_note(key: &str, value: &Value) -> Option<Note> {
     if key.ends_with("cloud.google.com/backend-config") {
-        let what = format!("{key} of its Service: a BackendConfig can require authentication");
-        return Some(Note::closing(what, "write that as filters, or remove the annotation"));
+        let what =
+            format!("{key} on the backend Service: a BackendConfig may require authentication");
+        return Some(Note::closing(
+            what,
+            "recreate the authentication with filters, or remove the annotation",
+        ));
     }
 
     match effect(key, value) {

@@ -28,8 +28,8 @@ impl OwnFilters {
     pub(super) fn of(object: &Object) -> OwnFilters {
         OwnFilters(annotation(object).map(|(key, value)| match value.as_str() {
             Some(text) if key == ANNOTATION => parse(text),
-            Some(_) => Err(format!("it is misspelt as {key}")),
-            None => Err("its value has to be a text, so write | before the list".to_owned()),
+            Some(_) => Err(format!("the annotation name is misspelt as {key}")),
+            None => Err("the value must be a string; add | before the list".to_owned()),
         }))
     }
 
@@ -37,8 +37,8 @@ impl OwnFilters {
     /// snippet. `holder` names the object on which the user should put the annotation.
     pub(super) fn snippet_note(&self, snippet: &str, holder: &str) -> Option<Note> {
         let instead = format!(
-            "write what they do in the annotation {ANNOTATION} of {holder}, or \"[]\" if they are \
-             not needed: {GUIDE}"
+            "add equivalent filters to the {ANNOTATION} annotation of {holder}, or set it to \
+             \"[]\" if none are needed; see {GUIDE}"
         );
         self.0.is_none().then(|| Note { instead, ..Missing::Snippet.note(snippet) })
     }
@@ -77,14 +77,14 @@ fn parse(text: &str) -> Result<Vec<Filter>, String> {
     let documents = parse_text(text).map_err(|problems| problems.to_string())?;
     let only = <[_; 1]>::try_from(documents).ok();
     only.and_then(|[document]| serde_json::from_value(document.into()).ok())
-        .ok_or_else(|| "it is not a list of filters".to_owned())
+        .ok_or_else(|| "the value must be a list of filters".to_owned())
 }
 
 fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
     let when = filter.remove("when");
     let mut entries = filter.into_iter();
     let (Some((key, Value::Object(settings))), None) = (entries.next(), entries.next()) else {
-        return Err("each entry needs exactly one filter with its settings".to_owned());
+        return Err("each entry must contain exactly one filter and its settings".to_owned());
     };
 
     match (key.as_str(), when) {
@@ -92,12 +92,15 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
             if settings.keys().all(|it| BASIC_AUTH_FIELDS.contains(&it.as_str())) =>
         {
             let known = draft.filters.0.iter_mut().find_map(|it| it.get_mut(&key)?.as_object_mut());
-            known.ok_or("basicAuth needs auth-type: basic and its Secret")?.extend(settings);
+            known.ok_or("basicAuth requires `auth-type: basic` and its Secret")?.extend(settings);
         }
         (key, _) if !named(key).is_some_and(|kind| kind.in_annotation) => {
             let allowed: Vec<&str> =
                 KINDS.iter().filter(|kind| kind.in_annotation).map(|kind| kind.name).collect();
-            return Err(format!("{key} is not allowed here, only {}", allowed.join(", ")));
+            return Err(format!(
+                "filter {key} is not allowed here; allowed filters: {}",
+                allowed.join(", ")
+            ));
         }
         ("rewrite", Some(when)) => add_rewrite(settings, when, draft),
         ("targetTls" | "clientHeaders", None) => draft.filters.set(&key, settings.into()),
@@ -123,5 +126,5 @@ fn add_rewrite(mut settings: Filter, when: Value, draft: &mut Draft) {
 }
 
 fn invalid(why: &str) -> Note {
-    Note::closing(format!("{ANNOTATION}: {why}"), format!("correct the annotation: {GUIDE}"))
+    Note::closing(format!("{ANNOTATION}: {why}"), format!("correct the annotation; see {GUIDE}"))
 }

@@ -148,17 +148,17 @@ fn note(policy: &Policy) -> Note {
     let source = policy.source();
     if is_harmless(policy) {
         let what = format!("{source}: this policy is not translated");
-        return Note::new(what, "write what it does into the rule: docs/reference/rules.md");
+        return Note::new(what, "add equivalent settings to the rule; see docs/reference/rules.md");
     }
 
-    let what = format!("{source}: this policy is not translated, and may protect the route");
-    Note::closing(what, "write what it does as filters, or detach the policy if it is not needed")
+    let what = format!("{source}: this policy is not translated and may protect the route");
+    Note::closing(what, "recreate the policy with filters, or detach it if it is not needed")
 }
 
 fn plugins_note(object: &Object) -> Option<Note> {
     let plugins = object.annotation(PLUGINS_ANNOTATION)?;
     let what = format!("{}: the plugins {plugins} may protect the route", object.source());
-    let instead = format!("write what they do as filters, or remove {PLUGINS_ANNOTATION}");
+    let instead = format!("recreate the plugins with filters, or remove {PLUGINS_ANNOTATION}");
     Some(Note::closing(what, instead))
 }
 

@@ -38,7 +38,11 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
             gateways.extend(users.get(&service).into_iter().flatten());
             let first = *oldest.entry((service, &target.section_name)).or_insert(policy);
             if first.key != policy.key {
-                let message = format!("the older {} applies to {}", first.source(), target.name());
+                let message = format!(
+                    "an older policy, {}, already applies to {}",
+                    first.source(),
+                    target.name()
+                );
                 refusal = Some(RouteCondition::fails("Conflicted", message));
             }
             refusal = refusal.or_else(|| missing_port(policy, target, cluster));

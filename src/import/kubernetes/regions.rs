@@ -17,8 +17,8 @@ pub(super) fn read(object: &Object, draft: &mut Draft) {
             (ANNOTATION, Some("own")) => draft.regions = AllowedRegions::Own,
             (ANNOTATION, Some("own-first")) => draft.regions = AllowedRegions::OwnFirst,
             _ => draft.note(Note::closing(
-                format!("{key}: the annotation or its value {value} is not known"),
-                format!("write {ANNOTATION} with the value own-first or own"),
+                format!("unknown annotation {key} or invalid value {value}"),
+                format!("set {ANNOTATION} to `own-first` or `own`"),
             )),
         }
     }

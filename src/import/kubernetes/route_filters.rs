@@ -30,11 +30,9 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
             "RequestMirror" => {}
             "ExternalAuth" => draft.note(Missing::LoginService.note("filter ExternalAuth")),
             _ => {
-                let what = format!(
-                    "filter {kind}: rules have no such filter, and it may protect the route"
-                );
-                let instead =
-                    "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
+                let what = format!("filter {kind} is not supported and may protect the route");
+                let instead = "see docs/guides/migrating.md#terms-of-other-proxies for the closest \
+                     equivalent";
                 draft.note(Note::closing(what, instead));
             }
         }
@@ -59,7 +57,7 @@ pub(super) fn of_backend(filters: &[RouteFilter]) -> Result<Option<Value>, Note>
 pub(super) fn for_whole_rule() -> Note {
     let what =
         "backendRefs, filters: only request headers can differ between the Services of a rule";
-    Note::closing(what, "write a rule of its own for that service")
+    Note::closing(what, "move that Service to a separate rule")
 }
 
 fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {
@@ -122,8 +120,8 @@ fn redirect(redirect: &Redirect, draft: &mut Draft) {
 fn cors(cors: &Cors, draft: &mut Draft) {
     let origins = &cors.allow_origins;
     if origins.is_empty() {
-        let what = "filter CORS: without allowOrigins it allows no origin, so it is left out, and \
-                    the target answers preflights";
+        let what = "skipped the CORS filter because allowOrigins is empty, so preflight requests are \
+             forwarded to the target";
         return draft.note(Note::new(what, "list the origins in allowOrigins"));
     }
 
@@ -148,7 +146,7 @@ fn cors(cors: &Cors, draft: &mut Draft) {
     settings["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
     if cors.allow_credentials {
         if is_any {
-            let what = "filter CORS: allowCredentials is ignored for the origin *";
+            let what = "CORS filter: allowCredentials is ignored for the wildcard origin *";
             draft.note(Note::new(what, "list the origins in allowOrigins"));
         } else {
             settings["credentials"] = json!(true);
@@ -177,8 +175,8 @@ pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
         let on: Vec<String> = ["connect_failure".to_owned()].into_iter().chain(codes).collect();
         draft.set("retry", json!({ "attempts": attempts, "on": on }));
         if retry.backoff.is_some() {
-            let what = "retry.backoff: it is not translated";
-            draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
+            let what = "retry.backoff is not translated";
+            draft.note(Note::new(what, "see `retry` in docs/reference/rules.md"));
         }
     }
 
@@ -193,8 +191,10 @@ fn session_persistence(session: &SessionPersistence, draft: &mut Draft) {
 
     if session.r#type == "Header" {
         let Some(name) = name(&session.header) else {
-            let what = "sessionPersistence: the proxy sets no header, and this one has no name";
-            return draft.note(Note::new(what, "name a header that clients send, or use a cookie"));
+            let what = "sessionPersistence: a header name is required because the proxy does not set a \
+                 session header";
+            return draft
+                .note(Note::new(what, "specify a header that clients send, or use a cookie"));
         };
         return draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
     }
@@ -202,8 +202,9 @@ fn session_persistence(session: &SessionPersistence, draft: &mut Draft) {
     let [absolute, idle] =
         [&session.absolute_timeout, &session.idle_timeout].map(|it| parse_duration(it).ok());
     if absolute.is_some() {
-        let what = "sessionPersistence.absoluteTimeout: a session in use keeps its target";
-        draft.note(Note::new(what, "let the application end the session"));
+        let what = "sessionPersistence.absoluteTimeout is not enforced, so an active session stays on \
+             its target";
+        draft.note(Note::new(what, "expire sessions in the application"));
     }
 
     let is_permanent = session.cookie.lifetime_type == "Permanent";

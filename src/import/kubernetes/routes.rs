@@ -385,7 +385,7 @@ fn report_unserved_hosts(
     // If no host is served, report why each Gateway refuses the route.
     if attachment.hosts.is_empty() {
         for parent in attachment.parents.iter().filter(|parent| !parent.accepted.holds) {
-            let instead = "correct parentRefs or hostnames, or the listeners of the Gateway";
+            let instead = "correct the route's parentRefs or hostnames, or the Gateway's listeners";
             all.note(&source, Note::new(&parent.accepted.message, instead));
         }
         return;
@@ -395,7 +395,7 @@ fn report_unserved_hosts(
     for host in hostnames(route).into_iter().filter(|it| !attachment.isolated.contains(it)) {
         let mut served = attachment.hosts.iter().map(|one| one.host.as_deref());
         if !served.any(|served| served.is_none_or(|own| intersection(own, &host).is_some())) {
-            let what = format!("hostname {host}: no listener of the Gateway serves it");
+            let what = format!("hostname {host} does not match any listener of the Gateway");
             all.note(&source, Note::new(what, "add a listener, or remove the host"));
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn referenced_ca(
         let may_hold_one = matches!(kind.as_str(), "ConfigMap" | "Secret");
         RouteCondition::fails(
             if may_hold_one { "InvalidCACertificateRef" } else { wrong_kind },
-            format!("{} needs ca.crt of the {kind} {name}, which was not found", by.source()),
+            format!("{} requires ca.crt from {kind} {name}, which was not found", by.source()),
         )
     })
 }
@@ -40,7 +40,7 @@ pub(super) fn referenced_ca(
 /// Returns advice for the user on how to provide a missing Secret.
 pub(super) fn how_to_provide(cluster: &Cluster) -> &'static str {
     if cluster.unreadable.contains("Secret") {
-        "allow sync to read Secrets; until then, routes that were served keep their former contents"
+        "allow sync to read Secrets; until then, existing routes keep their previous configuration"
     } else if cluster.is_live() {
         "create the Secret, and run sync with --secrets (sync.secrets in the chart)"
     } else {

@@ -210,11 +210,13 @@ fn of_listener(
     let name = reference.name();
 
     if kind != "Secret" || !reference.group.is_empty() {
-        let message = format!("{kind} {name} is not a Secret of the core group");
+        let message = format!("{kind} {name} is not a Secret in the core API group");
         return Err(RouteCondition::fails("InvalidCertificateRef", message));
     }
     if !is_granted("Secret", namespace, name, owner, cluster) {
-        let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
+        let message = format!(
+            "reference to Secret {namespace}/{name} is not permitted by any ReferenceGrant"
+        );
         return Err(RouteCondition::fails("RefNotPermitted", message));
     }
 

@@ -6,7 +6,8 @@ use super::cluster::Cluster;
 use super::listener_sets::Listeners;
 use crate::translation::Translation;
 
-pub(super) const ALLOW: &str = "give the account the role in docs/guides/kubernetes.md#permissions";
+pub(super) const ALLOW: &str =
+    "grant the service account the role described in docs/guides/kubernetes.md#permissions";
 
 pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
     let listeners = Listeners::of(cluster);
@@ -33,7 +34,11 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
             let input = &mut all.input;
             input.hides_ingresses |= kind.starts_with("Ingress");
             input.hides_routes |= kind.starts_with("Gateway") || kind.ends_with("Route");
-            all.note_gap(&format!("{kind} objects"), "the account may not list them", ALLOW);
+            all.note_gap(
+                &format!("{kind} objects"),
+                "the service account is not allowed to list them",
+                ALLOW,
+            );
         }
     }
 }

@@ -131,7 +131,7 @@ fn compose_loader_follows_include_extends_and_label_file() {
 fn compose_loader_rejects_include_and_extends_cycles() {
     for text in ["include: [compose.yaml]", "services: { a: { extends: b }, b: { extends: a } }"] {
         let error = try_import(1, &[("compose.yaml", text)]).unwrap_err().to_string();
-        assert!(error.contains("each other"), "{error}");
+        assert!(error.contains("circular reference"), "{error}");
     }
 }
 
@@ -142,7 +142,7 @@ fn unset_variable_blocks_only_routes_that_use_it() {
     let chosen = "traefik.http.routers.app.middlewares=${CHAIN}";
     let import = import_services(&json!({ "app": app(&[APP, chosen, other]) }));
     assert_routes(&import, &[("app.example", "closed"), open]);
-    assert_mentions(&import, "without a value: CHAIN");
+    assert_mentions(&import, "unset variables: CHAIN");
 
     let ranges = "traefik.http.middlewares.office.ipallowlist.sourcerange=10.0.0.0/8,$MORE";
     let services = json!({ "app": app(&[other, ranges]), "user": app(&[APP, USE_OFFICE]) });
@@ -281,5 +281,5 @@ fn traefik_file_template_is_rendered_or_reports_missing_variable() {
     let files = [("dynamic.yaml", text), ("$DOMAIN", "a.example")];
     assert_routes(&import(1, &files), &[("a.example", "http://a:80")]);
     let error = try_import(1, &files[..1]).unwrap_err().to_string();
-    assert!(error.contains("line 4 has a Go template, and the variable DOMAIN"), "{error}");
+    assert!(error.contains("template on line 4: environment variable DOMAIN"), "{error}");
 }

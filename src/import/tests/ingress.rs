@@ -66,7 +66,7 @@ pub(super) fn drafts(objects: &[Value]) -> Vec<Draft> {
     let drafts = all.drafts.clone();
     if !drafts.iter().any(is_closed) {
         let text = all.finish("").to_yaml().unwrap();
-        assert!(!text.contains("valid rule"), "{text}");
+        assert!(!text.contains("rule is invalid"), "{text}");
     }
     drafts
 }

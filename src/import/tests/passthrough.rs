@@ -36,7 +36,7 @@ fn object(kind: &str, name: &str, year: u32, spec: Value) -> Value {
 fn is_passed(documents: &[Value]) -> bool {
     let (rules, notes) = import(documents);
     let is_passed = rules.iter().any(|it| has(it, "passthrough"));
-    assert_eq!(notes.contains("passthrough for shop.example is left out"), !is_passed, "{notes}");
+    assert_eq!(notes.contains("skipped TLS passthrough for shop.example"), !is_passed, "{notes}");
     assert!(is_passed || rules.iter().any(|it| it["match"]["any"][0]["scheme"] != "http"));
     is_passed
 }

@@ -91,8 +91,8 @@ fn routers_of_mapped_entry_point_bind_to_its_port() {
         assert_eq!(rules[id]["targets"][0]["url"], "tcp://box:22");
     }
 
-    assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
-    assert!(file.contains("tcp/rest of all.yaml: it is left out"), "{file}");
+    assert_eq!(file.matches("port ssh exclusively").count(), 1, "{file}");
+    assert!(file.contains("tcp/rest of all.yaml: skipped"), "{file}");
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn tcp_routers_are_not_exposed_without_port_mapping() {
     for mapped in [&[][..], &[("shh", "ssh")]] {
         let (rules, file) = import(TRAEFIK, entry_points(mapped));
         assert!(!rules.values().any(|it| has(it, "tcp")), "{file}");
-        assert_eq!(file.matches("only at a mapped port").count(), 4, "{file}");
-        assert_eq!(file.contains("shh: Traefik has no entry point"), !mapped.is_empty());
+        assert_eq!(file.matches("only translated on a mapped port").count(), 4, "{file}");
+        assert_eq!(file.contains("shh: entry point not found"), !mapped.is_empty());
         assert_eq!(file.contains("ports:"), !mapped.is_empty());
     }
 }
@@ -159,7 +159,7 @@ fn manifests() -> Vec<Value> {
 fn mapping_gateway_listener_leaves_other_rules_unchanged() {
     let text = json!(manifests()).to_string();
     let (public, file) = import(&text, Choices::default());
-    assert!(file.contains("only if --map-listener"), "{file}");
+    assert!(file.contains("named port with --map-listener"), "{file}");
     assert_eq!(ids(&public), "default.plain.01 default.shop.01");
 
     let (mut rules, file) =
@@ -175,7 +175,7 @@ fn mapping_gateway_listener_leaves_other_rules_unchanged() {
         assert!(rule["targets"][0]["url"].as_str().unwrap().starts_with(scheme), "{file}");
     }
     assert_eq!(rules, public);
-    assert!(file.contains("default/edge:23: the Gateway has no listener at this port"), "{file}");
+    assert!(file.contains("default/edge:23: the Gateway has no listener on this port"), "{file}");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn private_or_missing_gateway_exposes_nothing_on_default_ports() {
     assert_eq!(ids(&rules), "default.shop.01.at-in");
     objects.pop();
     let (rules, file) = import(&json!(objects).to_string(), listeners(&[(443, "in")]));
-    assert!(rules.is_empty() && file.contains("there is no such Gateway"), "{file}");
+    assert!(rules.is_empty() && file.contains("Gateway not found"), "{file}");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn router_without_entry_points_also_serves_mapped_http_ports() {
     assert!(rules.contains_key("all.at-in"), "{file}");
     assert!(!rules.contains_key("all.at-ssh"), "{file}");
     assert!(!rules.contains_key("shop.at-in"), "{file}");
-    assert_eq!(file.matches("takes the whole port ssh").count(), 1, "{file}");
+    assert_eq!(file.matches("port ssh exclusively").count(), 1, "{file}");
 }
 
 #[test]
@@ -229,7 +229,7 @@ data: { 5432: "shop/postgres:5432::PROXY", "22": "git/ssh:2222", "23": "telnet" 
     assert_eq!(rule["filters"], json!([{ "tcp": { "proxyProtocol": true } }]));
     assert_eq!(rule["targets"][0]["url"], "tcp://postgres.shop.svc.cluster.local:5432");
     assert!(
-        file.contains("--map-tcp-service 22=NAME") && file.contains("names no Service"),
+        file.contains("--map-tcp-service 22=NAME") && file.contains("invalid Service reference"),
         "{file}"
     );
 }

@@ -194,7 +194,7 @@ fn import_warns_when_fallback_inherits_health_check() {
         }
         let routers = json!({ "web": { "rule": "Host(`shop.example`)", "service": "main" } });
         let all = import(&json!({ "http": { "routers": routers, "services": services } }));
-        let notes = all.all_notes().filter(|(_, note)| note.what.contains("the fallback gets"));
+        let notes = all.all_notes().filter(|(_, note)| note.what.contains("fallback inherits"));
         assert_eq!(notes.count(), expected);
     }
 }

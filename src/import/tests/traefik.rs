@@ -177,7 +177,7 @@ fn extra_entry_point_stays_private_until_selected() {
 
     let left_out = import(&["web", "wbe"], internal(), named());
     assert_eq!(left_out.both(), ["404", "404"]);
-    assert!(left_out.import.missing_choices.is_empty() && left_out.says("no entry point of this"));
+    assert!(left_out.import.missing_choices.is_empty() && left_out.says("entry point not found"));
 
     assert_eq!(import(&["web-internal"], internal(), named()).both(), ["one", "404"]);
 

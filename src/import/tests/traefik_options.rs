@@ -19,7 +19,7 @@ fn check_of(file: Value) -> Value {
     let (rules, notes) = import(&[file]);
     let active = rules[0]["health"]["active"].clone();
     assert!(!has(&rules[0], "access") && rules[0]["targets"].is_array(), "{notes}");
-    assert_eq!(notes.contains("the check is left out"), active.is_null(), "{notes}");
+    assert_eq!(notes.contains("skipped healthCheck"), active.is_null(), "{notes}");
     active
 }
 

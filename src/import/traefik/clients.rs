@@ -75,7 +75,7 @@ pub(super) fn ip_strategy(
     route.note_untranslated(&mut strategy, &["ipv6Subnet"], &location);
     route.close_for_unknown(strategy, &location);
 
-    let what = format!("{location}: nodes find the client's address themselves");
+    let what = format!("{location} is ignored because nodes determine the client address");
     let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
     reads_header.then(|| Note::new(what, instead))
 }
@@ -83,19 +83,22 @@ pub(super) fn ip_strategy(
 /// Translates `basicAuth`. Traefik forwards `Authorization` unless `removeHeader` is set.
 pub(super) fn basic_auth(mut settings: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     if settings.text("usersFile").is_some() {
-        let what = format!("{location}, usersFile: its lines are not here");
-        let instead = "filters: [{ basicAuth: { usersFile: … } }], with the file in the directory `logins` of each node";
+        let what = format!("{location}, usersFile: the contents of the file are not imported");
+        let instead = "use `filters: [{ basicAuth: { usersFile: … } }]`, and put the file in each node's \
+             `logins` directory";
         return route.draft.note(Note::closing(what, instead));
     }
 
     let users = settings.texts("users");
     if let Some(flaw) = users.iter().find_map(|line| passwords::read_line(line).err()) {
-        let instead = "make a line for the filter basicAuth with: tradewind password NAME";
+        let instead = "generate an entry for the basicAuth filter with `tradewind password NAME`";
         return route.draft.note(Note::closing(format!("{location}: {}", flaw.detail), instead));
     }
     if users.is_empty() {
-        let instead = "filters: [{ basicAuth: { users: … } }]";
-        return route.draft.note(Note::closing(format!("{location}: it has no users"), instead));
+        let instead = "add users with `filters: [{ basicAuth: { users: … } }]`";
+        return route
+            .draft
+            .note(Note::closing(format!("{location}: no users are defined"), instead));
     }
 
     let mut login = json!({ "users": users });
@@ -134,16 +137,21 @@ pub(super) fn forward_auth(
 
     let cookies = settings.texts("addAuthCookiesToResponse");
     if settings.text("addAuthCookiesToResponseRegex").is_some_and(|regex| !regex.is_empty()) {
-        let what = format!("{location}, addAuthCookiesToResponseRegex: clients get all cookies");
-        route.draft.note(Note::new(what, "list their names in copyCookies of forwardAuth"));
+        let what = format!(
+            "{location}: addAuthCookiesToResponseRegex is not supported, so all cookies are \
+             sent to clients"
+        );
+        route.draft.note(Note::new(what, "list the cookie names in forwardAuth.copyCookies"));
     } else if !cookies.is_empty() {
         login["copyCookies"] = json!(cookies);
     }
 
     // Translate the sign-in URL, and report harmless differences.
     if settings.flag("preserveRequestMethod") {
-        let what = format!("{location}, preserveRequestMethod: the auth service always gets a GET");
-        route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
+        let what = format!(
+            "{location}, preserveRequestMethod: the auth service always receives GET requests"
+        );
+        route.draft.note(Note::new(what, "configure the auth service to read X-Forwarded-Method"));
     }
     match settings.text("authSigninURL") {
         Some(url) if SignInUrl::parse(&url).is_ok() => login["signInUrl"] = json!(url),
@@ -156,14 +164,21 @@ pub(super) fn forward_auth(
 
     // Close the route if leaving out a setting would weaken the check.
     if settings.is_set("authResponseHeadersRegex") {
-        let what =
-            format!("{location}, authResponseHeadersRegex: clients could send these headers");
-        route.draft.note(Note::closing(what, "list their names in authResponseHeaders"));
+        let what = format!(
+            "{location}: authResponseHeadersRegex is not supported, so clients could forge \
+                 these headers"
+        );
+        route.draft.note(Note::closing(what, "list the header names in authResponseHeaders"));
     }
     if settings.flag("forwardBody") {
-        let what =
-            format!("{location}, forwardBody: the auth service would decide without the body");
-        route.draft.note(Note::closing(what, "remove it, if the service needs only the headers"));
+        let what = format!(
+            "{location}: forwardBody is not supported, so the auth service would not \
+                 receive the request body"
+        );
+        route.draft.note(Note::closing(
+            what,
+            "remove forwardBody if the auth service only needs the headers",
+        ));
     }
 
     // Ignore the settings for behaviour that is fixed. The auth service always gets all headers and

@@ -123,7 +123,7 @@ impl AlternativeBuilder {
         let first = arguments.first().map(String::as_str).unwrap_or_default();
 
         match &*name.to_ascii_lowercase() {
-            _ if arguments.is_empty() => return Err(format!("{name} has no argument")),
+            _ if arguments.is_empty() => return Err(format!("{name} requires an argument")),
             "host" | "hostheader" => return self.host(first.to_ascii_lowercase()),
             "hostregexp" => {
                 let expression = whole(&braces_to_expression(first, "[^.]+"));
@@ -205,7 +205,7 @@ impl AlternativeBuilder {
     fn set_once(&mut self, key: &str, value: Value) -> Result<(), String> {
         match self.alternative.insert(key.to_owned(), value.clone()) {
             Some(other) if other != value => {
-                Err(format!("a request would have to match two conditions of the kind {key}"))
+                Err(format!("combining two {key} conditions is not supported"))
             }
             _ => Ok(()),
         }
@@ -237,7 +237,7 @@ impl AlternativeBuilder {
         if is_literal(&known) && is_literal(&path) {
             return Ok(false);
         }
-        Err("a request would have to match two conditions for its path".to_owned())
+        Err("combining these two path conditions is not supported".to_owned())
     }
 }
 
@@ -280,10 +280,10 @@ fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
     let kind = matcher.to_ascii_lowercase();
     let is_expression = kind == "pathregexp" || (path.contains('{') && path.contains('}'));
     if kind != "pathregexp" && !path.starts_with('/') {
-        return Err(format!("the path {path} does not begin with a slash"));
+        return Err(format!("path {path} must start with a slash"));
     }
     if is_expression && encoded(path) != path {
-        return Err(format!("the expression {path} has to match the percent-encoded path"));
+        return Err(format!("the expression {path} must match the percent-encoded path"));
     }
 
     Ok(match &*kind {
@@ -354,7 +354,7 @@ fn text_conditions(name: &str, arguments: &[String]) -> Result<Vec<(String, Valu
         "headerregexp" | "headersregexp" => ("headerText", true),
         "query" => ("queryText", false),
         "queryregexp" => ("queryText", true),
-        _ => return Err(format!("there is no condition like {name}")),
+        _ => return Err(format!("unsupported matcher {name}")),
     };
 
     // Read the arguments as names and values. The older syntax is `Query("a=1", "b=2")`.
@@ -367,7 +367,7 @@ fn text_conditions(name: &str, arguments: &[String]) -> Result<Vec<(String, Valu
             .collect(),
         [name] => vec![(name, None)],
         [name, value] => vec![(name, Some(value))],
-        _ => return Err(format!("{name} has a name and a value")),
+        _ => return Err(format!("{name} expects a name and a value")),
     };
 
     // Turn each pair into a condition.
@@ -445,13 +445,10 @@ mod tests {
             ("Host(`a.b`) && Host(`c.d`)", json!([])),
             ("PathPrefix(`/café`)", json!([[[], [{ "path": { "regex": "/caf%C3%A9.*" } }]]])),
             ("Host(`*.a.b`)", json!([[["*.a.b"], [{ "hostRegex": r"[^.]+\.a\.b" }]]])),
-            (
-                "Host(`a.b`) && HostSNI(`*`)",
-                json!([[["a.b"], any], "there is no condition like HostSNI"]),
-            ),
+            ("Host(`a.b`) && HostSNI(`*`)", json!([[["a.b"], any], "unsupported matcher HostSNI"])),
             (
                 "(Host(`a.b`) && Path(`/x`)",
-                json!([[["a.b"], [{ "path": { "exact": "/x" } }]], "a parenthesis is not closed"]),
+                json!([[["a.b"], [{ "path": { "exact": "/x" } }]], "unclosed parenthesis"]),
             ),
         ] {
             assert_eq!(shown(rule), expected, "{rule}");

@@ -82,9 +82,9 @@ impl Configuration {
         let mut tls = section("tls");
         for key in ["certificates", "stores"] {
             if tls.is_set(key) {
-                let instead = "--listen-tls and --certificate of nodes: \
-                               docs/guides/https.md#use-your-own-certificates";
-                let what = format!("tls.{key}: rules have no certificates");
+                let instead = "start nodes with --listen-tls and --certificate; see \
+                     docs/guides/https.md#use-your-own-certificates";
+                let what = format!("tls.{key}: certificates are not configured in rules");
                 all.note(source, Note::advice(what, instead));
             }
         }
@@ -147,11 +147,14 @@ impl Definitions {
         let instead = match next {
             Some(((known, other), _)) if known == name => {
                 let meant = format!("{name}@{other}");
-                format!("import its file, too, or write {}", meant.trim_end_matches('@'))
+                format!(
+                    "import the file that defines it too, or refer to {}",
+                    meant.trim_end_matches('@')
+                )
             }
-            _ => "import its file together with this one".to_owned(),
+            _ => "import the file that defines it together with this one".to_owned(),
         };
-        let what = format!("{kind} {name}@{provider}: it is not here, and may protect the router");
+        let what = format!("{kind} {name}@{provider} was not found and may protect the router");
         Err(Note::closing(what, instead))
     }
 
@@ -187,8 +190,8 @@ impl Definitions {
 
 /// The closing note for a name with two different definitions.
 pub(super) fn conflict(name: &str, one: &Definition, other: &Definition) -> Note {
-    let what = format!("{name}: {} and {} define it differently", one.source, other.source);
-    Note::closing(what, "make the definitions equal, or give one of them another name")
+    let what = format!("{name} has conflicting definitions in {} and {}", one.source, other.source);
+    Note::closing(what, "make the definitions identical, or rename one of them")
 }
 
 /// Maps the provider `swarm` to `docker`, because a Compose file does not show which of them reads

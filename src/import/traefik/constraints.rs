@@ -55,7 +55,11 @@ fn condition(matcher: &Matcher) -> Result<LabelCondition, String> {
             let regex = Regex::new(regex).map_err(|error| format!("{regex}: {error}"))?;
             (label, ExpectedLabel::Regex(regex))
         }
-        (name, _) => return Err(format!("{name} is not Label or LabelRegex with two arguments")),
+        (name, _) => {
+            return Err(format!(
+                "invalid constraint {name}: expected Label or LabelRegex with two arguments"
+            ));
+        }
     };
     Ok(LabelCondition { label: label.clone(), expected, is_negated: matcher.is_negated })
 }

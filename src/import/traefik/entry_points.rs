@@ -108,8 +108,9 @@ impl EntryPoints {
 
         if !are_defined && !named.is_empty() {
             let what =
-                "it is not here, so middlewares and TLS options of entry points are not known";
-            let instead = "give Traefik's static configuration too, if its entry points have any";
+                "not provided, so the middlewares and TLS options of the entry points are unknown";
+            let instead = "import Traefik's static configuration too if its entry points have middlewares \
+                 or TLS options";
             translation.note("Traefik's static configuration", Note::advice(what, instead));
             for name in named {
                 let tls = (ListenerScheme::of_name(name) == Some(ListenerScheme::Https))
@@ -122,7 +123,10 @@ impl EntryPoints {
         let chosen = translation.choices.entry_points.iter();
         let mut served: BTreeSet<String> = chosen.map(|name| name.to_ascii_lowercase()).collect();
         for name in served.iter().filter(|name| !all.contains_key(*name)) {
-            let note = Note::new("Traefik has no entry point of this name", "check its spelling");
+            let note = Note::new(
+                "entry point not found in the Traefik configuration",
+                "check the spelling",
+            );
             translation.note(&format!("--entry-point {name}"), note);
         }
 
@@ -137,9 +141,11 @@ impl EntryPoints {
         let mapped = translation.choices.mapped_entry_points.clone();
         for name in mapped.keys().filter(|name| !all.contains_key(*name)) {
             let known = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
-            let what = format!("Traefik has no entry point of this name, only [{known}]");
+            let what = format!(
+                "entry point not found in the Traefik configuration (available: [{known}])"
+            );
             let note =
-                Note::fault(what, "correct the name, or give Traefik's static configuration");
+                Note::fault(what, "correct the name, or provide Traefik's static configuration");
             translation.note(&format!("--map-entry-point {name}"), note);
         }
         served.extend(mapped.keys().cloned());
@@ -216,8 +222,11 @@ impl EntryPoints {
             if self.scheme(name).is_some_and(|own| own != scheme) {
                 obstacle.get_or_insert(RouterPlacement::Closed(wrong_scheme(name, scheme)));
             } else if self.redirects_all(entry_point) == Some(scheme) {
-                let what = format!("the entry point {name} redirects all requests of this router");
-                obstacle = Some(RouterPlacement::LeftOut(Note::advice(what, "it needs no rule")));
+                let what = format!("entry point {name} redirects all requests for this router");
+                obstacle = Some(RouterPlacement::LeftOut(Note::advice(
+                    what,
+                    "no rule is needed for this router",
+                )));
             } else {
                 let listener = RouterListener {
                     scheme: Some(scheme),
@@ -246,17 +255,19 @@ impl EntryPoints {
         let is_internal = names.iter().all(|name| name == INTERNAL_NAME);
         if !is_internal && !names.iter().any(|name| self.all.contains_key(name)) {
             let what =
-                format!("{location}: Traefik's static configuration has no such entry point");
+                format!("{location}: entry point not found in Traefik's static configuration");
             let instead = "correct the name, or import the file that defines it";
             return RouterPlacement::Closed(Note::closing(what, instead));
         }
 
         if is_internal || !translation.choices.entry_points.is_empty() {
-            let what =
-                format!("{location}: the router is left out, because the fleet serves others");
+            let what = format!(
+                "{location}: skipped the router because the fleet does not serve these \
+                     entry points"
+            );
             return RouterPlacement::LeftOut(Note::advice(
                 what,
-                "to serve it, add --entry-point NAME",
+                "to serve the router, pass --entry-point NAME",
             ));
         }
 
@@ -281,8 +292,8 @@ impl EntryPoints {
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
                 let what =
-                    "redirections: both ports have the same rules, so the redirect would loop";
-                let note = Note::new(what, "leave this entry point out of --entry-point");
+                    "redirections: the redirect would loop because both ports share the same rules";
+                let note = Note::new(what, "remove this entry point from --entry-point");
                 translation.note(&entry_point.source, note);
                 continue;
             }
@@ -410,10 +421,10 @@ impl RouterListener {
     fn join(&mut self, other: RouterListener, name: &str) {
         if self.middlewares != other.middlewares {
             let what = format!(
-                "entry point {name}: its middlewares differ from those of another one, and the rule \
-                 has those of both"
+                "entry point {name} has different middlewares from another entry point, so the \
+                 rule applies both sets"
             );
-            self.notes.push(Note::new(what, "import each entry point for a fleet of its own"));
+            self.notes.push(Note::new(what, "import each entry point into a separate fleet"));
         }
 
         for middleware in other.middlewares {
@@ -431,14 +442,14 @@ impl RouterListener {
 fn wrong_scheme(entry_point: &str, router: ListenerScheme) -> Note {
     let (what, instead) = match router {
         ListenerScheme::Http => {
-            ("is for HTTPS, but the router has no tls", "set tls in the router")
+            ("serves HTTPS, but the router does not enable tls", "enable tls on the router")
         }
         ListenerScheme::Https => {
-            ("is for HTTP, but the router has tls", "remove tls from the router")
+            ("serves plain HTTP, but the router enables tls", "remove tls from the router")
         }
     };
     Note::closing(
-        format!("entry point {entry_point}: it {what}"),
-        format!("{instead}, or give the router another entry point"),
+        format!("entry point {entry_point} {what}"),
+        format!("{instead}, or use a different entry point"),
     )
 }

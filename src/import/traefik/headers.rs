@@ -33,8 +33,10 @@ pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut Ro
         route.draft.filters.add("redirect", redirect);
     }
     if ["sslProxyHeaders", "hostsProxyHeaders"].map(|key| headers.is_set(key)).contains(&true) {
-        let what =
-            format!("{location}, headers of a proxy in front: nodes trust a proxy by its address");
+        let what = format!(
+            "{location}: sslProxyHeaders and hostsProxyHeaders are ignored because nodes \
+                 trust proxies by address"
+        );
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
 
@@ -79,8 +81,11 @@ fn cors(headers: &mut TraefikSettings, location: &str, route: &mut RouteBuilder)
 
     headers.ignore(&["addVaryHeader"]);
     if !expressions.is_empty() {
-        let what = format!("{location}, accessControlAllowOriginListRegex: origins are listed");
-        route.draft.note(Note::new(what, "cors: { origins: [\"https://*.shop.example\"] }"));
+        let what = format!("{location}: accessControlAllowOriginListRegex is not supported");
+        route.draft.note(Note::new(
+            what,
+            "list the origins, as in `cors: { origins: [\"https://*.shop.example\"] }`",
+        ));
     }
 
     // Add the filter only if origins are listed.

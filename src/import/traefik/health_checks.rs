@@ -34,9 +34,12 @@ pub(super) fn add(
             |it: &ServiceCheck| !it.active.is_null() && are_alike(&it.active, &Value::Null);
         if is_fallback && route.checks.iter().any(is_inherited) {
             let what = format!(
-                "service {service}: the fallback gets the health check of the main service"
+                "service {service}: the fallback inherits the health check of the main service"
             );
-            route.draft.note(Note::new(what, "let it pass that check, or it is never used"));
+            route.draft.note(Note::new(
+                what,
+                "make sure that the fallback passes this health check, or it will never be used",
+            ));
         }
         return route.checks.push(ServiceCheck { active: Value::Null, is_fallback });
     };
@@ -83,10 +86,10 @@ fn common_check<'s>(
 
     let mut urls = sets.flat_map(|set| &set.targets).filter_map(|it| it["url"].as_str());
     if last.get("grpc").is_some() && urls.any(|url| url.starts_with("http://")) {
-        return Err("the mode grpc needs servers with h2c:// or https://");
+        return Err("gRPC health checks require h2c:// or https:// servers");
     }
     if !checks.iter().all(|other| are_alike(last, other)) {
-        return Err("its services have different checks");
+        return Err("the services have different health checks");
     }
     Ok(last.clone())
 }
@@ -100,8 +103,8 @@ fn are_alike(one: &Value, other: &Value) -> bool {
 
 fn note(service: &str, why: &str) -> Note {
     Note::new(
-        format!("service {service}, healthCheck: the check is left out ({why})"),
-        "simplify the check, or rely on the ejection of servers whose requests fail",
+        format!("service {service}: skipped healthCheck ({why})"),
+        "simplify the health check, or rely on passive ejection of failing servers",
     )
 }
 

@@ -31,9 +31,8 @@ pub(super) fn apply(
 
     let kinds = TraefikSettings::of(part.settings.clone()).switched_on();
     let Ok([(kind, settings)]) = <[_; 1]>::try_from(kinds) else {
-        let what =
-            format!("middleware {name}: Traefik accepts only a middleware of exactly one kind");
-        return route.draft.note(Note::closing(what, "define one middleware for each kind"));
+        let what = format!("middleware {name} must have exactly one type, as Traefik requires");
+        return route.draft.note(Note::closing(what, "define a separate middleware for each type"));
     };
 
     // Apply each member of a chain, or else the middleware itself.
@@ -89,15 +88,16 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
         // These need no filter. Nodes always eject failing targets, and never guess content types.
         "circuitbreaker" | "contenttype" => return,
         "stripprefixregex" => {
-            let what = format!("{location}: rules remove prefixes by their names");
-            let instead = "path.regex with a named group, and rewrite.pathTemplate";
+            let what = format!("{location}: only literal prefixes can be stripped");
+            let instead = "use path.regex with a named group, together with rewrite.pathTemplate";
             route.draft.note(Note::closing(what, instead));
             return;
         }
         _ => {
             let what =
-                format!("{location}: rules have no such filter, and it may protect the router");
-            let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
+                format!("{location}: this middleware is not supported and may protect the router");
+            let instead =
+                "see docs/guides/migrating.md#terms-of-other-proxies for the closest equivalent";
             route.draft.note(Note::closing(what, instead));
             return;
         }
@@ -107,7 +107,10 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
 }
 
 fn incomplete(location: &str) -> Note {
-    Note::closing(format!("{location}: a required setting is missing"), "add it, and import again")
+    Note::closing(
+        format!("{location}: a required setting is missing"),
+        "add the missing setting and import again",
+    )
 }
 
 fn path_edit(kind: &str, settings: &mut TraefikSettings) -> Option<PathEdit> {
@@ -154,7 +157,7 @@ fn redirect_regex(settings: &mut TraefikSettings, location: &str, route: &mut Ro
         },
         Err(why) => {
             let instead =
-                "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
+                "add a redirect rule; see docs/guides/recipes.md#moving-a-part-of-the-path";
             route.draft.note(Note::closing(format!("{location}: {why}"), instead));
         }
     }
@@ -168,8 +171,11 @@ fn allow(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilde
     }
 
     if networks.is_empty() {
-        let what = format!("{location}: it lists no network");
-        return route.draft.note(Note::closing(what, "filters: [{ access: { allow: … } }]"));
+        let what = format!("{location}: no networks are listed");
+        return route.draft.note(Note::closing(
+            what,
+            "list the networks with `filters: [{ access: { allow: … } }]`",
+        ));
     }
     route.draft.filters.add("access", access);
 
@@ -177,7 +183,7 @@ fn allow(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilde
     // address of the proxy in front instead, which may itself be in an allowed network.
     if let Some(note) = clients::ip_strategy(settings, location, route) {
         let instead =
-            "start nodes with --trusted-proxies, and use the filter access with clientAddress";
+            "start nodes with --trusted-proxies, and use the `access` filter with clientAddress";
         route.draft.note(Note::closing(note.what, instead));
     }
 }

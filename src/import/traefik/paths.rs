@@ -89,7 +89,10 @@ impl PathEdit {
             (PathEdit::Expression { expression, replacement }, RewrittenPath::AsReceived) => {
                 apply_expression(alternative, expression, replacement)
             }
-            _ => Err("it changes a path that another middleware has changed before".to_owned()),
+            _ => {
+                Err("cannot rewrite a path that another middleware has already rewritten"
+                    .to_owned())
+            }
         }
     }
 
@@ -218,7 +221,9 @@ fn moved_in_pattern(
 
     let segments = format!("{}/", prefix.trim_end_matches('/'));
     let Some(below) = start.strip_prefix(&segments) else {
-        return Err(format!("{prefix} is removed from what an expression matches"));
+        return Err(format!(
+            "cannot strip {prefix} from a path that is matched by a regular expression"
+        ));
     };
     let regex = format!("{}(?<below>{}{rest})", literal(&segments), literal(below));
     alternative.insert("path".to_owned(), json!({ "regex": regex }));
@@ -230,8 +235,7 @@ fn apply_expression(
     expression: &str,
     replacement: &str,
 ) -> Result<Edited, String> {
-    let unclear =
-        || "write a rule with path.regex, named groups and rewrite.pathTemplate".to_owned();
+    let unclear = || "use a rule with path.regex, named groups and rewrite.pathTemplate".to_owned();
     let is_anchored = expression.starts_with('^') || expression.starts_with('/');
     if branches(expression).len() > 1 || !is_anchored {
         return Err(unclear());

@@ -43,7 +43,7 @@ impl UrlRedirect {
         let regex = settings.text("regex").unwrap_or_default().replace(r"\/", "/");
         let replacement = settings.text("replacement").unwrap_or_default();
         let status = if settings.flag("permanent") { 308 } else { 307 };
-        let unclear = || format!("{regex} cannot be taken apart into host and path");
+        let unclear = || format!("failed to split {regex} into host and path");
 
         // Split the expression into scheme, host and path.
         let expression = regex.strip_prefix('^').unwrap_or(&regex);
@@ -170,7 +170,8 @@ impl UrlRedirect {
                 }
                 if !text_prefix(Some(taken)).is_some_and(|prefix| start.starts_with(&prefix)) {
                     return Err(
-                        "the router and the redirect both have conditions for the path".to_owned()
+                        "the path conditions of the router and the redirect cannot be combined"
+                            .to_owned(),
                     );
                 }
             }

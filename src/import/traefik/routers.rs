@@ -167,8 +167,8 @@ fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router>
             router.notes.extend(common_notes.clone());
 
             if router.groups.is_empty() {
-                let what = "rule: no request can match it, so the router is left out";
-                all.note(&router.source, Note::new(what, "correct its rule"));
+                let what = "skipped the router because its rule can never match";
+                all.note(&router.source, Note::new(what, "correct the router's rule"));
                 continue;
             }
             routers.push(router);
@@ -183,7 +183,7 @@ impl Router {
         let mut settings = TraefikSettings::of(part.settings.clone());
         let rule = settings.text("rule").unwrap_or_default();
         let (groups, problems) = conditions(&rule);
-        let instead = "write this condition by hand: docs/reference/rules.md#match";
+        let instead = "add this condition manually; see docs/reference/rules.md#match";
         let mut notes: Vec<Note> =
             problems.iter().map(|why| Note::closing(format!("rule: {why}"), instead)).collect();
 
@@ -201,8 +201,9 @@ impl Router {
         // Close a child router, and put it last. Its requests go to the rule of its parent, which
         // is closed because a parent has no service.
         if settings.is_set("parentRefs") {
-            let what = "parentRefs: rules do not pass requests on to other rules";
-            notes.push(Note::closing(what, "write one rule with the conditions of both routers"));
+            let what =
+                "parentRefs is not supported because rules cannot pass requests to other rules";
+            notes.push(Note::closing(what, "combine the conditions of both routers in one rule"));
             priority = None;
         }
 
@@ -241,8 +242,8 @@ impl Router {
         // Warn about the syntax of Traefik 2, unless the router asks for it.
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
-            let what =
-                "placeholders such as {name}: they match as in Traefik 2, but not in Traefik 3";
+            let what = "placeholders such as {name} are matched as in Traefik 2, but do not match in \
+                 Traefik 3";
             router.notes.push(Note::new(
                 what,
                 "if you run Traefik 3, check that this route should be served",
@@ -361,12 +362,12 @@ impl Router {
             let own = read(tls.options.as_deref());
             let applied = if falls_back { read(None) } else { own.clone() };
             if own.is_some() && own != applied {
-                let what = "tls.options: Traefik ignores them, because the rule names no exact \
-                            host or the routers of a host disagree, but nodes verify client \
-                            certificates by them";
+                let what = "tls.options: nodes verify client certificates using these options, \
+                     although Traefik ignores them because the rule has no exact host or the \
+                     host's routers have conflicting options";
                 notes.push(Note::new(
                     what,
-                    "remove tls.options if these clients have no certificate",
+                    "remove tls.options if these clients do not have certificates",
                 ));
             }
 
@@ -377,8 +378,9 @@ impl Router {
 
             if tls.has_resolver {
                 let hosts = self.hosts().collect::<Vec<_>>().join(" ");
-                let instead = format!("tradewind certificate add {hosts}");
-                let what = "tls.certResolver: the orchestrator orders certificates";
+                let instead = format!("run `tradewind certificate add {hosts}`");
+                let what =
+                    "tls.certResolver: certificates are requested by the orchestrator instead";
                 notes.push(Note::advice(what, instead));
             }
         }
@@ -405,13 +407,17 @@ impl Router {
         // Add the service.
         match self.service.as_deref() {
             None => {
-                let note = Note::closing("the router names no service", "name its service");
+                let note = Note::closing(
+                    "the router does not specify a service",
+                    "set the router's service",
+                );
                 route.draft.note(note);
             }
             Some(NO_SERVICE) => route.draft.set("respond", json!({ "status": 418 })),
             Some(service) if service.ends_with("@internal") => {
-                let what = format!("service {service}: it is a part of Traefik");
-                let instead = "remove the router; the dashboard is at the orchestrator's HTTP port";
+                let what = format!("service {service} is internal to Traefik");
+                let instead =
+                    "remove the router; the dashboard is served on the orchestrator's HTTP port";
                 route.draft.note(Note::closing(what, instead));
             }
             Some(service) => services::answer(service, &self.provider, configuration, &mut route),
@@ -429,7 +435,7 @@ fn note_missing_routers(configuration: &Configuration, all: &mut Translation) {
     let parts = configuration.services.0.iter().chain(&configuration.middlewares.0);
     let of_http = parts.filter(|((name, _), _)| !name.starts_with(tcp::PREFIX));
     for Definition { source, .. } in of_http.flat_map(|(_, parts)| parts) {
-        let what = "there are services or middlewares, and no router that uses them";
-        all.note(source, Note::new(what, "import the file with the routers, too"));
+        let what = "found services or middlewares, but no routers that use them";
+        all.note(source, Note::new(what, "import the file that defines the routers too"));
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
     let expression = reader.any()?;
     match reader.next() {
         None => normal_form(&expression, false),
-        Some((at, _)) => Err(format!("`{}` is not expected there", &text[at..])),
+        Some((at, _)) => Err(format!("unexpected `{}`", &text[at..])),
     }
 }
 
@@ -94,18 +94,14 @@ impl RuleParser<'_> {
     fn one(&mut self) -> Result<Expression, String> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(format!("it is nested more than {MAX_DEPTH} levels deep"));
+            return Err(format!("the expression is nested more than {MAX_DEPTH} levels deep"));
         }
 
         let read = if self.consume("!") {
             self.one().map(|inner| Expression::Not(Box::new(inner)))
         } else if self.consume("(") {
             let inner = self.any()?;
-            if self.consume(")") {
-                Ok(inner)
-            } else {
-                Err("a parenthesis is not closed".to_owned())
-            }
+            if self.consume(")") { Ok(inner) } else { Err("unclosed parenthesis".to_owned()) }
         } else {
             self.matcher().map(Expression::One)
         };
@@ -121,7 +117,7 @@ impl RuleParser<'_> {
             name.push(c);
         }
         if name.is_empty() || !self.consume("(") {
-            return Err("a matcher such as Host(`shop.example`) is expected".to_owned());
+            return Err("expected a matcher such as Host(`shop.example`)".to_owned());
         }
 
         let mut arguments = Vec::new();
@@ -134,7 +130,7 @@ impl RuleParser<'_> {
     }
 
     fn quoted(&mut self) -> Result<String, String> {
-        let wrong = || "the arguments of a matcher stand in backticks or quotes".to_owned();
+        let wrong = || "matcher arguments must be enclosed in backticks or quotes".to_owned();
         let (_, quote) = self.next().filter(|(_, c)| "`\"'".contains(*c)).ok_or_else(wrong)?;
         self.rest.next();
 
@@ -151,7 +147,7 @@ impl RuleParser<'_> {
             }
         }
 
-        Err("a quote is not closed".to_owned())
+        Err("unterminated quoted string".to_owned())
     }
 }
 
@@ -180,7 +176,9 @@ fn normal_form(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher
         }
 
         if found.len() > MAX_CONJUNCTIONS {
-            return Err(format!("it stands for more than {MAX_CONJUNCTIONS} alternatives"));
+            return Err(format!(
+                "the expression expands to more than {MAX_CONJUNCTIONS} alternatives"
+            ));
         }
     }
 
@@ -228,11 +226,11 @@ mod tests {
         let deep = "(".repeat(100_000);
         let wide = vec!["(Path(`/a`)||Path(`/b`))"; 40].join("&&");
         for (text, why) in [
-            ("", "is expected"),
+            ("", "expected a matcher"),
             ("Host(`a`", "in backticks"),
-            ("Host(`a", "not closed"),
-            ("(Host(`a`)", "not closed"),
-            ("Host(`a`) Path(`/`)", "not expected there"),
+            ("Host(`a", "unterminated"),
+            ("(Host(`a`)", "unclosed parenthesis"),
+            ("Host(`a`) Path(`/`)", "unexpected"),
             ("Host(a)", "in backticks"),
             (&deep, "nested more than"),
             (&wide, "more than 1024 alternatives"),

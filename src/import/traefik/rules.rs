@@ -70,8 +70,8 @@ impl RouteBuilder {
         self.references += 1;
         let is_allowed = depth < MAX_DEPTH && self.references <= MAX_REFERENCES;
         if !is_allowed {
-            let what = "its middlewares or services form a cycle, or are nested too deeply";
-            self.draft.note(Note::closing(what, "refer to them directly"));
+            let what = "the router's middlewares or services form a cycle or are nested too deeply";
+            self.draft.note(Note::closing(what, "reference the middlewares and services directly"));
         }
         is_allowed
     }
@@ -165,7 +165,7 @@ fn split_redirects(route: &mut RouteBuilder, group: &mut RouterConditions) -> Ve
                 drafts.push(draft);
             }
             Err(why) => {
-                let instead = "write a rule with redirect: docs/reference/rules.md#redirect";
+                let instead = "add a redirect rule; see docs/reference/rules.md#redirect";
                 route.draft.note(Note::closing(format!("redirectRegex: {why}"), instead));
             }
         }
@@ -179,8 +179,8 @@ fn split_by_path(route: &mut RouteBuilder, group: &RouterConditions) -> Vec<Draf
     let variants = variants(&group.alternatives, edits).unwrap_or_else(|why| {
         // The route is closed, because the rewrite may be all that keeps clients from the target's
         // other paths.
-        let instead = "write the filter rewrite by hand: docs/reference/filters.md#rewrite";
-        route.draft.note(Note::closing(format!("path for the target: {why}"), instead));
+        let instead = "add the `rewrite` filter manually; see docs/reference/filters.md#rewrite";
+        route.draft.note(Note::closing(format!("path rewrite: {why}"), instead));
         vec![(group.alternatives.clone(), None)]
     });
 

@@ -67,8 +67,8 @@ pub(super) fn answer(
         if route.draft.notes.iter().any(|note| note.closes) {
             return;
         }
-        let instead = "name the addresses of its servers in `targets`";
-        route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
+        let instead = "list the server addresses in `targets`";
+        route.draft.note(Note::new(format!("service {name} has no servers"), instead));
     }
 
     // Write the targets, or respond with 503 if there is no service at all.
@@ -95,9 +95,12 @@ fn apply_own_hosts(sets: &[TargetSet], route: &mut RouteBuilder) {
         route.draft.set("hostHeader", json!("target"));
     } else {
         let what = format!(
-            "service {name}, passHostHeader: false: the other services of the router pass it"
+            "service {name}: `passHostHeader: false` conflicts with the router's other services"
         );
-        route.draft.note(Note::new(what, "give all of them the same passHostHeader"));
+        route.draft.note(Note::new(
+            what,
+            "use the same passHostHeader value for all of the router's services",
+        ));
     }
 }
 
@@ -132,7 +135,10 @@ fn collect(
         if depth == 0 {
             middlewares::apply(&middleware, &part.provider, configuration, route, 0);
         } else {
-            let what = format!("{location}, middlewares: filters apply to all targets of a rule");
+            let what = format!(
+                "{location}: per-service middlewares are not supported here because filters \
+                 apply to all targets of a rule"
+            );
             route.draft.note(Note::closing(what, "move the middlewares to the router"));
         }
     }
@@ -211,7 +217,7 @@ fn collect_children(
     let has_fallback = sets[first..].iter().any(|set| set.priority > parent.priority);
     if kind != "failover" && children.len() > 1 && has_fallback {
         let what = format!("{location}: a fallback is used only when all main services are down");
-        route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
+        route.draft.note(Note::new(what, "nest the weighted service inside the failover service"));
     }
 }
 
@@ -233,7 +239,7 @@ fn add_mirrors(
         // Without a percentage, Traefik copies nothing.
         let Some(percent @ 1..) = mirror.number("percent") else { continue };
         if own.depth > 0 {
-            let why = format!("service {} is a part of another service", own.name);
+            let why = format!("service {} is nested in another service", own.name);
             return route.draft.note(mirrors::left_out(&why));
         }
 
@@ -328,8 +334,11 @@ fn servers(
         let (address, path) = split_url(&url);
         // Traefik ignores the path of a server unless it is told to preserve it.
         if server.flag("preservePath") && !matches!(path, "" | "/") {
-            let instead = "move the path into the middleware addPrefix";
-            route.draft.note(Note::closing(format!("{url}: a target has no path"), instead));
+            let instead = "move the path to an addPrefix middleware";
+            route.draft.note(Note::closing(
+                format!("{url}: target URLs must not contain a path"),
+                instead,
+            ));
         }
 
         let mut target = json!({ "url": address });
@@ -434,8 +443,9 @@ fn proxy_protocol(settings: &mut TraefikSettings, location: &str, route: &mut Ro
     {
         route.draft.set_for_connections("proxyProtocol", json!(true));
         if header.number("version") == Some(1) {
-            let what = format!("{location}, proxyProtocol: nodes send version 2");
-            route.draft.note(Note::new(what, "check that the servers accept it"));
+            let what =
+                format!("{location}, proxyProtocol: nodes always send PROXY protocol version 2");
+            route.draft.note(Note::new(what, "check that the servers accept version 2"));
         }
     }
 }
@@ -460,14 +470,12 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     // Apply or report the other TLS settings, which matter only if it is.
     if transport.flag("insecureSkipVerify") && has_tls {
         route.draft.accept_any_certificate();
-        let what = format!("{location}, insecureSkipVerify: the rule accepts every certificate");
-        route.draft.note(Note::advice(
-            what,
-            "name the CA of the targets in targetTls.ca if they have one",
-        ));
+        let what =
+            format!("{location}, insecureSkipVerify: the rule does not verify target certificates");
+        route.draft.note(Note::advice(what, "if the targets have a CA, set it in targetTls.ca"));
     }
     if transport.is_set("rootCAs") && has_tls {
-        let what = format!("{location}, rootCAs: the flags of a node name the CAs of targets");
+        let what = format!("{location}, rootCAs: CAs for targets are configured with a node flag");
         route.draft.note(Note::advice(what, "start nodes with --target-ca FILE"));
     }
     if has_tls {

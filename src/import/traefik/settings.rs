@@ -155,7 +155,7 @@ impl TraefikSettings {
         let left = self.entries.iter().filter(|(_, value)| !value.is_null());
         let left = left.map(|(key, _)| Note::unknown(&format!("{location}, {key}")));
         let unreadable = self.unreadable.iter().map(|key| {
-            let what = format!("{location}, {key}: the value cannot be read");
+            let what = format!("{location}, {key}: invalid value");
             Note::closing(what, "correct the value, and import again")
         });
         left.chain(unreadable).collect()

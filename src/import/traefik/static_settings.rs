@@ -93,12 +93,14 @@ impl StaticSettings {
         }
 
         if settings.is_set("certificatesResolvers") {
-            let instead = "tradewind orchestrator --acme …, and tradewind certificate add HOST";
-            let what = "certificatesResolvers: the orchestrator orders certificates";
+            let instead =
+                "run `tradewind orchestrator --acme …`, then `tradewind certificate add HOST`";
+            let what =
+                "certificatesResolvers: certificates are requested by the orchestrator instead";
             all.note(source, Note::advice(what, instead));
         }
         if settings.is_set("hostResolver") {
-            let what = "hostResolver: rules match the host of the request, and not its CNAME";
+            let what = "hostResolver: rules match the request's host, not its CNAME";
             all.note(source, Note::new(what, "add the aliases to match.hosts"));
         }
 
@@ -114,7 +116,9 @@ impl StaticSettings {
         if let Some(file) = &self.file
             && self.entry_points.is_empty()
         {
-            let what = format!("configFile {file}: its entry points may protect the router");
+            let what = format!(
+                "configFile {file} was not imported, and its entry points may protect the router"
+            );
             notes.push(Note::closing(what, "import that file together with this one"));
         }
         notes
@@ -138,7 +142,7 @@ impl EntryPoint {
             let has_networks = proxies.is_set("trustedIPs");
             if proxies.flag("insecure") || has_networks {
                 self.trusts_proxies |= key == "forwardedHeaders";
-                let what = format!("{key}: the flags of a node name the proxies in front of it");
+                let what = format!("{key}: trusted proxies are configured with node flags");
                 let instead = "see docs/guides/access-rules.md#client-addresses";
                 all.note(&self.source, Note::advice(what, instead));
             }
@@ -166,9 +170,9 @@ impl EntryPoint {
             let mut tls = TlsSection::read(settings, &format!("{location}.tls"), &mut self.notes);
             let earlier = self.tls.take().and_then(|earlier| earlier.options);
             if earlier.is_some() && tls.options.is_some() && earlier != tls.options {
-                let what =
-                    format!("{location}.tls.options: it is set twice, with different values");
-                self.notes.push(Note::closing(what, "import only the one that Traefik uses"));
+                let what = format!("{location}.tls.options is set twice with different values");
+                self.notes
+                    .push(Note::closing(what, "import only the configuration that Traefik uses"));
             }
             tls.options = tls.options.or(earlier);
             self.tls = Some(tls);
@@ -191,13 +195,19 @@ impl EntryPoint {
         // Close the routers if Traefik blocks paths or headers that nodes let through.
         for (key, value) in http.pairs("encodedCharacters") {
             if !value.eq_ignore_ascii_case("true") {
-                let what = format!("{location}.encodedCharacters, {key}: rules accept such paths");
-                let instead = "refuse them with path.regex in the filter access";
+                let what = format!(
+                    "{location}.encodedCharacters, {key}: paths with these encoded characters \
+                     are not blocked"
+                );
+                let instead = "block these paths with path.regex in an `access` filter";
                 self.notes.push(Note::closing(what, instead));
             }
         }
         if http.text("underscoreHeadersStrategy").is_some_and(|strategy| strategy != "keep") {
-            let what = format!("{location}, underscoreHeadersStrategy: targets get such headers");
+            let what = format!(
+                "{location}: underscoreHeadersStrategy is not supported, so headers with \
+                 underscores are forwarded to targets"
+            );
             let instead = "list the headers that the target trusts in requestHeaders.remove";
             self.notes.push(Note::closing(what, instead));
         }

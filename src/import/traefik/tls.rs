@@ -74,7 +74,7 @@ pub(super) fn read_options(
     });
 
     if HARMLESS_OPTIONS.map(|key| settings.is_set(key)).contains(&true) {
-        let what = format!("{location}: nodes choose versions and ciphers of TLS themselves");
+        let what = format!("{location}: TLS versions and cipher suites are chosen by the nodes");
         notes.push(Note::advice(what, "see docs/guides/https.md"));
     }
     notes.extend(settings.unknown(&location));
@@ -109,9 +109,9 @@ fn client_check(
     // Load the CAs. Each entry of `caFiles` is either the path of a file or its content.
     let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
-        let what = format!("{location}: the certificate of a CA was not found");
-        let instead = "run this where the files of caFiles are, write their content there, or \
-                       import the Secrets of secretNames too";
+        let what = format!("{location}: CA certificate not found");
+        let instead = "run the import where the caFiles are available, inline their contents in caFiles, \
+             or import the Secrets in secretNames too";
         notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });
         return None;
     };

@@ -422,7 +422,7 @@ impl Ledger {
         sign: impl FnOnce(Head) -> SignedHead,
     ) -> Ledger {
         let mine = self.signed.head;
-        assert!(epoch > mine.epoch, "an epoch opens after the one it leaves");
+        assert!(epoch > mine.epoch, "a new epoch must be greater than the current epoch");
 
         let mut branches = self.branches.clone();
         branches.push(branch(&mine));

@@ -47,10 +47,10 @@ pub enum Changes {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The delta's head is not ahead of the ledger.
-    #[error("leads nowhere new")]
+    #[error("is not newer than the local ledger")]
     NotNewer,
     /// The delta builds on a position that the ledger has not reached, or on another history.
-    #[error("does not build on this ledger's history")]
+    #[error("is not based on the local ledger's history")]
     NeedsReplace,
     /// The delta belongs to another fleet.
     #[error("belongs to another fleet")]
@@ -62,15 +62,15 @@ pub enum Refusal {
     #[error("is malformed")]
     Malformed,
     /// A record differs from the ledger's copy, or does not raise the rule's version.
-    #[error("contradicts what is known of rule {0} at {1}")]
+    #[error("conflicts with the local copy of rule {0} at version {1}")]
     Contradiction(RuleId, Version),
     /// The delta would lower versions that the ledger holds. An orchestrator has to merge the two
     /// histories first.
-    #[error("lacks versions that are held here")]
+    #[error("is missing rule versions that exist locally")]
     Unmerged,
     /// The result does not match the signed fingerprint. Either the local ledger is damaged, the
     /// history has forked, or a replacement does not match its own head.
-    #[error("does not lead to the content it promises")]
+    #[error("does not match its signed fingerprint")]
     WrongFingerprint,
 }
 

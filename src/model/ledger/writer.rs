@@ -84,10 +84,10 @@ impl WriterFault {
     /// A human-readable description of the fault.
     pub fn text(self) -> &'static str {
         match self {
-            WriterFault::Signature => "the signature of the person who wrote it does not hold",
-            WriterFault::Right => "the person who wrote it may not write this rule",
+            WriterFault::Signature => "the author's signature is invalid",
+            WriterFault::Right => "the author does not have permission to change this rule",
             WriterFault::Revoked => {
-                "the token of the person who wrote it was revoked before an orchestrator had the rule"
+                "the author's token was revoked before the rule reached an orchestrator"
             }
         }
     }

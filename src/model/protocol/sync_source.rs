@@ -97,7 +97,7 @@ impl SyncSource {
     /// Describes the source in messages, for example as `the Docker daemon of web1`.
     pub fn description(&self) -> String {
         match self.kind {
-            SourceKind::Docker => format!("the Docker daemon of {}", self.name),
+            SourceKind::Docker => format!("the Docker daemon on {}", self.name),
             SourceKind::Kubernetes => format!("the Kubernetes cluster {}", self.name),
         }
     }

@@ -40,11 +40,11 @@ words! {
     /// Why an accepted connection carries no request.
     pub enum ConnectionFault {
         /// The load balancer sent no PROXY protocol header.
-        NoProxyHeader = "lack the header of the PROXY protocol",
+        NoProxyHeader = "are missing the PROXY protocol header",
         /// The client sent plain HTTP to the HTTPS port.
-        PlainHttp = "send plain HTTP to the port for HTTPS",
+        PlainHttp = "send plain HTTP to the HTTPS port",
         /// The node has no certificate for the host, or the client rejected the certificate.
-        Certificate = "fail the TLS handshake because of the certificate",
+        Certificate = "fail the TLS handshake with a certificate error",
         /// The TLS handshake failed for a reason other than the certificate.
         Handshake = "fail the TLS handshake",
     }

@@ -80,12 +80,14 @@ impl RelayProblem {
 
         match self.fault {
             RelayFault::NoCertificate => {
-                "a node without a certificate of the fleet cannot use relays".to_owned()
+                "nodes cannot use relays without a fleet certificate".to_owned()
             }
-            RelayFault::NoRelay => "no relay of the region is known".to_owned(),
-            RelayFault::Unreachable => format!("no relay of the region responds ({relays})"),
-            RelayFault::Refused => "the relays of the region do not forward requests".to_owned(),
-            RelayFault::Draining => "all reachable relays of the region are draining".to_owned(),
+            RelayFault::NoRelay => "no relay is known in the region".to_owned(),
+            RelayFault::Unreachable => format!("no relay in the region is responding ({relays})"),
+            RelayFault::Refused => {
+                "the relays in the region are not forwarding requests".to_owned()
+            }
+            RelayFault::Draining => "all reachable relays in the region are draining".to_owned(),
             RelayFault::PartlyUnreachable => format!("no connection to {relays}"),
         }
     }
@@ -95,25 +97,27 @@ impl RelayProblem {
         let region = &self.region;
         match self.fault {
             RelayFault::NoCertificate => {
-                "restart each such node with --join TOKEN, with a token of `tradewind join-token`, \
-                 or leave it out of the rule's `nodes`"
+                "restart each affected node with --join TOKEN, using a token from `tradewind \
+                 join-token`, or exclude it from the rule's `nodes`"
                     .to_owned()
             }
             RelayFault::NoRelay => format!(
-                "check the target's `region`, and start nodes of {region} with --relay-listen \
-                 :7600; without an orchestrator, name a relay with --relay {region}=ADDRESS:PORT"
+                "check the target's `region`, and start nodes in {region} with --relay-listen \
+                 :7600; without an orchestrator, specify a relay with --relay \
+                 {region}=ADDRESS:PORT"
             ),
             RelayFault::Unreachable | RelayFault::PartlyUnreachable => format!(
-                "check that the relays of {region} run, that firewalls let other regions connect \
-                 to their --relay-listen port, and that no certificate is revoked or expired"
+                "check that the relays in {region} are running, that firewalls let other \
+                 regions connect to their --relay-listen port, and that no certificate is \
+                 revoked or expired"
             ),
             RelayFault::Refused => format!(
-                "check that the relays of {region} have the current version of the rule and are \
-                 not overloaded: tradewind status"
+                "run `tradewind status` to check that the relays in {region} have the current \
+                 version of the rule and are not overloaded"
             ),
             RelayFault::Draining => format!(
-                "before they stop, start another node of {region} with --relay-listen, or: \
-                 tradewind undrain NODE"
+                "start another node in {region} with --relay-listen before the relays stop, or \
+                 run `tradewind undrain NODE`"
             ),
         }
     }
@@ -125,7 +129,9 @@ impl RelayProblem {
         if self.fault.blocks_requests() {
             format!("rule {rule}: {nodes} cannot reach the targets in region {region}: {cause}")
         } else {
-            format!("rule {rule}: {nodes} can use only some relays of region {region}: {cause}")
+            format!(
+                "rule {rule}: {nodes} can use only some of the relays in region {region}: {cause}"
+            )
         }
     }
 }

@@ -121,13 +121,14 @@ impl NamedPort {
         text: &str,
         read_address: impl Fn(&str) -> Result<SocketAddr, String>,
     ) -> Result<NamedPort, String> {
-        let form = "write NAME=ADDRESS, such as ssh=:2222 or internal=10.0.0.5:8443";
+        let form = "expected NAME=ADDRESS, such as ssh=:2222 or internal=10.0.0.5:8443";
         let (name, rest) = text.trim().split_once('=').ok_or(form)?;
 
         // Split off the protocol.
         let (rest, only) = match rest.split_once('/') {
             Some((rest, word)) => {
-                let unknown = "only /http or /tls can follow the address; a TCP rule needs neither";
+                let unknown = "the address can only be followed by /http or /tls; TCP rules do not need \
+                     either";
                 (rest, Some(PortProtocol::parse(word).ok_or(unknown)?))
             }
             None => (rest, None),
@@ -141,19 +142,17 @@ impl NamedPort {
 
         // Validate the range and the name, including the longest name that a range generates.
         if port.last.is_some_and(|last| address.port() == 0 || last < address.port()) {
-            return Err(
-                "write a range from its first port to its last, such as :20000-20063".to_owned()
-            );
+            return Err("invalid port range: expected FIRST-LAST, such as :20000-20063".to_owned());
         }
         if name == DEFAULT_PORT {
             return Err(format!(
-                "{name} stands for --listen and --listen-tls: choose another name"
+                "the name {name} is reserved for --listen and --listen-tls; choose another name"
             ));
         }
         if !is_port_name(name)
             || port.singles().next_back().is_some_and(|it| !is_port_name(&it.name))
         {
-            return Err(format!("the name of a port has {PORT_NAME_FORM}"));
+            return Err(format!("a port name must consist of {PORT_NAME_FORM}"));
         }
 
         Ok(port)

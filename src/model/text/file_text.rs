@@ -14,7 +14,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         _ => String::from_utf8(bytes).map_err(|error| {
             let read = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = 1 + read.iter().filter(|byte| **byte == b'\n').count();
-            format!("line {line} is not UTF-8: save the file in this encoding")
+            format!("line {line} is not valid UTF-8; save the file as UTF-8")
         })?,
     };
 
@@ -33,7 +33,9 @@ fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
 
     match String::from_utf16(&words) {
         Ok(text) if odd.is_empty() => Ok(text),
-        _ => Err("it begins as UTF-16, and goes on otherwise".to_string()),
+        _ => {
+            Err("the file starts with a UTF-16 byte order mark but is not valid UTF-16".to_string())
+        }
     }
 }
 
@@ -41,12 +43,12 @@ fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
 /// or a no-break space.
 pub fn copied(text: &str) -> Option<String> {
     if text.trim_start().starts_with("```") {
-        return Some("remove the lines with ```, which belong to the page around it".to_owned());
+        return Some("remove the Markdown code fences (```) from the file".to_owned());
     }
 
     // A no-break space looks like an ordinary space, so the advice names its line.
     let line = 1 + text.lines().position(|line| line.contains('\u{a0}'))?;
-    Some(format!("line {line} has a no-break space: put a space in its place"))
+    Some(format!("line {line} contains a non-breaking space; replace it with a regular space"))
 }
 
 /// Whether a file name is that of an editor's lock, backup or swap file, or of macOS metadata.
@@ -87,7 +89,7 @@ mod tests {
         let odd = little(&marked)[..9].to_vec();
         assert!(decode(odd).unwrap_err().contains("UTF-16"));
         let latin = decode(b"id: a\nb: caf\xe9\n".to_vec()).unwrap_err();
-        assert!(latin.starts_with("line 2 is not UTF-8"), "{latin}");
+        assert!(latin.starts_with("line 2 is not valid UTF-8"), "{latin}");
         assert_eq!(decode(Vec::new()).unwrap(), "");
     }
 

@@ -67,8 +67,8 @@ impl<T> Checked<T> {
             if *is_unknown {
                 return Note::unknown(&format!("{location}{path}"));
             }
-            let what = format!("{location}{path}: its value is not known, or has the wrong type");
-            Note::closing(what, "correct the value as the API of this object defines it")
+            let what = format!("{location}{path}: unknown value or wrong type");
+            Note::closing(what, "correct the value to match the object's API schema")
         };
         self.flaws.iter().map(note).collect()
     }

@@ -47,7 +47,7 @@ pub(super) fn split(
     let own_notes = ingress.annotations.template.notes.iter().chain(&entry.notes);
     let obstacle = own_notes.filter(|note| note.closes).find(|note| !draft.notes.contains(note));
     if let Some(note) = obstacle {
-        let what = format!("the canary {} gets no requests: {}", ingress.object.name(), note.what);
+        let what = format!("canary {} receives no traffic: {}", ingress.object.name(), note.what);
         draft.note(Note::new(what, note.instead.as_str()));
     } else if canary.weight > 0 {
         shared.join(of_canary(), canary.weight.min(canary.total), canary.total);

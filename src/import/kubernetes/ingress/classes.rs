@@ -139,7 +139,7 @@ impl<'a> IngressClasses<'a> {
             return ClassAdmission::Served;
         }
         if class.is_empty() {
-            let what = "ingressClassName: it is missing, and the default class may be private";
+            let what = "ingressClassName: not set, and the default ingress class may be private";
             let instead = "set the field, or import the IngressClass objects too";
             return ClassAdmission::Doubtful(Note::closing(what, instead));
         }
@@ -156,8 +156,9 @@ impl<'a> IngressClasses<'a> {
             match self.admit(object) {
                 ClassAdmission::Doubtful(_) => is_needed = self.chosen.is_empty(),
                 ClassAdmission::LeftOut if self.names.contains(class) => {
-                    let what = format!("it is left out, because it has the ingress class {class}");
-                    let instead = format!("add --ingress-class {class} if this fleet serves it");
+                    let what = format!("skipped because it uses ingress class {class}");
+                    let instead =
+                        format!("to serve this ingress class, pass --ingress-class {class}");
                     let note = if self.chosen.is_empty() { Note::fault } else { Note::advice };
                     all.note(&object.source(), note(what, instead));
                 }
@@ -173,8 +174,8 @@ impl<'a> IngressClasses<'a> {
         for name in &self.chosen {
             let flag = format!("--ingress-class {name}");
             if self.is_live && self.object(name).is_none() {
-                let what = "no IngressClass of this name and of --controller was found";
-                all.note(&flag, Note::fault(what, "create it, or correct the flags"));
+                let what = "no IngressClass matches both this name and --controller";
+                all.note(&flag, Note::fault(what, "create the IngressClass, or correct the flags"));
                 // Mark the input as incomplete, so that a mistyped flag does not delete the rules
                 // of the Ingresses that it was meant for.
                 if !self.names.contains(name.as_str()) && routed(cluster).any(is_excluded) {
@@ -182,10 +183,7 @@ impl<'a> IngressClasses<'a> {
                     all.input.hides_ingresses = true;
                 }
             } else if !self.names.contains(name.as_str()) {
-                all.note(
-                    &flag,
-                    Note::new("there is no ingress class of this name", "check its spelling"),
-                );
+                all.note(&flag, Note::new("ingress class not found", "check the spelling"));
             }
         }
     }

@@ -159,7 +159,7 @@ impl IngressHost<'_> {
     /// for the connections, or they would bypass the protection of its other paths.
     pub(super) fn passthrough_note(&self, name: &str, ingress: &Ingress<'_>) -> Option<Note> {
         if name.is_empty() || !self.paths.iter().any(|(_, entry)| is_root(entry)) {
-            let what = "ssl-passthrough: it needs a host with the path /";
+            let what = "ssl-passthrough requires a host with the path /";
             return Some(Note::closing(what, "add that path, or remove the annotation"));
         }
 
@@ -168,9 +168,11 @@ impl IngressHost<'_> {
             !std::ptr::eq(*other, ingress) && (template.is_protected() || external_auth.is_some())
         })?;
 
-        let what =
-            format!("ssl-passthrough: it would bypass the protection of {}", other.object.source());
-        Some(Note::closing(what, "give that Ingress a host of its own"))
+        let what = format!(
+            "ssl-passthrough would bypass the access restrictions of {}",
+            other.object.source()
+        );
+        Some(Note::closing(what, "move that Ingress to a separate host"))
     }
 
     /// Returns a closing note if the Ingress could rewrite a request to a path that another Ingress
@@ -186,13 +188,13 @@ impl IngressHost<'_> {
         })?;
 
         let what = format!(
-            "rewrite: it can lead to {}, which {} protects",
+            "rewrite: the rewritten path could reach {}, which is protected by {}",
             protected.path,
             other.object.source()
         );
         Some(Note::closing(
             what,
-            "use rewrite-target in an Ingress that has the protection it needs",
+            "use rewrite-target in an Ingress that has the required access restrictions",
         ))
     }
 

@@ -78,8 +78,11 @@ fn regex_condition(named: &str, draft: &mut Draft) -> Value {
         return json!({ "regex": whole(&format!("(?i)^{named}")) });
     }
 
-    let what = "path: rules do not support this expression, for example its look-around";
-    draft.note(Note::closing(what, "write the path with `not`: docs/reference/rules.md#match"));
+    let what = "path: the regular expression uses unsupported syntax, such as look-around";
+    draft.note(Note::closing(
+        what,
+        "rewrite the path condition using `not`; see docs/reference/rules.md#match",
+    ));
     json!({ "regex": format!("(?i){}.*", literal(&literal_start(named).0)) })
 }
 
@@ -98,8 +101,8 @@ fn plain_conditions(
     if is_specific && !annotations.is_for_nginx {
         path = path.strip_suffix('*').unwrap_or(path);
         if path.contains(OPERATORS) {
-            let what = "path: the meaning of this pattern depends on the controller";
-            draft.note(Note::closing(what, "write it as path.regex"));
+            let what = "path: the meaning of this pattern depends on the ingress controller";
+            draft.note(Note::closing(what, "express the pattern with path.regex"));
             let start = path.split(OPERATORS).next().unwrap_or_default();
             return vec![json!({ "regex": format!("{}.*", literal(start)) })];
         }
@@ -128,8 +131,8 @@ fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
     };
 
     let Some(mut pattern) = template(path) else {
-        let what = format!("rewrite-target {target}: variables of nginx are not translated");
-        let instead = "write it as rewrite.pathTemplate: docs/reference/filters.md#templates";
+        let what = format!("rewrite-target {target}: nginx variables are not supported");
+        let instead = "use rewrite.pathTemplate; see docs/reference/filters.md#templates";
         return draft.note(Note::closing(what, instead));
     };
 

@@ -249,15 +249,18 @@ impl<'a> IngressContext<'a> {
 
                 let (first, _) = self.canaries.entry(host_path).or_insert((canary, entry));
                 if first.position != canary.position {
-                    let what = "canary: this path has another canary, which takes precedence";
-                    all.note(&canary.source(entry), Note::new(what, "remove one of them"));
+                    let what = "canary: another canary for this path takes precedence";
+                    all.note(&canary.source(entry), Note::new(what, "remove one of the canaries"));
                 }
             }
 
             if !alone.hosts.is_empty() {
-                let what = "canary: its main Ingress, whose protection it inherits, is missing";
-                all.drafts
-                    .push(canary.closed(&alone, &Note::closing(what, "import both together")));
+                let what = "canary: the main Ingress was not found, so its access restrictions cannot \
+                     be inherited";
+                all.drafts.push(canary.closed(
+                    &alone,
+                    &Note::closing(what, "import the canary together with its main Ingress"),
+                ));
             }
         }
     }
@@ -414,8 +417,8 @@ impl<'a> IngressContext<'a> {
             draft.notes.extend(annotations.note_for_new_routes.clone());
         }
         if entry.service.is_none() && !draft.data.contains_key("redirect") {
-            let what = "backend: it is not a Service";
-            draft.note(Note::new(what, "write a rule with the address of that resource"));
+            let what = "backend: only Service backends are supported";
+            draft.note(Note::new(what, "add a rule that targets the address of that resource"));
         }
 
         draft.order = Some(ingress.order(entry, name, has_expressions, &draft));

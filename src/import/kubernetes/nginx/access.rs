@@ -45,8 +45,10 @@ pub(super) fn networks(settings: &mut NginxSettings, draft: &mut Draft) {
     }
 
     if settings.text("satisfy").is_some_and(|value| value == "any") && has_networks {
-        let what = "satisfy any: clients now need both an allowed address and authentication";
-        let instead = "remove the filter access, and give the authentication a `when` condition";
+        let what = "`satisfy: any` is not supported, so clients need both an allowed address and \
+             authentication";
+        let instead =
+            "remove the `access` filter, and add a `when` condition to the authentication filter";
         draft.note(Note::new(what, instead));
     }
 }
@@ -82,11 +84,11 @@ pub(super) fn basic_auth(
     // Close the route if there is no user, or an entry is invalid.
     if users.is_empty() {
         let (_, namespace, name) = secrets::key(&secret, ingress);
-        let what = format!("auth-secret: no users were found in the Secret {namespace}/{name}");
+        let what = format!("auth-secret: no users found in Secret {namespace}/{name}");
         return draft.note(Note::closing(what, secrets::how_to_provide(cluster)));
     }
     if let Some(flaw) = users.iter().find_map(|line| read_line(line).err()) {
-        let instead = "make a line for the filter basicAuth with: tradewind password NAME";
+        let instead = "generate an entry for the basicAuth filter with `tradewind password NAME`";
         return draft.note(Note::closing(format!("auth-secret: {}", flaw.detail), instead));
     }
 

@@ -121,10 +121,10 @@ impl Annotations {
     /// default ingress-nginx ignores the annotation, so an Ingress may have it although its pods
     /// speak plain HTTP.
     pub(crate) fn plain_pods_note(&self) -> Option<Note> {
-        let what = "ssl-passthrough: every handshake fails if the pods speak plain HTTP";
-        let instead = "set backend-protocol: HTTPS if they speak TLS; if ingress-nginx runs without \
-                       --enable-ssl-passthrough, use --ignore-ssl-passthrough \
-                       (sync.ignoreSslPassthrough in the chart)";
+        let what = "ssl-passthrough: TLS handshakes will fail if the pods serve plain HTTP";
+        let instead = "set `backend-protocol: HTTPS` if the pods serve TLS; if ingress-nginx runs without \
+             --enable-ssl-passthrough, pass --ignore-ssl-passthrough (sync.ignoreSslPassthrough \
+             in the chart)";
 
         match self.scheme {
             "https" => None,
@@ -195,7 +195,8 @@ fn snippet_note(settings: &mut NginxSettings, own_filters: &OwnFilters) -> Optio
     // Point to `userHeader` if the snippet passes on the user's name. Unless a filter sets that
     // header, clients could forge it.
     if snippet.contains("$remote_user") {
-        note.instead += "; a header with $remote_user needs `- basicAuth: { userHeader: NAME }`";
+        note.instead +=
+            "; to pass $remote_user in a header, use `- basicAuth: { userHeader: NAME }`";
     }
     Some(note)
 }

@@ -17,12 +17,15 @@ pub(super) fn scheme(settings: &mut NginxSettings, draft: &mut Draft) -> &'stati
         "GRPC" => "h2c",
         "HTTPS" | "GRPCS" => "https",
         "AUTO_HTTP" => {
-            let what = "backend-protocol AUTO_HTTP: targets are always reached over plain HTTP";
-            draft.note(Note::new(what, "write https:// into the targets if they need it"));
+            let what =
+                "backend-protocol AUTO_HTTP: nodes always connect to the targets over plain HTTP";
+            draft.note(Note::new(what, "use https:// target URLs if the targets require TLS"));
             "http"
         }
         _ => {
-            let what = format!("backend-protocol {protocol}: targets have to speak HTTP");
+            let what = format!(
+                "backend-protocol {protocol} is not supported because targets must use HTTP"
+            );
             draft.note(Note::closing(what, "put a web server in front of the application"));
             "http"
         }
@@ -46,18 +49,19 @@ pub(super) fn tls(
         Some(value) if is_off(&value) => draft.accept_any_certificate(),
         Some(_) => {}
         None => {
-            let what = "backend-protocol: nodes verify the certificates of the pods, which \
-                        ingress-nginx did not";
-            let instead = "to accept self-signed ones, add the annotation \
-                           nginx.ingress.kubernetes.io/proxy-ssl-verify: \"off\"; otherwise write \"on\"";
+            let what =
+                "backend-protocol: unlike ingress-nginx, nodes verify the pods' certificates";
+            let instead = "to accept self-signed certificates, add the annotation \
+                 nginx.ingress.kubernetes.io/proxy-ssl-verify: \"off\"; otherwise set it to \
+                 \"on\"";
             draft.note(Note::fault(what, instead));
         }
     }
 
     let name = settings.text("proxy-ssl-name")?;
     if name.contains('$') {
-        let what = "proxy-ssl-name: variables of nginx are not translated";
-        draft.note(Note::new(what, "write the name that the certificates of the pods have"));
+        let what = "proxy-ssl-name: nginx variables are not supported";
+        draft.note(Note::new(what, "use the hostname from the pods' certificates"));
         return None;
     }
     Some(name.trim_end_matches('.').to_ascii_lowercase())
@@ -69,16 +73,16 @@ fn trust_secret(secret: &str, ingress: &Object, cluster: &Cluster, draft: &mut D
     match data.get("ca.crt") {
         Some(ca) => draft.filters.set("targetTls", json!({ "ca": ca })),
         None => {
-            let what = format!("proxy-ssl-secret: ca.crt of the Secret {secret} was not found");
+            let what = format!("proxy-ssl-secret: ca.crt not found in Secret {secret}");
             draft.note(Note::fault(what, secrets::how_to_provide(cluster)));
         }
     }
 
     if data.contains_key("tls.key") {
-        let what = "proxy-ssl-secret: nodes do not present its client certificate";
+        let what = "proxy-ssl-secret: nodes do not present the client certificate from this Secret";
         draft.note(Note::new(
             what,
-            "if the pods require one, start nodes with --target-certificate",
+            "if the pods require a client certificate, start nodes with --target-certificate",
         ));
     }
 }

@@ -58,8 +58,11 @@ pub(super) fn read(
 
             if let Some(pattern) = &pattern {
                 check.common_names = names(pattern).ok_or_else(|| {
-                    let what = format!("{}: it is more than a list of names", location("match-cn"));
-                    Note::closing(what, "write CN=NAME or CN=(NAME|NAME), with whole names")
+                    let what = format!(
+                        "{}: only a list of literal names is supported",
+                        location("match-cn")
+                    );
+                    Note::closing(what, "use CN=NAME or CN=(NAME|NAME) with complete names")
                 })?;
             }
 
@@ -78,14 +81,16 @@ fn trusting(
 ) -> Result<ClientCheck, Note> {
     let mut data = global.secret(location, secret, ingress, cluster)?;
     if data.contains_key("ca.crl") {
-        let what =
-            format!("{location}: nodes do not read revocation lists, and the Secret has ca.crl");
+        let what = format!(
+            "{location}: the Secret contains ca.crl, but certificate revocation lists are \
+                 not supported"
+        );
         let instead = "remove ca.crl, and list the valid clients in auth-tls-match-cn";
         return Err(Note::closing(what, instead));
     }
 
     ClientCheck::trusting(data.remove("ca.crt").as_slice()).ok_or_else(|| {
-        let what = format!("{location}: ca.crt of the Secret {secret} was not found");
+        let what = format!("{location}: ca.crt not found in Secret {secret}");
         Note::closing(what, secrets::how_to_provide(cluster))
     })
 }

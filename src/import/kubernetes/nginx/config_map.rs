@@ -97,7 +97,8 @@ impl Global {
         let (_, namespace, name) = secrets::key(secret, ingress);
         if cluster.is_live() && namespace != ingress.namespace() && !self.shares_secrets {
             let what = format!("{location}: the Secret {secret} is in another namespace");
-            let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
+            let instead = "copy the Secret to this namespace, or set allow-cross-namespace-resources in \
+                 the ConfigMap";
             return Err(Note::closing(what, instead));
         }
 
@@ -156,16 +157,17 @@ impl Global {
             } else if key == "plugins" {
                 global.closing_notes.push(Missing::Plugin.note(&location));
             } else if key == "bind-address" {
-                let what =
-                    format!("{location}: the controller may listen only on a private address");
-                let instead =
-                    "remove the key if nodes may serve these routes at all their addresses";
+                let what = format!(
+                    "{location}: the controller might be listening on a private address only"
+                );
+                let instead = "remove the key if nodes are allowed to serve these routes on all their \
+                     addresses";
                 global.closing_notes.push(Note::closing(what, instead));
             } else if is_listed(&key, NODE_KEYS) {
                 if !is_off(&value) {
                     let what =
-                        format!("{key}: flags of nodes say how the client's address is found");
-                    all.note(&source, Note::advice(what, "docs/guides/behind-a-cdn.md"));
+                        format!("{key}: client address detection is configured with node flags");
+                    all.note(&source, Note::advice(what, "see docs/guides/behind-a-cdn.md"));
                 }
             } else if is_listed(&key, NOT_PROTECTING) {
                 if !is_off(&value) {

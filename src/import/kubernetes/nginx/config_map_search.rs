@@ -107,8 +107,11 @@ impl<'a> ConfigMaps<'a> {
         all.input.lacks_nginx_config_map = true;
         let mut global = Global::without_config_map(DefaultHeaders::unknown());
         if !candidates.is_empty() || stored.is_none() && !copies.is_empty() {
-            let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
-            global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
+            let what =
+                "found several ingress-nginx ConfigMaps and cannot determine which one applies";
+            global
+                .closing_notes
+                .push(Note::closing(what, "select a ConfigMap with --nginx-config-map"));
             return global;
         }
 
@@ -135,7 +138,7 @@ impl<'a> ConfigMaps<'a> {
         // there is one, assume the defaults of ingress-nginx.
         if wanted.is_some() && wanted != stored.map(|it| it.full_name()) && self.cluster.is_live() {
             global.note_for_new_routes =
-                Some(Note::closing(format!("{why}, and has never been read"), instead));
+                Some(Note::closing(format!("{why}, and no earlier copy is available"), instead));
         } else if wanted.is_none() && stored.is_none() && !self.is_unreadable() {
             global = Global::without_config_map(DefaultHeaders::assumed());
         }
@@ -150,10 +153,11 @@ impl<'a> ConfigMaps<'a> {
         );
         let keys = if keys.is_empty() { "only defaults".to_owned() } else { keys.join(", ") };
 
-        let what = format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
+        let what =
+            format!("{why}, so sync is using its stored copy of {} ({keys})", stored.full_name());
         let instead = format!(
-            "{instead}; it needs these keys, or the routes lose them; their values are in the \
-             rule {}sync.input",
+            "{instead}. The ConfigMap must contain these keys, or the routes will lose those \
+             settings. The values are stored in rule {}sync.input",
             self.cluster.published.prefix
         );
         Note::fault(what, instead)
@@ -227,20 +231,21 @@ impl<'a> ConfigMaps<'a> {
     /// known.
     fn why_missing(&self, wanted: Option<String>) -> (String, String) {
         if self.is_unreadable() {
-            return ("the ConfigMap of ingress-nginx cannot be read".to_owned(), ALLOW.to_owned());
+            return ("failed to read the ingress-nginx ConfigMap".to_owned(), ALLOW.to_owned());
         }
 
         let instead = match wanted {
             Some(name) => {
-                format!("create the ConfigMap {name}, or name another one with --nginx-config-map")
+                format!(
+                    "create the ConfigMap {name}, or select a different one with \
+                     --nginx-config-map"
+                )
             }
-            None => {
-                "name it with --nginx-config-map NAMESPACE/NAME; an empty one will do if it had \
-                     no allow list or authentication"
-                    .to_owned()
-            }
+            None => "select the ConfigMap with --nginx-config-map NAMESPACE/NAME (an empty one is \
+                 enough if the original had no allow list or authentication)"
+                .to_owned(),
         };
-        ("the ConfigMap of ingress-nginx was not found".to_owned(), instead)
+        ("the ingress-nginx ConfigMap was not found".to_owned(), instead)
     }
 }
 

@@ -68,13 +68,19 @@ impl ExternalAuth {
             draft.note(Missing::Snippet.note("auth-snippet"));
         }
         if settings.text("auth-proxy-set-headers").is_some() {
-            let what =
-                "auth-proxy-set-headers: the auth service would decide without these headers";
-            draft.note(Note::closing(what, "set them with requestHeaders in the service's rule"));
+            let what = "auth-proxy-set-headers is not supported, so the auth service would not receive \
+                 these headers";
+            draft.note(Note::closing(
+                what,
+                "set the headers with requestHeaders in the auth service's rule",
+            ));
         }
         if settings.text("auth-method").is_some_and(|method| method != "GET") {
-            let what = "auth-method: the auth service always receives a GET";
-            draft.note(Note::closing(what, "remove the annotation if it checks a GET as well"));
+            let what = "auth-method: the auth service always receives GET requests";
+            draft.note(Note::closing(
+                what,
+                "remove the annotation if the auth service also checks GET requests",
+            ));
         }
 
         Some(auth)
@@ -93,8 +99,8 @@ impl ExternalAuth {
         let routed =
             service_url(if OWN_HOST.contains(&authority) { host } else { authority }, plain_path);
         if self.path.contains('$') || routed.is_none() && authority.contains('$') {
-            let what = "auth-url: its variables are not translated";
-            let instead = "import the Ingress of the auth service too, or write a fixed URL";
+            let what = "auth-url: the variables in this URL are not supported";
+            let instead = "import the auth service's Ingress too, or use a fixed URL";
             return draft.note(Note::closing(what, instead));
         }
 
@@ -118,8 +124,12 @@ impl ExternalAuth {
         }
 
         if !self.path.starts_with(OAUTH2_PROXY_PATH) {
-            let what = "auth-url: the auth service receives no X-Original-URL or X-Original-Method";
-            draft.note(Note::new(what, "let it read X-Forwarded-Uri and X-Forwarded-Method"));
+            let what =
+                "auth-url: X-Original-URL and X-Original-Method are not sent to the auth service";
+            draft.note(Note::new(
+                what,
+                "configure the auth service to read X-Forwarded-Uri and X-Forwarded-Method",
+            ));
         }
 
         let Some(signin) = &self.signin else { return json!({ "path": self.path }) };
@@ -132,8 +142,10 @@ impl ExternalAuth {
             return json!({ "path": self.path, "signInUrl": signin });
         }
 
-        let what = "auth-signin: it is left out, so the auth service has to redirect by itself";
-        let instead = "use only $scheme and $host, and in the query $escaped_request_uri, $uri and $request_method";
+        let what =
+            "auth-signin is ignored, so the auth service must redirect clients to the sign-in page";
+        let instead = "use only the variables $scheme and $host, plus $escaped_request_uri, $uri and \
+             $request_method in the query string";
         draft.note(Note::new(what, instead));
         json!({ "path": draft.redirecting_auth_path.unwrap_or(&self.path) })
     }

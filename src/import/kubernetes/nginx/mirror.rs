@@ -26,7 +26,9 @@ pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
     }
 
     if rewrite.to_string().contains('$') {
-        let note = left_out("mirror-target or mirror-host has a variable other than $request_uri");
+        let note = left_out(
+            "$request_uri is the only variable supported in mirror-target and mirror-host",
+        );
         return draft.note(note);
     }
 

@@ -21,7 +21,7 @@ pub(super) fn headers(settings: &mut NginxSettings, draft: &mut Draft) {
 
     match settings.text("x-forwarded-prefix") {
         Some(prefix) if prefix.contains('$') => {
-            let what = "x-forwarded-prefix: variables of nginx are not translated";
+            let what = "x-forwarded-prefix: nginx variables are not supported";
             draft.note(Note::new(what, "set the header with a template in requestHeaders"));
         }
         Some(prefix) => {
@@ -67,8 +67,8 @@ pub(super) fn balance(settings: &mut NginxSettings, draft: &mut Draft) {
     match settings.text("affinity").as_deref() {
         Some("cookie") => return session_cookie(settings).apply("affinity", draft),
         Some(other) => {
-            let what = format!("affinity {other}: it is ignored, as it was by ingress-nginx");
-            draft.note(Note::advice(what, "write affinity: cookie"));
+            let what = format!("affinity {other} is ignored, as it is in ingress-nginx");
+            draft.note(Note::advice(what, "use `affinity: cookie`"));
         }
         None => {}
     }
@@ -83,9 +83,11 @@ pub(super) fn balance(settings: &mut NginxSettings, draft: &mut Draft) {
             } else if let Some(cookie) = name("$cookie_") {
                 json!({ "cookie": cookie })
             } else {
-                let what =
-                    format!("upstream-hash-by {variable}: rules hash by address, header or cookie");
-                return draft.note(Note::new(what, "balance.hash"));
+                let what = format!(
+                    "upstream-hash-by {variable}: only hashing by client address, header or \
+                         cookie is supported"
+                );
+                return draft.note(Note::new(what, "configure balance.hash manually"));
             }
         }
     };

@@ -25,8 +25,8 @@ pub(super) fn fixed(settings: &mut NginxSettings, draft: &mut Draft) {
     }
 
     // The route is closed, because without the redirect it would expose the backend.
-    let what = format!("{name} {url}: these variables of nginx are not translated");
-    let instead = "write a redirect with templates: docs/reference/filters.md#templates";
+    let what = format!("{name} {url}: these nginx variables are not supported");
+    let instead = "use a redirect with templates; see docs/reference/filters.md#templates";
     draft.note(Note::closing(what, instead));
 }
 
@@ -40,8 +40,8 @@ pub(super) fn aliases(settings: &mut NginxSettings, draft: &mut Draft) -> Vec<St
         if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-') {
             names.push(alias.to_owned());
         } else {
-            let what = format!("server-alias {alias}: this pattern is not served");
-            draft.note(Note::new(what, "write a rule with hostRegex"));
+            let what = format!("server-alias {alias}: this pattern is not supported");
+            draft.note(Note::new(what, "add a rule that uses hostRegex"));
         }
     }
 

@@ -56,7 +56,7 @@ impl NginxSettings {
     }
 
     pub(super) fn reject(&mut self, name: &str, value: &str) {
-        let what = format!("{name}: the value {value} is not understood");
+        let what = format!("{name}: invalid value {value}");
         self.invalid.push(Note::closing(what, "correct the value, or remove the setting"));
     }
 }

@@ -54,8 +54,8 @@ fn draft(
     let service = parts.next().and_then(|name| name.split_once('/'));
     let Some(((namespace, name), port)) = service.zip(parts.next()) else {
         return Err(Note::new(
-            format!("TCP port {number}: {value:?} names no Service"),
-            "write NAMESPACE/SERVICE:PORT",
+            format!("TCP port {number}: invalid Service reference {value:?}"),
+            "use the format NAMESPACE/SERVICE:PORT",
         ));
     };
 
@@ -64,7 +64,7 @@ fn draft(
             "start nodes with --port NAME=:{number}, and import with --map-tcp-service {number}=NAME"
         );
         return Err(Note::new(
-            format!("TCP port {number}: it is left out, because it is not mapped"),
+            format!("skipped TCP port {number} because it is not mapped"),
             instead,
         ));
     };
@@ -81,13 +81,16 @@ fn draft(
     let mut has_proxy_header = || parts.next().is_some_and(|it| it.eq_ignore_ascii_case("PROXY"));
     if has_proxy_header() {
         draft.note(Note::advice(
-            "PROXY: a flag of nodes says who sends this header",
+            "PROXY: trusted PROXY protocol senders are configured with a node flag",
             "start nodes with --proxy-protocol CIDR",
         ));
     }
     if has_proxy_header() {
         draft.set_for_connections("proxyProtocol", json!(true));
-        draft.note(Note::new("PROXY: nodes send version 2", "check that the servers accept it"));
+        draft.note(Note::new(
+            "PROXY: nodes always send PROXY protocol version 2",
+            "check that the servers accept version 2",
+        ));
     }
 
     let port =

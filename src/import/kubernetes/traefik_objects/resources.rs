@@ -99,7 +99,7 @@ fn add_routes(
     }
 
     if spec.routes.is_empty() {
-        all.note(&object.source(), Note::new("spec.routes: it lists no route", "check the object"));
+        all.note(&object.source(), Note::new("spec.routes is empty", "check the object"));
     }
 
     // Build a router for each route.
@@ -165,7 +165,8 @@ fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> 
         if let [file] = &files[..] {
             settings[kind]["users"] = json!(secrets::lines(file));
         } else {
-            let what = format!("{kind}: the input has no Secret {secret} with an htpasswd file");
+            let what =
+                format!("{kind}: Secret {secret} with an htpasswd file was not found in the input");
             all.note(&object.source(), Note::new(what, "import that Secret too"));
         }
     }
