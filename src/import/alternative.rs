@@ -1,7 +1,7 @@
 //! Compares the alternatives of `match.any`, which drafts hold as JSON objects.
 //!
-//! Invariant: when in doubt, two alternatives are assumed to overlap, and neither to imply the
-//! other.
+//! Invariant: unless it can be proven otherwise, two alternatives are assumed to overlap, and
+//! neither is assumed to imply the other.
 
 use serde_json::{Map, Value};
 

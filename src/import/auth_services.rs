@@ -61,7 +61,8 @@ fn service_draft(url: &str, regions: AllowedRegions) -> Draft {
     };
 
     service.set_services(vec![TargetSet {
-        // The hash is long enough that nobody can craft another URL with the same pool.
+        // The hash is long enough to prevent an attacker from crafting another URL that maps to the
+        // same pool.
         service: format!("auth/{}", &hash[..32]),
         weight: 1,
         targets: vec![json!({ "url": url })],

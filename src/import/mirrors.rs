@@ -26,7 +26,7 @@ pub(super) fn extract_rules(
                 continue;
             }
             if let Some(why) = invalid_setting(&service) {
-                draft.note(left_out(&why));
+                draft.note(skipped(&why));
                 continue;
             }
 
@@ -55,7 +55,7 @@ pub(super) fn ignored() -> Note {
     Note::new("requests are not mirrored", "run sync with --mirrors (sync.mirrors in the chart)")
 }
 
-pub(super) fn left_out(why: &str) -> Note {
+pub(super) fn skipped(why: &str) -> Note {
     let instead =
         "fix the mirror, or add the filter manually; see docs/reference/filters.md#mirror";
     Note::fault(format!("skipped a mirror: {why}"), instead)
@@ -81,7 +81,8 @@ fn name(service: &Draft) -> String {
     format!("mirror-{first}-{}", digest(&settings.to_string()))
 }
 
-/// Hashes a text. The hash is long enough that nobody can craft a colliding mirror.
+/// Hashes a string. The hash is long enough to prevent an attacker from crafting a colliding
+/// mirror.
 pub(super) fn digest(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..20].to_owned()
 }

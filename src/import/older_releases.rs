@@ -1,7 +1,7 @@
 //! What `sync` writes in place of sticky cookies, priorities and regions while a fleet has nodes or
 //! an orchestrator of an earlier release.
 //!
-//! An older node would reject a rule with these fields and keep its former endpoints. The
+//! An older node would reject a rule with these fields and keep its previous endpoints. The
 //! orchestrator refuses some of these rules, which fails the whole commit.
 
 use serde_json::json;

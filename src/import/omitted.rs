@@ -59,15 +59,15 @@ mod tests {
 
     use super::*;
 
-    fn message(place: &str) -> &'static MessageType {
-        let mut keys = place.split_terminator('.');
-        keys.try_fold(rule_data(), |message, key| message.field(key)?.message()).expect(place)
+    fn message(path: &str) -> &'static MessageType {
+        let mut keys = path.split_terminator('.');
+        keys.try_fold(rule_data(), |message, key| message.field(key)?.message()).expect(path)
     }
 
-    /// The field at this place whose name begins with that of the setting, or with which that ends.
-    fn similar_field(place: &str, setting: &str) -> Option<&'static str> {
+    /// Finds the field at `path` whose name starts with the setting's name, or is a suffix of it.
+    fn similar_field(path: &str, setting: &str) -> Option<&'static str> {
         let setting = setting.replace('-', "").to_lowercase();
-        message(place).keys().into_iter().find(|field| {
+        message(path).keys().into_iter().find(|field| {
             let field = field.to_lowercase();
             field.starts_with(&setting) || setting.ends_with(&field)
         })
@@ -78,9 +78,9 @@ mod tests {
         assert_eq!(similar_field("health.active", "port"), Some("port"));
         assert_eq!(similar_field("health.active", "status"), Some("statuses"));
         assert_eq!(similar_field("filters.forwardAuth", "authSigninURL"), Some("signInUrl"));
-        for (place, settings) in LACKING {
+        for (path, settings) in LACKING {
             for setting in settings.split(' ') {
-                assert_eq!(similar_field(place, setting), None, "translate {setting}");
+                assert_eq!(similar_field(path, setting), None, "translate {setting}");
                 assert_eq!(find(&BY_HAND, setting), None);
             }
         }
@@ -89,8 +89,8 @@ mod tests {
     #[test]
     fn fields_suggested_in_warnings_exist_in_schema() {
         for (path, _) in BY_HAND {
-            let (place, field) = path.rsplit_once('.').unwrap_or(("", path));
-            assert!(message(place).field(field).is_some(), "{path}");
+            let (parent, field) = path.rsplit_once('.').unwrap_or(("", path));
+            assert!(message(parent).field(field).is_some(), "{path}");
         }
     }
 }

@@ -84,7 +84,7 @@ impl Cookie {
 
 /// The default cookie name for a service. The name is the same in every cluster, and differs
 /// between services so that their cookies do not overwrite each other. It is a hash, which hides
-/// the service from visitors.
+/// the service from clients.
 pub(super) fn cookie_name(service: &str) -> String {
     format!("tw-{}", &blake3::hash(service.as_bytes()).to_hex()[..8])
 }

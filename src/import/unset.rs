@@ -1,4 +1,4 @@
-//! Marks the places in a text where an unset variable was interpolated.
+//! Marks the positions in a string where an unset variable was interpolated.
 //!
 //! Compose replaces such a variable with nothing, but the real deployment probably has a value. The
 //! mark stays in the text through `.env` files and overrides, so that exactly the routes that

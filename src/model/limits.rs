@@ -119,7 +119,7 @@ pub const DOCUMENT_DEPTH: usize = 24;
 /// Maximum keys in a mapping whose keys the schema defines: a few times as many as it needs.
 pub const SECTION_KEYS: usize = 64;
 
-/// Maximum validation problems listed for one document. Nobody would read more.
+/// Maximum validation problems listed for one document. A longer list would not be useful.
 pub const PROBLEMS: usize = 100;
 
 /// Maximum characters that a validation problem quotes from the document.

@@ -22,7 +22,7 @@ pub enum RecordKind {
     Rule,
     /// Revokes all earlier credentials of a person, a program or a node.
     Revocation,
-    /// Revokes the credentials that a former cluster key signed.
+    /// Revokes the credentials that a previous cluster key signed.
     RetiredKey,
     /// Records when a node joined.
     Join,

@@ -339,7 +339,7 @@ impl Rule {
         RegionPreference::allows(self.region_preferences(), node_region, target_region)
     }
 
-    /// The cookie that keeps a visitor on one target.
+    /// The cookie that keeps a client on one target.
     pub fn sticky(&self) -> Option<&Sticky> {
         self.balance_options.as_ref()?.sticky.as_ref()
     }

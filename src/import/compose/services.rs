@@ -24,7 +24,7 @@ pub(crate) fn read(
     projects: &[Project],
     host: &dyn ConfigHost,
 ) -> Result<(Vec<Container>, Vec<Instance>), Problems> {
-    // Count the projects that define each service, because a shared name is no unique address.
+    // Count the projects that define each service, because a shared name is not a unique address.
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, _) in projects.iter().flat_map(services) {
         *uses.entry(name).or_default() += 1;

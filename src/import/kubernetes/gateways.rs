@@ -1,7 +1,7 @@
 //! Which Gateways this fleet serves.
 //!
-//! A second Gateway is often a private one. Invariant: of several Gateways, only those that the
-//! user has named are served at the ordinary ports.
+//! A second Gateway is often a private one. Invariant: if there are several Gateways, only those
+//! that the user has named are served at the ordinary ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ impl Gateways {
     }
 
     /// Adds Gateways to `names` until each route with published rules has one of its Gateways in
-    /// it, adding as few as possible. Of a route's Gateways, only the oldest is added, because the
+    /// it, adding as few as possible. Only the oldest Gateway of each route is added, because the
     /// others may be private.
     pub fn published(cluster: &Cluster, mut names: BTreeSet<String>) -> BTreeSet<String> {
         // Consider only the Gateways that were recorded as shared, if there is a record. A
@@ -153,7 +153,7 @@ impl Gateways {
 
     /// Reports a missing choice of Gateways. Otherwise reports each Gateway that is not served,
     /// with the routes that are left out as a result.
-    pub(super) fn report(&self, left_out: &BTreeMap<String, Vec<String>>, all: &mut Translation) {
+    pub(super) fn report(&self, skipped: &BTreeMap<String, Vec<String>>, all: &mut Translation) {
         if self.needs_choice() {
             all.missing_choices.insert(self.missing_choice());
             return;
@@ -162,7 +162,7 @@ impl Gateways {
         for name in
             self.names.iter().filter(|it| !self.serves(it) && !self.choices.maps_gateway(it))
         {
-            let routes = left_out.get(name).map_or_else(String::new, |routes| {
+            let routes = skipped.get(name).map_or_else(String::new, |routes| {
                 format!(", so these routes are skipped: {}", routes.join(", "))
             });
             let what = format!("this fleet does not serve the Gateway{routes}");

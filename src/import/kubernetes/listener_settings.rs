@@ -113,8 +113,8 @@ pub(super) fn check_clients(
         host.notes.push(Note::closing(what, instead));
 
         // Set `lacks_ca` only if the CA is certainly missing, because it splits the rule by scheme.
-        // If the CA may merely be unreadable, the rule stays whole, so that `sync` can keep its
-        // former CA.
+        // If the CA may merely be unreadable, the rule is not closed, so that `sync` can keep its
+        // previous CA.
         let kinds = ["ConfigMap", "Secret", "ReferenceGrant"];
         host.lacks_ca = !kinds.iter().any(|kind| cluster.unreadable.contains(kind));
     }

@@ -244,7 +244,7 @@ impl Attachment {
         let port = at.port()?;
         let mut settings = at.settings();
 
-        // Check that the listener admits the route, and record any reason to doubt it.
+        // Check that the listener admits the route, and record a note if that cannot be determined.
         let mut doubt = at.is_held_back().then(|| held_back(listener.spec));
         match at.allows_route() {
             Some(true) => {}
@@ -278,7 +278,7 @@ impl Attachment {
         let Some(port) = port else { return Ok(()) };
         settings.port.clone_from(&port);
 
-        // In case of doubt, serve only the hosts that are already published.
+        // If admission is uncertain, serve only the hosts that are already published.
         if let Some(note) = doubt {
             hosts.retain(|host| at.is_published(host.as_ref(), &port));
             if hosts.is_empty() {

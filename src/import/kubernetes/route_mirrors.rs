@@ -19,7 +19,7 @@ pub(super) fn of<'a>(
     for filter in rule.filters.iter().chain(of_backend).filter(|it| it.r#type == "RequestMirror") {
         match filter.request_mirror.notes("requestMirror").first() {
             _ if is_ignored => draft.note(mirrors::ignored()),
-            Some(flaw) => draft.note(mirrors::left_out(&flaw.what)),
+            Some(flaw) => draft.note(mirrors::skipped(&flaw.what)),
             None => found.push(&*filter.request_mirror),
         }
     }

@@ -76,13 +76,13 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     let ages = positions_by_age(cluster);
     let mut candidates = Vec::new();
     let mut states = Vec::new();
-    let mut left_out: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut skipped: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (route, attachment) in attached {
         report_unserved_hosts(route, &attachment, cluster, all);
         let variants = variants(route, &attachment.hosts, &tls_hosts);
         if attachment.hosts.is_empty() {
             for (gateway, _) in &attachment.unserved {
-                left_out.entry(gateway.clone()).or_default().push(route.full_name());
+                skipped.entry(gateway.clone()).or_default().push(route.full_name());
             }
         }
 
@@ -106,7 +106,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         states.push(state);
     }
 
-    surroundings.gateways.report(&left_out, all);
+    surroundings.gateways.report(&skipped, all);
     surroundings.gateways.report_unknown_listeners(cluster, all);
 
     // Order the TLS and TCP rules, and then the HTTP rules.
@@ -288,7 +288,7 @@ fn add_backends(
     for mirror in route_mirrors::of(rule, all.choices.ignores_mirrors, draft) {
         let backends = resolve(std::slice::from_ref(&mirror.backend_ref));
         if let Some(failure) = &backends.failure {
-            draft.note(mirrors::left_out(&failure.message));
+            draft.note(mirrors::skipped(&failure.message));
             continue;
         }
         let mut service = Draft::default();

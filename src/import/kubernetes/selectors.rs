@@ -27,7 +27,7 @@ pub(super) fn selects(
 }
 
 /// Whether an object in the namespace `own` admits objects from the namespace `other`. By default,
-/// it admits only its own namespace. Returns `None` if the answer depends on labels that are not
+/// it admits only its own namespace. Returns `None` if the result depends on labels that are not
 /// known.
 pub(super) fn admits(
     allowed: &RouteNamespaces,

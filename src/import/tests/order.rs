@@ -1,4 +1,4 @@
-//! Rules take the requests that their routes took in the order of the other proxy, also when closed.
+//! Tests that rules match the same requests as the other proxy's routes did, even when closed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What becomes of Traefik's routers: who gets a request, and which routers are closed.
+//! Tests the import of Traefik routers: where each request is routed, and which routers are closed.
 
 use std::sync::Arc;
 
@@ -175,9 +175,9 @@ fn extra_entry_point_stays_private_until_selected() {
     assert_eq!(doubtful.both(), ["closed", "closed"]);
     assert_eq!(doubtful.import.missing_choices.len(), 1);
 
-    let left_out = import(&["web", "wbe"], internal(), named());
-    assert_eq!(left_out.both(), ["404", "404"]);
-    assert!(left_out.import.missing_choices.is_empty() && left_out.says("entry point not found"));
+    let skipped = import(&["web", "wbe"], internal(), named());
+    assert_eq!(skipped.both(), ["404", "404"]);
+    assert!(skipped.import.missing_choices.is_empty() && skipped.says("entry point not found"));
 
     assert_eq!(import(&["web-internal"], internal(), named()).both(), ["one", "404"]);
 

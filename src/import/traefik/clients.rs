@@ -90,9 +90,9 @@ pub(super) fn basic_auth(mut settings: TraefikSettings, location: &str, route: &
     }
 
     let users = settings.texts("users");
-    if let Some(flaw) = users.iter().find_map(|line| passwords::read_line(line).err()) {
+    if let Some(invalid) = users.iter().find_map(|line| passwords::read_line(line).err()) {
         let instead = "generate an entry for the basicAuth filter with `tradewind password NAME`";
-        return route.draft.note(Note::closing(format!("{location}: {}", flaw.detail), instead));
+        return route.draft.note(Note::closing(format!("{location}: {}", invalid.detail), instead));
     }
     if users.is_empty() {
         let instead = "add users with `filters: [{ basicAuth: { users: … } }]`";

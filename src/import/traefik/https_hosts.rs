@@ -41,7 +41,7 @@ impl HttpsHosts {
     }
 
     /// Whether Traefik uses the default TLS options for a host pattern. It does if the pattern is
-    /// no exact host, or if the host's routers have different options.
+    /// not an exact host, or if the host's routers have different options.
     pub(super) fn falls_back_to_default(&self, host: &str) -> bool {
         !is_exact(host) || self.0.get(host).is_some_and(|options| options.len() > 1)
     }

@@ -237,6 +237,6 @@ fn retry(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilde
     route.note_untranslated(settings, &RETRY_CONDITIONS, location);
 }
 
-/// The settings of `retry` that choose which requests are repeated.
+/// The settings of `retry` that choose which requests are retried.
 const RETRY_CONDITIONS: [&str; 4] =
     ["maxRequestBodyBytes", "status", "disableRetryOnNetworkError", "retryNonIdempotentMethod"];

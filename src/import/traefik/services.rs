@@ -240,7 +240,7 @@ fn add_mirrors(
         let Some(percent @ 1..) = mirror.number("percent") else { continue };
         if own.depth > 0 {
             let why = format!("service {} is nested in another service", own.name);
-            return route.draft.note(mirrors::left_out(&why));
+            return route.draft.note(mirrors::skipped(&why));
         }
 
         // Build the rule that receives the copies.

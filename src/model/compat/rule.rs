@@ -130,8 +130,8 @@ impl Rule {
     }
 
     /// Looks up a target by its number in a traffic summary. This is the inverse of `place_of`.
-    pub fn target_at(&self, place: u32) -> Option<&Target> {
-        self.targets().get(UsedPools::index_of(self.pools.as_deref(), place)?)
+    pub fn target_at(&self, index: u32) -> Option<&Target> {
+        self.targets().get(UsedPools::index_of(self.pools.as_deref(), index)?)
     }
 
     /// Records whether the rule's `home` is `region`, the region of the activating node.

@@ -68,7 +68,7 @@ pub enum Refusal {
     /// histories first.
     #[error("is missing rule versions that exist locally")]
     Unmerged,
-    /// The result does not match the signed fingerprint. Either the local ledger is damaged, the
+    /// The result does not match the signed fingerprint. Either the local ledger is corrupt, the
     /// history has forked, or a replacement does not match its own head.
     #[error("does not match its signed fingerprint")]
     WrongFingerprint,

@@ -44,7 +44,7 @@ pub fn record_of_token(serial: u64) -> RuleId {
     RuleId::parse(&format!("{TOKEN}{serial:016x}")).expect("the prefix and digits are an id")
 }
 
-/// The id of the record that invalidates the credentials signed by a former cluster key.
+/// The id of the record that invalidates the credentials signed by a previous cluster key.
 pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
     let short = hex(&key.0[..16]);
     RuleId::parse(&format!("{RETIRED_KEY}{short}"))

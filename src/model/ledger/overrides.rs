@@ -47,7 +47,7 @@ pub struct Override {
     /// The signature of the person or program that requested the write. `None` if the node wrote in
     /// its own name.
     pub writer: Option<WriterSignature>,
-    /// Overrides that must be in force before this one, such as the site that protects its hosts. The
+    /// Overrides that must be active before this one, such as the site that protects its hosts. The
     /// list is not signed, because earlier releases pass an override on without it.
     pub requires: Vec<OverrideMark>,
 }

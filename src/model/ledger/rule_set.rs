@@ -56,12 +56,12 @@ pub struct FileRule {
     pub created: WallTime,
 }
 
-/// The version of a rule that is in force, ignoring the node's temporary overlays.
+/// The active version of a rule, ignoring the node's temporary overlays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
     /// The id of the rule.
     pub id: RuleId,
-    /// The version that is in force.
+    /// The active version.
     pub version: Version,
     /// The source of this version.
     pub origin: Origin,
@@ -85,7 +85,7 @@ pub enum Origin {
 }
 
 impl RuleSet {
-    /// Whether the node has a ledger, of either its current or its former fleet.
+    /// Whether the node has a ledger, of either its current or its previous fleet.
     pub fn has_ledger(&self) -> bool {
         self.serving_ledger().is_some()
     }
@@ -94,8 +94,7 @@ impl RuleSet {
         self.former.as_ref().or(self.ledger.as_ref())
     }
 
-    /// Returns the version of a rule that is in force, ignoring overlays. The version may be
-    /// retired.
+    /// Returns the active version of a rule, ignoring overlays. The version may be retired.
     pub fn effective(&self, id: &RuleId) -> Option<Effective> {
         let record = self.serving_ledger().and_then(|ledger| ledger.record(id));
         let is_newer =
@@ -167,7 +166,7 @@ impl RuleSet {
         ids
     }
 
-    /// A short hash that changes whenever the rules in force change.
+    /// A short hash that changes whenever the active rules change.
     pub fn tag(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         if let Some(ledger) = self.serving_ledger() {

@@ -138,7 +138,7 @@ impl Trust {
         self.links.last().map(|link| link.new).or_else(|| self.anchors.first().copied())
     }
 
-    /// All current and former trusted keys, the newest last.
+    /// All current and previous trusted keys, the newest last.
     pub fn keys(&self) -> Vec<PublicKey> {
         self.anchors.iter().copied().chain(self.links.iter().map(|link| link.new)).collect()
     }
@@ -208,8 +208,8 @@ impl Trust {
         key.cluster() != cluster && self.first_epoch(key).is_none()
     }
 
-    /// Whether an author certificate is for `cluster`, and is validly signed by a current or former
-    /// trusted key.
+    /// Whether an author certificate is for `cluster`, and is validly signed by a current or
+    /// previously trusted key.
     pub fn accepts_certificate(&self, certificate: &AuthorCertificate, cluster: ClusterId) -> bool {
         certificate.cluster == cluster && self.knows(&certificate.issuer) && certificate.holds()
     }

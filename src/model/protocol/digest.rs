@@ -64,7 +64,7 @@ pub struct DigestDetails {
     /// sets this field also understands `buckets`, and messages that omit fields (`is_short`).
     pub is_live: Option<bool>,
     /// The state of nodes whose own reports may not reach the orchestrator. `None` from releases
-    /// that do not forward sightings.
+    /// that do not forward indirect reports.
     pub sightings: Option<Vec<IndirectReport>>,
     /// One hash for each bucket of the sender's overrides. The receiver responds by listing its own
     /// overrides in the buckets that differ.

@@ -145,7 +145,7 @@ pub struct Report {
     pub draining: bool,
     /// The number of requests since the node started.
     pub requests: u64,
-    /// A problem that needs an operator, such as a forked or damaged ledger. Empty if there is
+    /// A problem that needs an operator, such as a forked or corrupt ledger. Empty if there is
     /// none.
     pub alarm: String,
     /// The number of the node's neighbours. `None` if it is not reported, or the node is configured
@@ -207,7 +207,7 @@ words! {
         /// The ledger already had the same or a higher version.
         Void = "void",
         /// The rule had changed in the ledger since the override's base version. The override is
-        /// recorded in the rule's history, but is not in force.
+        /// recorded in the rule's history, but is not active.
         Conflict = "conflict",
         /// The override failed the orchestrator's checks.
         Refused = "refused",

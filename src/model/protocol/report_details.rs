@@ -123,7 +123,7 @@ pub struct TargetLink {
 /// node's own reports may not arrive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndirectReport {
-    /// The node that the sighting describes.
+    /// The node that the indirect report describes.
     pub node: NodeId,
     /// The time since the node announced this status.
     pub age: Duration,
@@ -171,8 +171,8 @@ fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// Maximum traffic summaries in one `IndirectReport`. Each sighting repeats recent summaries, which would
-/// otherwise be lost when it replaces an older sighting.
+/// Maximum traffic summaries in one `IndirectReport`. Each report repeats recent summaries, which
+/// would otherwise be lost when it replaces an older report.
 pub const MAX_SIGHTED_SUMMARIES: usize = 3;
 /// Maximum bytes of one `SignedSummary`.
 pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
@@ -181,8 +181,8 @@ pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 pub const MAX_LINKS: usize = 32;
 /// Maximum statuses of other nodes that one message forwards.
 pub const MAX_SIGHTINGS: usize = 256;
-/// Maximum rejected rules in all sightings of one message. A `IndirectReport` beyond the limit loses its
-/// `rejected` list, and so does not confirm that its rules are active.
+/// Maximum rejected rules in all indirect reports of one message. An `IndirectReport` beyond the
+/// limit loses its `rejected` list, and so does not confirm that its rules are active.
 pub const MAX_SIGHTED_REJECTIONS: usize = 64;
 /// The age after which a node's forwarded status is ignored. A node without a stream to an
 /// orchestrator announces its status about once a second.

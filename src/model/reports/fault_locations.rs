@@ -41,7 +41,7 @@ words! {
         BrokenPath = "broken_path",
     }
 
-    /// Who has sent the bad requests at a node.
+    /// The clients that sent the bad requests to a node.
     pub enum Senders {
         /// One client, while others were served.
         OneAmongOthers = "among_others",

@@ -320,8 +320,8 @@ impl ObservedTraffic {
 
     /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &ObservedTraffic) -> ObservedTraffic {
-        let figures = self.figures.since(&earlier.figures);
-        ObservedTraffic { figures, outcomes: self.outcomes.since(&earlier.outcomes) }
+        let stats = self.figures.since(&earlier.figures);
+        ObservedTraffic { figures: stats, outcomes: self.outcomes.since(&earlier.outcomes) }
     }
 }
 

@@ -41,9 +41,9 @@ impl Responses {
         }
     }
 
-    /// Adds `more` responses to the category with the index `place`.
-    pub fn add(&mut self, place: usize, more: u64) {
-        self.0[place.min(PLACES - 1)] += more;
+    /// Adds `more` responses to the category with the given index.
+    pub fn add(&mut self, index: usize, more: u64) {
+        self.0[index.min(PLACES - 1)] += more;
     }
 
     /// The total number of responses.

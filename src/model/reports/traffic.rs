@@ -30,7 +30,7 @@ pub struct TrafficSummary {
     pub rules: Vec<RuleTraffic>,
     /// The shortest round trip to a neighbour in each other region.
     pub distances: Vec<(String, Duration)>,
-    /// The figures of the rules that are being rolled out.
+    /// The stats of the rules that are being rolled out.
     pub rollouts: Vec<RolloutFigures>,
     /// Whether the node's release supports rollouts.
     pub takes_rollouts: bool,
@@ -133,18 +133,18 @@ pub struct Figures {
     pub responses: Responses,
 }
 
-/// The figures of one node about a rule that is being rolled out.
+/// The stats of one node for a rule that is being rolled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutFigures {
     /// The id of the rule.
     pub rule: RuleId,
-    /// The rule version to which the figures belong. Each stage of a rollout has its own version.
+    /// The rule version to which the stats belong. Each stage of a rollout has its own version.
     pub version: Version,
     /// Whether the node uses the new version.
     pub uses_new: bool,
-    /// The figures since the node received the current stage.
+    /// The stats since the node received the current stage.
     pub now: Figures,
-    /// The figures from before the rollout reached the node.
+    /// The stats from before the rollout reached the node.
     pub before: Figures,
     /// Requests that wait for a response.
     pub waiting: u32,
@@ -219,7 +219,7 @@ impl Figures {
         requests.into_iter().chain(self.latencies.0).chain(self.responses.0)
     }
 
-    /// Rebuilds figures from the result of `counts`.
+    /// Rebuilds stats from the result of `counts`.
     pub fn from_counts(counts: &[u64; Figures::COUNTS]) -> Figures {
         let [answered, failed, ..] = *counts;
         Figures {

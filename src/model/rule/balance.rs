@@ -115,7 +115,7 @@ impl RegionName {
     }
 }
 
-/// The cookie with which the proxy keeps a visitor on one target.
+/// The cookie with which the proxy keeps a client on one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sticky {
     /// The name of the cookie.
@@ -131,7 +131,7 @@ pub struct Sticky {
 words! {
     /// Whether browsers send a cookie with cross-site requests.
     pub enum SameSite {
-        /// The cookie is sent cross-site only when the visitor follows a link.
+        /// The cookie is sent cross-site only when the user follows a link.
         Lax = "lax",
         /// The cookie is never sent cross-site.
         Strict = "strict",

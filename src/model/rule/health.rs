@@ -53,7 +53,7 @@ pub struct CheckOptions {
     pub headers: BTreeMap<String, String>,
     /// What a TCP probe sends, which may be secret.
     pub send: String,
-    /// What the answer to a TCP probe has to contain.
+    /// The content that the response to a TCP probe must contain.
     pub expect: String,
     /// Whether the check selects the targets with a certain role, such as a database's primary. A
     /// target that responds with another role is unused, but not unhealthy.

@@ -85,7 +85,7 @@ impl<'a> IngressClasses<'a> {
 
         // Add the classes that objects use although no IngressClass declares them.
         if classes.is_live {
-            // A chosen class needs no IngressClass, because uninstalling the former controller
+            // A chosen class needs no IngressClass, because uninstalling the previous controller
             // deletes that object.
             let used = routed(cluster).map(|one| classes.of(one));
             let is_chosen = |name: &&str| classes.chosen.iter().any(|chosen| chosen == name);

@@ -87,9 +87,9 @@ pub(super) fn basic_auth(
         let what = format!("auth-secret: no users found in Secret {namespace}/{name}");
         return draft.note(Note::closing(what, secrets::how_to_provide(cluster)));
     }
-    if let Some(flaw) = users.iter().find_map(|line| read_line(line).err()) {
+    if let Some(invalid) = users.iter().find_map(|line| read_line(line).err()) {
         let instead = "generate an entry for the basicAuth filter with `tradewind password NAME`";
-        return draft.note(Note::closing(format!("auth-secret: {}", flaw.detail), instead));
+        return draft.note(Note::closing(format!("auth-secret: {}", invalid.detail), instead));
     }
 
     let mut filter = json!({ "users": users });

@@ -90,7 +90,7 @@ impl<'a> ConfigMaps<'a> {
         }
 
         // Fall back to the copy that `sync` has stored. For a new class, consider every copy,
-        // because its Ingresses may come from any former class.
+        // because its Ingresses may come from any previous class.
         let is_nginx = self.is_nginx(name, class) == Some(true);
         let copies = match self.stored(name) {
             Some(own) => vec![own],
@@ -125,7 +125,7 @@ impl<'a> ConfigMaps<'a> {
             global = Global::read(stored, all);
         } else if self.cluster.is_live() || wanted.is_some() {
             // Mark the input as incomplete only if published rules may have protection from a
-            // ConfigMap. The mark makes `sync` keep their former protection. An address list that
+            // ConfigMap. The mark makes `sync` keep their previous protection. An address list that
             // was edited while `sync` was down would then stay beside its new version.
             let was_incomplete = all.input.is_incomplete;
             let has_nothing_to_keep = self.has_never_applied();

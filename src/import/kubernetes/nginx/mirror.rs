@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::settings::{NginxSettings, is_off};
 use crate::draft::Draft;
-use crate::mirrors::{digest, left_out};
+use crate::mirrors::{digest, skipped};
 use crate::weights::TargetSet;
 
 pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
@@ -26,9 +26,8 @@ pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
     }
 
     if rewrite.to_string().contains('$') {
-        let note = left_out(
-            "$request_uri is the only variable supported in mirror-target and mirror-host",
-        );
+        let note =
+            skipped("$request_uri is the only variable supported in mirror-target and mirror-host");
         return draft.note(note);
     }
 

@@ -178,7 +178,7 @@ fn override_is_ignored_when_stale_or_too_far_ahead() {
     assert_eq!(void(1, 4), Some(Void::Overtaken));
     assert_eq!(void(1, 5), Some(Void::Overtaken));
     assert_eq!(void(1, 6), None);
-    // A retired rule counts like a live one; one never heard of starts from the top.
+    // A retired rule is treated like a live one. An unknown rule can start at version 1.
     assert_eq!(void(2, 7), Some(Void::Overtaken));
     assert_eq!(void(2, 8), None);
     assert_eq!(void(3, 1), None);

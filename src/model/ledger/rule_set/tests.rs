@@ -1,4 +1,4 @@
-//! Claims about what is in force.
+//! Tests which version of a rule is active.
 
 use super::*;
 use crate::ids::ClusterId;

@@ -1,4 +1,4 @@
-//! Claims about deltas that are not what somebody signed: each is refused, and the ledger stays.
+//! Tests that deltas altered after signing are rejected and leave the ledger unchanged.
 
 use proptest::prelude::*;
 

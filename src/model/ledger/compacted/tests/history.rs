@@ -40,7 +40,7 @@ fn history(steps: &[Step], kept: usize) -> History {
     history
 }
 
-/// What somebody who saw `before` must find in `after`.
+/// Asserts that no rule version goes backwards between `before` and `after`.
 fn assert_never_falls(before: &Ledger, after: &Ledger) {
     for record in before.records() {
         match after.record(&record.id) {

@@ -105,7 +105,7 @@ fn ledger_drops_oldest_branch_points_over_limit() {
     let before = history.last().clone();
     let mut ledger = before.clone();
     for epoch in 2..limits::BRANCHES as u64 + 4 {
-        // Unsigned: a thousand signatures would say nothing more.
+        // These are unsigned, because a thousand signatures would not add coverage.
         let unsigned = |parent: &Head| Branch {
             cluster: parent.cluster,
             parent: parent.epoch,
