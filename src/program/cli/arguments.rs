@@ -33,7 +33,7 @@ use crate::build_info::RELEASE;
 use crate::lab::bench::command::BenchCommand;
 use crate::lab::demo::arguments::DemoArguments;
 
-/// A global, distributed HTTP proxy that keeps working when its control plane is gone.
+/// A global, distributed HTTP proxy that keeps working when its control plane is down.
 #[derive(Debug, Parser)]
 #[command(name = "tradewind", version = RELEASE, propagate_version = true)]
 #[command(disable_help_subcommand = true)]
@@ -46,13 +46,13 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a demo fleet on this machine
     Demo(DemoArguments),
-    /// Run an orchestrator and a node in one process: one machine with automatic HTTPS
+    /// Run an orchestrator and a node in one process, for a single machine with automatic HTTPS
     Serve(Box<ServeArguments>),
     /// Run an orchestrator
     Orchestrator(Box<OrchestratorArguments>),
     /// Run a node
     Node(Box<NodeArguments>),
-    /// Write rules, as one commit
+    /// Create or update rules in a single commit
     Apply(ApplyArguments),
     /// Show what `apply` would change; exit code 3 if there is a difference
     Diff(DiffArguments),
@@ -60,12 +60,12 @@ pub(crate) enum Command {
     Validate(RulePaths),
     /// Print the JSON Schema of rule files, for editors
     Schema,
-    /// Translate files of Traefik, Compose or Kubernetes into rules, and print them
+    /// Convert Traefik, Compose or Kubernetes files to rules and print them
     Import(ImportArguments),
     /// Keep rules in sync with running containers, or with the routes of a Kubernetes cluster
     #[command(subcommand)]
     Sync(Box<SyncCommand>),
-    /// Show which rule and which target a request gets, and why
+    /// Explain which rule and target would handle a request
     Explain(ExplainArguments),
     /// Show and change rules
     #[command(subcommand)]
@@ -75,22 +75,22 @@ pub(crate) enum Command {
     /// Show and control rollouts, which apply new versions of rules in stages
     #[command(subcommand)]
     Rollout(RolloutCommand),
-    /// Answer all requests for a host with a maintenance response, whatever its rules
+    /// Serve a maintenance response for all requests to a host, overriding its rules
     #[command(subcommand)]
     Maintenance(MaintenanceCommand),
     /// Remove responses from the caches of all nodes, by URL, prefix, tag or host
     Purge(PurgeArguments),
-    /// Manage the certificates of the fleet: order them by ACME, or upload your own
+    /// Manage TLS certificates: order them through ACME or upload your own
     #[command(subcommand)]
     Certificate(CertificateCommand),
     /// Show one rule (short for `rule get`)
     #[command(disable_version_flag = true)]
     Get(GetArguments),
-    /// Show the state of each node and each group of nodes
+    /// Show the state of each node and node group
     Status(StatusArguments),
     /// Show how many nodes have the newest commit, or the newest version of a rule
     Propagation {
-        /// The rule
+        /// The rule id
         #[arg(add = completion::rules())]
         rule: Option<String>,
         #[command(flatten)]
@@ -98,7 +98,7 @@ pub(crate) enum Command {
     },
     /// Show a node's latency estimates for its targets
     Latency {
-        /// The name of the node; or use --node
+        /// The name of the node (alternative to --node)
         #[arg(add = completion::nodes())]
         name: Option<String>,
         #[command(flatten)]
@@ -106,21 +106,21 @@ pub(crate) enum Command {
     },
     /// Show a node's neighbours
     Neighbours {
-        /// The name of the node; or use --node
+        /// The name of the node (alternative to --node)
         #[arg(add = completion::nodes())]
         name: Option<String>,
         #[command(flatten)]
         client: ClientArguments,
     },
-    /// Check the fleet; exit code 3 if something does not work
+    /// Check the fleet for problems; exit code 3 if there are errors
     Check(CheckArguments),
-    /// Keep a problem, a rule or a node out of alerts and notifications for a time
+    /// Temporarily silence alerts and notifications for a problem, rule or node
     #[command(subcommand)]
     Silence(SilenceCommand),
-    /// Test the notifications of an orchestrator with --notify
+    /// Test the notification webhook configured with the orchestrator's --notify
     #[command(subcommand)]
     Notify(NotifyCommand),
-    /// Show the traffic of the fleet, updated each second
+    /// Show live fleet traffic, updated every second
     Top(TopArguments),
     /// List the targets of all rules, with their state and their traffic
     Targets(TargetsArguments),
@@ -130,37 +130,37 @@ pub(crate) enum Command {
     Drain(DrainArguments),
     /// Put a drained node or region back in service
     Undrain(SubjectArguments),
-    /// Remove a node or a node group that is gone for good from the list of nodes
+    /// Remove a decommissioned node or node group from the node list
     Forget(ForgetArguments),
-    /// Run benchmarks, also against other proxies
+    /// Run benchmarks, including comparisons with other proxies
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Make a token for a person or a program, or the cluster token; --show prints yours
+    /// Create a token for a user or program, or a shared cluster token; --show prints yours
     Token(TokenArguments),
-    /// List the tokens that were made, with their holders, limits and issuers
+    /// List issued tokens with their holders, limits and issuers
     Tokens(FleetArguments),
-    /// Make a token with which a node or node group joins the fleet: `tradewind node --join TOKEN`
+    /// Create a join token for a node or node group, for use with `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
     /// Log in to a fleet with a token from `tradewind token`, and make it the current fleet
     Login(LoginArguments),
-    /// Forget a fleet and its token
+    /// Log out of a fleet and remove its saved token
     Logout {
         /// The name of the fleet [default: the current one]
         name: Option<String>,
     },
-    /// List the fleets that you know, and choose the one that commands use
+    /// List saved fleets and switch between them
     #[command(subcommand, name = "fleet", visible_alias = "cluster")]
     Cluster(ClusterCommand),
-    /// Revoke all certificates and tokens that a node, node group, person or program has now
+    /// Revoke all existing certificates and tokens of a node, node group, user or program
     Revoke(RevokeArguments),
-    /// Show the keys of the fleet, and replace them
+    /// List, rotate and retire the fleet's keys
     Keys(KeysArguments),
-    /// Ask for a password, and print a line with its hash for the filter basicAuth
+    /// Prompt for a password and print a hashed entry for the basicAuth filter
     Password {
         /// The user name
         name: String,
     },
-    /// Check that a node or an orchestrator is ready; for containers
+    /// Check that a node or an orchestrator is ready, for container health checks
     Healthcheck {
         /// A node's peer port
         #[arg(long, env = "TRADEWIND_NODE")]

@@ -8,10 +8,10 @@ use tradewind_model::ledger::commit_note::CommitNote;
 /// For commands that write rules.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NoteArguments {
-    /// The reason for the change, for `rule history`; the first 1,024 bytes are kept
+    /// The reason for the change, shown in `rule history`; only the first 1,024 bytes are kept
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
-    /// The author of the change [default: your user name and this machine, such as anna@laptop]
+    /// The author of the change [default: your user name and host name, such as anna@laptop]
     #[arg(long, env = "TRADEWIND_AUTHOR", value_name = "NAME")]
     author: Option<String>,
 }

@@ -26,13 +26,16 @@ pub(super) fn print_script(shell: Shell) -> Result<(), CommandFailure> {
     let shells = Shells::builtins();
     let name = shell.to_string();
     let completer = shells.completer(&name);
-    let completer =
-        completer.ok_or_else(|| CommandFailure::usage(format!("{name} has no completions")))?;
+    let completer = completer.ok_or_else(|| {
+        CommandFailure::usage(format!("completions are not supported for {name}"))
+    })?;
 
     let mut script = Vec::new();
-    completer
-        .write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)
-        .map_err(|error| CommandFailure::failed(format!("the script cannot be made: {error}")))?;
+    completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script).map_err(
+        |error| {
+            CommandFailure::failed(format!("failed to generate the completion script: {error}"))
+        },
+    )?;
 
     say!("{}", String::from_utf8_lossy(&script).trim_end());
     Ok(())

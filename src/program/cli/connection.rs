@@ -23,11 +23,11 @@ use crate::console::output::Format;
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FleetArguments {
-    /// The URL of an orchestrator's gRPC port, or a name from `tradewind fleet list`. Of several
-    /// URLs, the first that answers is used (repeatable) [default: the current fleet]
+    /// The URL of an orchestrator's gRPC port, or a name from `tradewind fleet list`. The command
+    /// uses the first URL that responds (repeatable) [default: the current fleet]
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
-    /// A file with a personal token, or with the token that the fleet shares
+    /// A file containing a personal token or the shared cluster token
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// The output format
@@ -93,7 +93,7 @@ impl FleetDestination {
     }
 
     async fn connect(&self) -> Result<OrchestratorClient, CommandFailure> {
-        let mut failed = CommandFailure::usage("--orchestrator: no URL is given");
+        let mut failed = CommandFailure::usage("--orchestrator requires a URL");
         for url in &self.urls {
             match self.credential.at(url).await {
                 Ok(token) => {
@@ -149,8 +149,8 @@ impl FleetDestination {
     fn explain(&self, failure: CommandFailure) -> CommandFailure {
         match &self.name {
             Some(name) if !failure.is_usage() => failure.next(format!(
-                "this is the fleet {name}; for another one: tradewind fleet use NAME, or \
-                 --orchestrator URL"
+                "the selected fleet is {name}; to use another one, run `tradewind fleet use NAME` \
+                 or pass --orchestrator URL"
             )),
             _ => failure,
         }
@@ -268,7 +268,7 @@ impl FleetArguments {
         let urls = entries(&self.orchestrator);
         urls.iter().try_for_each(|url| check_url(url, ORCHESTRATOR))?;
         if urls.is_empty() {
-            Err(CommandFailure::usage("--orchestrator URL is missing"))
+            Err(CommandFailure::usage("--orchestrator URL is required"))
         } else {
             Ok(urls)
         }
@@ -298,14 +298,16 @@ impl FleetArguments {
             if failure.is_usage() {
                 return failure;
             }
-            failure.next("without an orchestrator, give the node's URL: --node http://HOST:7500")
+            failure.next(
+                "if no orchestrator is available, pass the node's URL: --node http://HOST:7500",
+            )
         })?;
 
         let fleet = client.nodes().await?;
         let found = fleet.nodes.iter().find(|known| known.node == node).ok_or_else(|| {
             let known: Vec<&str> = fleet.nodes.iter().map(|node| node.node.as_str()).collect();
-            CommandFailure::failed(format!("the orchestrator knows no node {node}"))
-                .evidence(format!("known: {}", known.join(", ")))
+            CommandFailure::failed(format!("unknown node {node}"))
+                .evidence(format!("known nodes: {}", known.join(", ")))
         })?;
         destination.node(found).await
     }
@@ -314,7 +316,9 @@ impl FleetArguments {
 impl FleetOnlyArguments {
     pub(crate) fn fleet(&self) -> &FleetArguments {
         if self.node.is_some() {
-            eprintln!("warning: --node has no effect: this command asks the orchestrator");
+            eprintln!(
+                "warning: --node has no effect because this command always queries the orchestrator"
+            );
         }
         &self.fleet
     }
@@ -334,8 +338,8 @@ impl ClientArguments {
         destination.connect().await.map_err(|failure| match failure.next_step() {
             Some(other) if !failure.is_usage() => {
                 let next = format!(
-                    "during an outage of the orchestrator, write at any node: add --node \
-                     http://HOST:7500. Otherwise: {other}"
+                    "if the orchestrator is down, write to any node with --node http://HOST:7500. \
+                     Otherwise: {other}"
                 );
                 failure.next(next)
             }
@@ -353,8 +357,9 @@ impl ClientArguments {
             if failure.is_usage() {
                 return failure;
             }
-            failure
-                .next(format!("ask any node instead: tradewind {command} --node http://HOST:7500"))
+            failure.next(format!(
+                "query any node instead: tradewind {command} --node http://HOST:7500"
+            ))
         })
     }
 

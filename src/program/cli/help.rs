@@ -93,7 +93,7 @@ const EXAMPLES: [(&str, &str); 12] = [
 pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Run", "demo serve orchestrator node"),
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
-    ("Take rules from other systems", "import sync"),
+    ("Import rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top targets tap explain latency neighbours propagation"),
     ("Operate the fleet", "purge certificate drain undrain forget silence notify healthcheck"),
     ("Manage access", "login logout fleet token tokens join-token revoke keys password"),

@@ -249,7 +249,7 @@ fn option_docs_show_env_var_and_default() {
         "* `-w, --wait <all|N>` (`WAIT`; default: `all`): For \\*.a, or `*`.\n"
     );
     assert_eq!(
-        row(Arg::new("a").help("How long [default: that of --timeout]")),
+        row(Arg::new("a").help("How long [default: same as --timeout]")),
         "* `--wait <all|N>` (default: that of `--timeout`): How long.\n"
     );
 }

@@ -31,8 +31,11 @@ pub(crate) fn expand(
     let Some(path) = file(role, rest, is_set) else { return Ok(arguments) };
 
     let failure = |why: String| {
-        CommandFailure::configuration(format!("the settings file {} is not usable", path.display()))
-            .evidence(why)
+        CommandFailure::configuration(format!(
+            "failed to load the settings file {}",
+            path.display()
+        ))
+        .evidence(why)
     };
     let text = std::fs::read(&path).map_err(|error| error.to_string()).and_then(file_text::decode);
     let text = text.map_err(failure)?;
@@ -82,12 +85,12 @@ impl SettingsReader<'_> {
 
         // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
-            self.wrong.push(format!("{name}: a text, a number or a list of them is expected"));
+            self.wrong.push(format!("{name}: expected a string, a number or a list of these"));
             return;
         };
         let many = matches!(argument.get_action(), ArgAction::Append);
         if values.len() > 1 && !many {
-            self.wrong.push(format!("{name}: one value is expected, not {}", values.len()));
+            self.wrong.push(format!("{name}: expected one value, got {}", values.len()));
             return;
         }
 
@@ -100,7 +103,7 @@ impl SettingsReader<'_> {
             [switch] if switch == "true" => vec![format!("--{name}")],
             [switch] if switch == "false" => Vec::new(),
             _ => {
-                self.wrong.push(format!("{name}: true or false is expected"));
+                self.wrong.push(format!("{name}: expected true or false"));
                 return;
             }
         };
@@ -121,7 +124,7 @@ impl SettingsReader<'_> {
     fn unknown(&mut self, name: &str) {
         let known: Vec<&str> = self.role.get_arguments().filter_map(Arg::get_long).collect();
         let hint = did_you_mean(name, &known).map_or_else(String::new, |hint| format!(": {hint}"));
-        self.wrong.push(format!("{name}: there is no such setting{hint}"));
+        self.wrong.push(format!("{name}: unknown setting{hint}"));
     }
 }
 
@@ -267,14 +270,14 @@ mod tests {
                     config = \"other.toml\"\nfar = 1979-05-27\n[drain]\nwait = \"2s\"\n";
         let said = expanded(text, &["--near=1"], &[]).unwrap_err();
         for part in [
-            "id: one value is expected",
+            "id: expected one value",
             "listen: invalid value 'here'",
             "near: invalid value 'many'",
-            "regoin: there is no such setting",
+            "regoin: unknown setting",
             "region",
-            "config: there is no such setting",
-            "far: a text, a number",
-            "drain-wait: there is no such setting",
+            "config: unknown setting",
+            "far: expected a string, a number",
+            "drain-wait: unknown setting",
         ] {
             assert!(said.contains(part), "{part} is not named in:\n{said}");
         }
@@ -334,7 +337,7 @@ mod tests {
         }
 
         let wrong = expanded("http3 = 'yes'", &[], &[]).unwrap_err();
-        assert!(wrong.contains("http3: true or false is expected"), "{wrong}");
+        assert!(wrong.contains("http3: expected true or false"), "{wrong}");
     }
 
     #[test]

@@ -21,15 +21,16 @@ const COMMAND_HINTS: [(&[&str], &str); 7] = [
     ),
     (
         &["undo", "revert"],
-        "tradewind rollback REVISION; tradewind rule history lists the revisions",
+        "run `tradewind rollback REVISION`; `tradewind rule history` lists the revisions",
     ),
     (
         &["logs", "log", "tail"],
-        "tradewind tap shows live requests; each node writes its own access log (--access-log)",
+        "run `tradewind tap` to see live requests; each node also writes its own access log \
+         (--access-log)",
     ),
     (
         &["problems", "problem", "alerts", "alert", "incidents"],
-        "tradewind check; with --since 1d it also lists past problems",
+        "run `tradewind check`; add --since 1d to include past problems",
     ),
     (&["mute", "unmute", "snooze"], "tradewind silence add, list or remove"),
     (&["nodes", "node list", "node ls", "node status"], "tradewind status"),
@@ -45,7 +46,7 @@ pub(super) fn rewrite(
     rewrite_help(&mut words, root);
     join_share(&mut words);
     if let Some((typed, next)) = command_hint(&words) {
-        return Err(CommandFailure::usage(format!("there is no command `{typed}`")).next(next));
+        return Err(CommandFailure::usage(format!("unknown command `{typed}`")).next(next));
     }
 
     // Recognise a subcommand of `rule` that was typed without `rule`, such as `tradewind ls`.
@@ -67,7 +68,7 @@ pub(super) fn rewrite(
         ("list", Some("tokens")) => "tradewind tokens".to_owned(),
         _ => rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}")),
     };
-    Err(CommandFailure::usage(format!("there is no command `{typed}`")).next(next))
+    Err(CommandFailure::usage(format!("unknown command `{typed}`")).next(next))
 }
 
 /// Recognises a commonly guessed command. Returns the typed words and a hint about what to run

@@ -19,14 +19,14 @@ pub(super) fn listener(text: &str) -> Result<SocketAddr, String> {
         return Ok(address);
     }
 
-    let example = "write it such as 127.0.0.1:8080, or :8080 for all interfaces";
+    let example = "use an address such as 127.0.0.1:8080, or :8080 for all interfaces";
     let (host, port) =
-        text.rsplit_once(':').ok_or_else(|| format!("it is not ADDRESS:PORT: {example}"))?;
-    let port = port.parse().map_err(|_| format!("{port:?} is not a port: {example}"))?;
+        text.rsplit_once(':').ok_or_else(|| format!("expected ADDRESS:PORT; {example}"))?;
+    let port = port.parse().map_err(|_| format!("{port:?} is not a port; {example}"))?;
     let ip = match host {
         "" | "*" => all_interfaces(),
         name if name.eq_ignore_ascii_case("localhost") => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        _ => return Err(format!("{host:?} is not an IP address: {example}")),
+        _ => return Err(format!("{host:?} is not an IP address; {example}")),
     };
     Ok(SocketAddr::new(ip, port))
 }
@@ -35,9 +35,9 @@ pub(super) fn listener(text: &str) -> Result<SocketAddr, String> {
 /// brackets.
 pub(super) fn advertised(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let example = "write it such as orch.example.com or 10.0.0.1:7400";
+    let example = "use an address such as orch.example.com or 10.0.0.1:7400";
     if let Some((_, rest)) = text.split_once("://") {
-        return Err(format!("it is a URL: give only its host, {}", rest.trim_end_matches('/')));
+        return Err(format!("expected a host, not a URL; use {}", rest.trim_end_matches('/')));
     }
 
     let is_host = |host: &str| {
@@ -55,16 +55,16 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
     };
 
     if ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
-        return Err(format!("no other machine can connect to it: {example}"));
+        return Err(format!("other machines cannot connect to this address; {example}"));
     }
     if text.parse::<SocketAddr>().is_ok_and(|at| at.port() == 0) {
-        return Err(format!("no other machine can connect to port 0: {example}"));
+        return Err(format!("other machines cannot connect to port 0; {example}"));
     }
 
     // Check the syntax of a host name and of its optional port.
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "1"));
     if ip.is_none() && !(is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)) {
-        return Err(format!("it is not HOST or HOST:PORT: {example}"));
+        return Err(format!("expected HOST or HOST:PORT; {example}"));
     }
     Ok(read)
 }
@@ -82,12 +82,15 @@ pub(super) fn paths(list: &[PathBuf]) -> Vec<PathBuf> {
 }
 
 pub(super) fn duration(text: &str) -> Result<std::time::Duration, CommandFailure> {
-    parse_duration(text)
-        .map_err(|_| CommandFailure::usage(format!("{text} is not a duration such as 1h or 90d")))
+    parse_duration(text).map_err(|_| {
+        CommandFailure::usage(format!(
+            "invalid duration {text:?}: expected a value such as 1h or 90d"
+        ))
+    })
 }
 
 pub(super) fn rule_id(text: &str) -> Result<RuleId, CommandFailure> {
-    RuleId::parse(text).ok_or_else(|| CommandFailure::usage(format!("{text} is not a rule id")))
+    RuleId::parse(text).ok_or_else(|| CommandFailure::usage(format!("invalid rule id {text:?}")))
 }
 
 /// Makes a command ignore empty environment variables, so that the defaults apply. An expansion
@@ -129,7 +132,7 @@ mod tests {
             assert!(advertised(bad).unwrap_err().contains("port 0"), "{bad}");
         }
         let url = advertised("https://orch.example.com:7400/").unwrap_err();
-        assert!(url.ends_with("its host, orch.example.com:7400"), "{url}");
+        assert!(url.ends_with("use orch.example.com:7400"), "{url}");
     }
 
     #[test]
@@ -146,8 +149,8 @@ mod tests {
             assert_eq!(listener(text), Ok(expected), "{text}");
         }
         for (text, cause) in [
-            ("8080", "it is not ADDRESS:PORT"),
-            ("127.0.0.1", "it is not ADDRESS:PORT"),
+            ("8080", "expected ADDRESS:PORT"),
+            ("127.0.0.1", "expected ADDRESS:PORT"),
             (":http", "\"http\" is not a port"),
             ("127.0.0.1:80800", "\"80800\" is not a port"),
             ("shop.example:8080", "\"shop.example\" is not an IP address"),

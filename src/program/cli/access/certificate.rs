@@ -15,28 +15,28 @@ use crate::console::output::{self, Format, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Order certificates for names, and keep renewing them
+    /// Order certificates for host names and renew them automatically
     Add(AddArguments),
-    /// Upload a certificate with its private key, for all nodes; you have to renew it yourself
+    /// Upload a certificate and its private key to all nodes; it is not renewed automatically
     Put(PutArguments),
-    /// List the names, their certificates, and what went wrong
+    /// List host names with their certificates and any errors
     List(FleetArguments),
-    /// Order the next certificate of a name now
+    /// Renew the certificate for a host name now
     Renew(NameArguments),
-    /// Stop serving and renewing the certificate of a name
+    /// Stop serving and renewing the certificate for a host name
     Remove(RemoveArguments),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
-    /// Host names; *.example.com stands for all names of one label below it
+    /// Host names; *.example.com matches any single-level subdomain
     #[arg(required = true)]
     names: Vec<String>,
-    /// Verify the names by DNS, with the orchestrator's --acme-dns-hook, so that they need not
-    /// resolve to the fleet yet. Renewals use DNS too
+    /// Use the DNS challenge (requires --acme-dns-hook on the orchestrator), so the names do not
+    /// have to resolve to the fleet yet. Renewals also use DNS
     #[arg(long, conflicts_with = "http")]
     dns: bool,
-    /// Verify the names by HTTP again, after --dns. This is the default for new names, except
+    /// Switch back to the HTTP challenge after --dns. This is the default for new names, except
     /// wildcards
     #[arg(long)]
     http: bool,
@@ -54,7 +54,7 @@ pub(crate) struct NameArguments {
 
 #[derive(Debug, Args)]
 struct WaitArguments {
-    /// How long to wait for the certificates; 0s returns at once
+    /// How long to wait for the certificates; 0s returns immediately
     #[arg(long, default_value = "2m")]
     timeout: String,
     #[command(flatten)]
@@ -96,7 +96,7 @@ impl AddArguments {
 
 impl WaitArguments {
     fn parse_timeout(&self) -> Result<Duration, CommandFailure> {
-        let wrong = |_| CommandFailure::usage("--timeout is not a duration such as 2m");
+        let wrong = |_| CommandFailure::usage("--timeout must be a duration such as 2m");
         parse_duration(&self.timeout).map_err(wrong)
     }
 }
@@ -125,7 +125,7 @@ async fn wait(
             names.into_iter().partition(|name| state(name).filter(is_new).is_some());
         for row in done.iter().filter_map(state) {
             if format == Format::Table {
-                say!("{}: a certificate until {}", row.name, output::time(row.expires_ms));
+                say!("{}: certificate valid until {}", row.name, output::time(row.expires_ms));
             }
             ready.push(row_json(row));
         }
@@ -150,11 +150,11 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Co
     let name = &row.name;
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
-        let why = "an orchestrator of an older release, or another command, has changed the name";
+        let why = "the name was modified by an older orchestrator or by another command";
         return Err(CommandFailure::failed(format!("--{flag} no longer applies to {name}"))
             .evidence(why)
             .next(format!(
-                "upgrade all orchestrators, then: tradewind certificate add {name} --{flag}"
+                "upgrade all orchestrators, then run: tradewind certificate add {name} --{flag}"
             )));
     }
 
@@ -162,11 +162,14 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Co
         return Ok(());
     }
 
-    let mut next = format!("correct it, then: tradewind certificate renew {name}");
+    let mut next = format!("fix the problem, then run: tradewind certificate renew {name}");
     if challenge_of(row) == Challenge::Http && row.expires_ms == 0 {
-        next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
+        next = format!(
+            "{next}; if the name does not point to the fleet yet, run: tradewind \
+         certificate add {name} --dns"
+        );
     }
-    let cause = format!("there is no new certificate for {name}");
+    let cause = format!("failed to obtain a certificate for {name}");
     Err(CommandFailure::failed(cause).evidence(row.failure.clone()).next(next))
 }
 
@@ -180,7 +183,8 @@ async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     });
     output::print(client.output, &value, || {
         if rows.is_empty() && uploads.is_empty() {
-            return "no names; tradewind certificate add NAME, or tradewind certificate put FILE"
+            return "no certificates; add one with `tradewind certificate add NAME` or `tradewind \
+             certificate put FILE`"
                 .to_owned();
         }
 
@@ -211,7 +215,7 @@ fn order_state(row: &CertificateRow) -> String {
     } else if !row.failure.is_empty() {
         row.failure.clone()
     } else if row.expires_ms == 0 || row.renew_ms == 0 {
-        "waits for its order".to_owned()
+        "order pending".to_owned()
     } else {
         String::new()
     }

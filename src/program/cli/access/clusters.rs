@@ -22,31 +22,31 @@ use crate::console::token;
 pub(crate) struct LoginArguments {
     /// The token [default: read from standard input]
     token: Option<String>,
-    /// What to call the fleet [default: the host of its orchestrator]
+    /// A name for the fleet [default: the orchestrator's host name]
     #[arg(long)]
     name: Option<String>,
-    /// The orchestrator, if the token is one that the whole fleet shares. A personal token
-    /// contains that address (repeatable) [default: http://127.0.0.1:7400]
+    /// The orchestrator's URL, when logging in with a shared cluster token. Personal tokens already
+    /// contain the address (repeatable) [default: http://127.0.0.1:7400]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     orchestrator: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// List the fleets; the current one, which commands use, has a *
+    /// List saved fleets; the current one is marked with *
     List {
         /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Let commands use another fleet; `local` is the orchestrator on this machine
+    /// Switch to another fleet; `local` is the orchestrator on this machine
     Use {
-        /// Its name
+        /// The name of the fleet
         name: String,
     },
-    /// Add a fleet without logging in: --orchestrator URL, and --token-file if it has a token
+    /// Add a fleet without logging in; pass --orchestrator, and --token-file if it requires a token
     Add {
-        /// What to call it
+        /// A name for the fleet
         name: String,
         #[command(flatten)]
         client: FleetArguments,
@@ -57,7 +57,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailu
     let token = match arguments.token {
         Some(token) => token,
         None => std::io::read_to_string(std::io::stdin()).map_err(|error| {
-            CommandFailure::usage(format!("standard input cannot be read: {error}"))
+            CommandFailure::usage(format!("failed to read standard input: {error}"))
         })?,
     };
     let token = token.trim();
@@ -85,15 +85,16 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailu
         }
     };
 
-    say!("logged in at {destination}; the token is in {}", saved.save()?.display());
-    say!("commands now use this fleet, {name}; for another one: tradewind fleet use NAME");
+    say!("logged in at {destination}; token saved to {}", saved.save()?.display());
+    say!("the current fleet is now {name}; to switch, run: tradewind fleet use NAME");
     Ok(())
 }
 
 fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), CommandFailure> {
     if !urls.is_empty() {
-        let cause = format!("this token names its orchestrator itself: {}", grant.address);
-        return Err(CommandFailure::usage(cause).next("leave out --orchestrator"));
+        let cause =
+            format!("this token already contains the orchestrator's address: {}", grant.address);
+        return Err(CommandFailure::usage(cause).next("omit --orchestrator"));
     }
 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -110,7 +111,7 @@ async fn check_shared(token: &str, urls: &[String]) -> Result<(), CommandFailure
     // without encryption.
     let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
     if is_damaged || token.len() < token::MIN_TOKEN_LENGTH {
-        let cause = "this is no token of `tradewind token`: copy it as a whole";
+        let cause = "invalid token; copy the complete output of `tradewind token`";
         return Err(CommandFailure::usage(cause));
     }
 
@@ -136,7 +137,7 @@ pub(crate) fn log_out(name: Option<String>) -> Result<(), CommandFailure> {
     saved.save()?;
 
     say!(
-        "removed {name} and its login; commands use {}",
+        "removed {name} and its credentials; the current fleet is now {}",
         saved.current.as_deref().unwrap_or(LOCAL_CLUSTER)
     );
     Ok(())
@@ -151,7 +152,7 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), CommandFailure> {
                 return Err(unknown_cluster(&name, &saved));
             }
 
-            say!("commands use {name}");
+            say!("switched to fleet {name}");
             saved.current = Some(name).filter(|name| name != LOCAL_CLUSTER);
         }
         ClusterCommand::Add { name, client } => {
@@ -164,7 +165,7 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), CommandFailure> {
             saved
                 .clusters
                 .insert(name.clone(), SavedCluster { orchestrator, token: None, token_file });
-            say!("added {name}; to use it: tradewind fleet use {name}");
+            say!("added {name}; to switch to it, run: tradewind fleet use {name}");
         }
     }
 
@@ -200,15 +201,15 @@ fn list(saved: &Clusters, format: Format) -> Result<(), CommandFailure> {
 
 fn unknown_cluster(name: &str, saved: &Clusters) -> CommandFailure {
     let known = saved.clusters.keys().map(String::as_str).chain([LOCAL_CLUSTER]);
-    CommandFailure::usage(format!("there is no fleet {name}"))
-        .evidence(format!("known: {}", known.collect::<Vec<_>>().join(", ")))
+    CommandFailure::usage(format!("unknown fleet {name}"))
+        .evidence(format!("known fleets: {}", known.collect::<Vec<_>>().join(", ")))
 }
 
 /// Refuses a cluster name that is empty, is reserved, or could be mistaken for a URL or a list of
 /// URLs.
 fn check_name(name: String) -> Result<String, CommandFailure> {
     if name.is_empty() || name == LOCAL_CLUSTER || name.contains(['/', ',']) {
-        return Err(CommandFailure::usage(format!("a fleet can't have the name {name:?}")));
+        return Err(CommandFailure::usage(format!("invalid fleet name {name:?}")));
     }
     Ok(name)
 }

@@ -35,14 +35,14 @@ pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), C
     output::print(client.output, &value, || {
         if connected == 0 {
             return format!(
-                "group {group} is forgotten; that revokes no token, but this does: tradewind revoke \
-                 --group {group} --force"
+                "removed group {group}, but its tokens are still valid; to revoke them, run: \
+                 tradewind revoke --group {group} --force"
             );
         }
 
         let forgotten = plural(forgotten, "lost node");
         let connected = plural(connected, "node");
-        format!("forgot {forgotten} of group {group}, which still has {connected} connected")
+        format!("removed {forgotten} from group {group}, which still has {connected} connected")
     })
 }
 

@@ -27,24 +27,25 @@ pub(crate) struct JoinTokenArguments {
     /// The name of the node: [a-z0-9-]{1,63}
     #[arg(long, required_unless_present = "group")]
     id: Option<String>,
-    /// Make a token with which any number of nodes join this group, for a launch template or a
-    /// Deployment. Whoever has the token gets the private keys of all certificates of the fleet
+    /// Create a reusable token for joining this node group, for use in a launch template or
+    /// Deployment. Anyone with the token can obtain the private keys of all the fleet's
+    /// certificates
     #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "replace"])]
     group: Option<String>,
-    /// The region of the node, or of the nodes of the group
+    /// The region of the node, or of the group's nodes
     #[arg(long, default_value = "")]
     region: String,
-    /// Accept the token of a group only from this network, such as 10.1.0.0/16 (repeatable)
+    /// Accept the group token only from this network, such as 10.1.0.0/16 (repeatable)
     #[arg(long, value_name = "NETWORK", value_delimiter = ',', conflicts_with = "id")]
     from: Vec<String>,
-    /// Allow only rules whose ids start with this to be written at the node (repeatable). Nodes of a
-    /// group write no rules without it, and every rule with '*'
+    /// Restrict rule writes on the node to ids with this prefix (repeatable). Nodes in a group
+    /// cannot write any rules without this flag; pass '*' to allow all rules
     #[arg(long = "write", value_name = "PREFIX")]
     write: Vec<String>,
     /// How long the token is valid, up to a year [default: 1h, and 90d with --group]
     #[arg(long)]
     valid: Option<String>,
-    /// Revoke the certificate of a node that has this name already
+    /// Revoke the certificate of an existing node with the same name
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -53,37 +54,37 @@ pub(crate) struct JoinTokenArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenArguments {
-    /// The person or the program: [a-z0-9-]{1,63}
+    /// The name of the user or program: [a-z0-9-]{1,63}
     name: Option<String>,
-    /// reader, writer, operator, or purger, which can only purge the cache and needs --host [default:
-    /// reader]
+    /// The token's role: reader, writer, operator or purger. A purger can only purge the cache and
+    /// requires --host [default: reader]
     #[arg(long)]
     role: Option<String>,
-    /// The token can write only rules whose ids start with this (repeatable)
+    /// Restrict writes to rules whose ids have this prefix (repeatable)
     #[arg(long, value_name = "PREFIX")]
     prefix: Vec<String>,
-    /// The token can write only rules for these hosts, such as '*.shop.example.com' (repeatable).
-    /// '*' also allows maintenance rules and rules without hosts. With --prefix alone, the token
-    /// can use any host that no rule outside the prefix names
+    /// Restrict writes to rules for these hosts, such as '*.shop.example.com' (repeatable). '*'
+    /// also allows maintenance rules and rules without hosts. With --prefix alone, the token can
+    /// use any host that is not used by a rule outside the prefix
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// The token can add to and use only these pools, such as prod/shop or 'prod/*' (repeatable).
-    /// With this flag alone, it writes only the rules that add to them. With --prefix or --host and
-    /// without this flag, the token has no pools
+    /// Restrict the token to adding to and using these pools, such as prod/shop or 'prod/*'
+    /// (repeatable). With only this flag, the token can only write rules that add targets to them.
+    /// With --prefix or --host but no --pool, it cannot access any pool
     #[arg(long, value_name = "POOL")]
     pool: Vec<String>,
-    /// With --prefix or --host, the token's rules can name only these ports, such as ssh or 'spare-*'
-    /// (repeatable) [default: only the ordinary ports]
+    /// With --prefix or --host, the token's rules can use only these named ports, such as ssh or
+    /// 'spare-*' (repeatable) [default: only the default listeners]
     #[arg(long, value_name = "NAME")]
     port: Vec<String>,
     /// How long the token is valid, up to a year
     #[arg(long, default_value = "90d")]
     valid: String,
-    /// Write the token to this file, which only its owner can read. Without NAME, create a shared
+    /// Save the token to this file, readable only by its owner. Without NAME, create a shared
     /// cluster token there, unless the file already has one
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Print the token that commands use here, for curl, grpcurl or the dashboard
+    /// Print your current token, for use with curl, grpcurl or the dashboard
     #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "port", "valid"])]
     show: bool,
     #[command(flatten)]
@@ -105,15 +106,15 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Comm
         let (token, expires) = connected.create_group_token(request).await?;
 
         eprintln!(
-            "note: whoever has this token can join the fleet and gets the private keys of all its \
-             certificates; keep it in a store for secrets, not in user data or an image"
+            "note: anyone with this token can join the fleet and obtain the private keys of all its \
+             certificates; keep it in a secret store, not in user data or an image"
         );
         if may_drain {
-            eprintln!("note: whoever has this token can also drain every region");
+            eprintln!("note: anyone with this token can also drain every region");
         } else {
             eprintln!(
-                "note: to drain regions at these nodes while no orchestrator runs, the token needs \
-                 --write {DRAIN_PREFIX} (with the dot)"
+                "note: to drain regions through these nodes while the orchestrators are down, the \
+                 token needs --write {DRAIN_PREFIX} (with the dot)"
             );
         }
         return hand_out(token, expires, &client, None);
@@ -138,7 +139,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailur
     let TokenArguments { name, role, prefix, host, pool, port, valid, out, show, client } =
         arguments;
     if show {
-        let missing = || CommandFailure::failed("commands use no token here").next(GET_A_TOKEN);
+        let missing = || CommandFailure::failed("no token is configured").next(GET_A_TOKEN);
         let token = client.token()?.ok_or_else(missing)?;
         return output::print(client.output, &json!({ "token": token }), || token);
     }
@@ -154,7 +155,8 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailur
             flag => format!("tradewind token --{flag}"),
         };
         let cause = format!(
-            "this would make a token for a holder named {word}; add --role if you mean that"
+            "this would create a token for a user named {word}; pass --role if that is what you \
+             intended"
         );
         return Err(CommandFailure::usage(cause).next(next));
     }
@@ -162,10 +164,8 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailur
     let role = role.unwrap_or_else(|| "reader".to_owned());
     match (name, out) {
         (None, Some(out)) => token::create(&out),
-        (Some(_), _) if role == "node" => {
-            Err(CommandFailure::usage("nodes join with another token")
-                .next("tradewind join-token --id NAME"))
-        }
+        (Some(_), _) if role == "node" => Err(CommandFailure::usage("nodes require a join token")
+            .next("tradewind join-token --id NAME")),
         (Some(name), out) => {
             let request = TokenRequest {
                 name,
@@ -180,7 +180,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailur
             create(request, &client, out.as_deref()).await
         }
         (None, None) => Err(CommandFailure::usage(
-            "give a name for a personal token, --out FILE for a new cluster token, or --show",
+            "pass a name for a personal token, --out FILE for a new cluster token, or --show",
         )),
     }
 }
@@ -195,7 +195,10 @@ async fn create(
 
     let is_shortened = |grant: Grant| !grant.identity.issuers.is_empty() && grant.valid < valid;
     if Grant::parse(&token).is_some_and(is_shortened) {
-        eprintln!("note: this token expires with yours, at {}", output::time(expires));
+        eprintln!(
+            "note: this token expires at the same time as yours, at {}",
+            output::time(expires)
+        );
     }
     hand_out(token, expires, client, out)
 }
@@ -211,7 +214,7 @@ fn hand_out(
 
     if let Some(out) = out {
         return private_file::replace(out, token.as_bytes()).map_err(|error| {
-            CommandFailure::failed(format!("{} cannot be written", out.display()))
+            CommandFailure::failed(format!("failed to write {}", out.display()))
                 .evidence(error.to_string())
         });
     }
@@ -233,8 +236,9 @@ fn warn_of_loopback(token: &str) {
         && std::io::stderr().is_terminal()
     {
         eprintln!(
-            "warning: this token leads to {address}, which only this machine reaches; for other \
-             machines, restart the orchestrator or `tradewind serve` with --advertise HOST first"
+            "warning: this token points to {address}, which is only reachable from this machine; to \
+             use it elsewhere, first restart the orchestrator or `tradewind serve` with --advertise \
+             HOST"
         );
     }
 }

@@ -22,16 +22,16 @@ pub(crate) struct KeysArguments {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Replace the cluster key and the fleet's CA; run it on the machine of an orchestrator
+    /// Replace the cluster key and the fleet's CA; run this on an orchestrator's machine
     Rotate {
-        /// Directory of cluster.key and authority.key: --keys, or else --data, of the orchestrator
-        /// [default: that of the orchestrator on this machine]
+        /// The directory containing cluster.key and authority.key: the orchestrator's --keys, or
+        /// its --data if that is not set [default: the local orchestrator's directory]
         #[arg(long, env = "TRADEWIND_DATA")]
         data: Option<PathBuf>,
     },
-    /// Refuse everything that former keys have certified
+    /// Reject all certificates and tokens signed by previous keys
     Retire {
-        /// Retire them even if such a certificate or token is still in use
+        /// Retire the keys even if certificates or tokens that they signed are still in use
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -58,7 +58,9 @@ async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
         let mut lines: Vec<String> =
             keys.keys.iter().map(|key| format!("{}  {}", key.key, key.state)).collect();
         if !keys.users_of_former_keys.is_empty() {
-            lines.push("\nCertificates and tokens of former keys are used by:".to_owned());
+            lines.push(
+                "\nCertificates and tokens signed by previous keys are still used by:".to_owned(),
+            );
             lines.extend(keys.users_of_former_keys.iter().map(|holder| format!("  {holder}")));
         }
         lines.join("\n")
@@ -67,19 +69,21 @@ async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
 
 fn rotate(data: &std::path::Path) -> Result<(), CommandFailure> {
     let key = offline_admin::rotate_keys(data).map_err(|error| {
-        CommandFailure::failed(format!("the keys were not replaced: {error}")).next(
-            "run this where an orchestrator has its keys, or name their directory with --data",
+        CommandFailure::failed(format!("failed to rotate the keys: {error}")).next(
+            "run this command on an orchestrator's machine, or pass the key directory with --data",
         )
     })?;
 
     let data = data.display();
     say!(
-        "made a new cluster key ({key}) in {data}; it is used once the orchestrator was started again"
+        "created a new cluster key ({key}) in {data}; it takes effect when the orchestrator \
+         restarts"
     );
     say!(
-        "next: restart this orchestrator; copy cluster.key and authority.key to each other one, and \
-         restart it; back both files up; make new tokens for people, programs and groups; when `tradewind keys` \
-         lists nobody any more, run `tradewind keys retire`"
+        "next: restart this orchestrator, then copy cluster.key and authority.key to every other \
+         orchestrator and restart it. Back up both files, and create new tokens for users, programs \
+         and groups. Once `tradewind keys` lists no users of previous keys, run `tradewind keys \
+         retire`"
     );
     Ok(())
 }
@@ -88,17 +92,22 @@ async fn retire(client: &FleetArguments, yes: bool) -> Result<(), CommandFailure
     let connected = client.connect_to_write().await?;
     let users = connected.list_keys().await?.users_of_former_keys;
     if !users.is_empty() && !yes {
-        let cause = "somebody still uses what a former key has certified";
+        let cause = "certificates or tokens signed by a previous key are still in use";
         return Err(CommandFailure::failed(cause).evidence(users.join(", ")).next(
-            "wait until nodes have renewed their certificates, and make new tokens for the others; or \
-             refuse them now: tradewind keys retire --yes",
+            "wait for the nodes to renew their certificates and create new tokens for the other \
+             holders, or reject them now with: tradewind keys retire --yes",
         ));
     }
 
     match connected.retire_keys().await? {
-        0 => say!("there is no former key that is still valid"),
-        1 => say!("retired a former key: nothing that it signed is valid any more"),
-        count => say!("retired {count} former keys: nothing that they signed is valid any more"),
+        0 => say!("no previous keys to retire"),
+        1 => say!(
+            "retired a previous key; certificates and tokens that it signed are no longer valid"
+        ),
+        count => say!(
+            "retired {count} previous keys; certificates and tokens that they signed are \
+         no longer valid"
+        ),
     }
     Ok(())
 }

@@ -10,18 +10,20 @@ use crate::console::output::say;
 /// Prints `NAME:HASH`. Prompts for the password, or reads it from standard input.
 pub(crate) fn run(name: &str) -> Result<(), CommandFailure> {
     if name.is_empty() || name.contains(':') || name.contains(char::is_control) {
-        return Err(CommandFailure::usage("a name has no colon: browsers could not send it"));
+        return Err(CommandFailure::usage(
+            "invalid user name: it must not be empty or contain colons or control characters",
+        ));
     }
 
-    let password =
-        read().map_err(|error| CommandFailure::failed(format!("no password was read: {error}")))?;
+    let password = read()
+        .map_err(|error| CommandFailure::failed(format!("failed to read the password: {error}")))?;
     if password.is_empty() {
         return Err(CommandFailure::usage("the password is empty"));
     }
 
     let hash = bcrypt::non_truncating_hash(&password, COST).map_err(|_| {
-        CommandFailure::usage("bcrypt takes passwords of at most 71 bytes")
-            .next("choose a shorter one")
+        CommandFailure::usage("the password is too long: bcrypt supports at most 71 bytes")
+            .next("choose a shorter password")
     })?;
     say!("{name}:{hash}");
     Ok(())

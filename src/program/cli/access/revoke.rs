@@ -16,27 +16,26 @@ use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// The advice for nodes that may not have applied `--drain`.
-const DRAIN_BY_ADDRESS: &str = "a node learns of --drain only when it reaches an orchestrator, and \
-    earlier releases ignore it; to be sure: tradewind drain NODE --node http://HOST:7500";
+const DRAIN_BY_ADDRESS: &str = "--drain only takes effect once a node reaches an orchestrator, and \
+ older releases ignore it; to drain a node directly, run: tradewind drain NODE --node \
+ http://HOST:7500";
 
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
-    /// The node, person or program
+    /// The node, user or program to revoke
     #[arg(required_unless_present = "group")]
     name: Option<String>,
-    /// Revoke the tokens and certificates of this group of nodes, and order the certificates of the
-    /// fleet anew
+    /// Revoke this node group's tokens and certificates, and reissue the fleet's certificates
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     group: Option<String>,
-    /// Revoke only the tokens of the group: no node joins or renews with them, and running nodes go
-    /// on until their certificates expire
+    /// Revoke only the group's tokens. They can no longer be used to join or renew, but running
+    /// nodes keep working until their certificates expire
     #[arg(long, conflicts_with = "name")]
     tokens_only: bool,
-    /// Revoke the group even if the orchestrator knows none of its nodes
+    /// Revoke the group even if it has no known nodes
     #[arg(long, conflicts_with = "name")]
     force: bool,
-    /// Also make the node, or the nodes of the group, report that they are not ready, until they join
-    /// again
+    /// Also drain the revoked nodes, so that they report not ready until they rejoin
     #[arg(long, conflicts_with = "tokens_only")]
     drain: bool,
     #[command(flatten)]
@@ -74,22 +73,22 @@ fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
     } else if revoked.is_unknown {
         format!("revoked the name {name}")
     } else {
-        format!("revoked the tokens of {name}; there is no node of this name")
+        format!("revoked the tokens of {name}; there is no node with this name")
     }];
 
     if revoked.drained > 0 {
-        lines.push("the node reports that it is not ready, until it joins again".to_owned());
+        lines.push("the node will report not ready until it rejoins".to_owned());
     }
     lines.extend(exposure(revoked.certificates, &revoked.uploads, "the node had"));
 
     if let Some(group) = NodeId::parse(name).as_ref().and_then(GroupName::suggested_by) {
         lines.push(format!(
-            "if it joined with the token of a group, that token is still valid: tradewind revoke \
-             --group {group}"
+            "if the node joined with a group token, that token is still valid; to revoke it, run: \
+             tradewind revoke --group {group}"
         ));
     }
     if name == "local" {
-        let line = "each orchestrator writes a new operator.token for the commands on its machine";
+        let line = "each orchestrator will create a new operator.token for local commands";
         lines.push(line.to_owned());
     }
 
@@ -102,7 +101,8 @@ fn exposure(replaced: u32, uploads: &[String], cause: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if replaced > 0 {
         lines.push(format!(
-            "replacing {} of the fleet, because {cause} the keys; see `tradewind certificate list`",
+            "replacing {} in the fleet because {cause} the private keys; see `tradewind certificate \
+             list`",
             plural(replaced, "certificate")
         ));
     }
@@ -119,16 +119,18 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
     let mut text = String::new();
     if !ended.is_empty() {
         let table = tokens::table(ended);
-        text +=
-            &format!("\n\nthese tokens derive from those of {name}, and are revoked too:\n{table}");
-        text += "\nreleases up to 0.2.0 know no issuers: revoke tokens that they made by name";
+        text += &format!(
+            "\n\nthese tokens derive from the tokens of {name} and were also revoked:\n{table}"
+        );
+        text += "\nreleases up to 0.2.0 do not record issuers; revoke tokens created with those \
+         releases by name";
     }
 
     if !left.is_empty() {
         let table = tokens::table(left);
         text += &format!(
-            "\n\n{name} made these tokens, which are NOT revoked; revoke each holder whose token \
-             {name} may have kept:\n{table}"
+            "\n\n{name} created these tokens, which were NOT revoked; revoke each holder whose \
+             token {name} may have kept:\n{table}"
         );
     }
 
@@ -139,11 +141,13 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if revoked.is_unknown {
         let mut warning = if revoked.is_node {
-            format!("{name} is not in its group now: either it has left, or the name is misspelt")
+            format!(
+                "{name} is not currently in its group; either it has left, or the name is misspelt"
+            )
         } else {
             format!(
-                "no node and no token is known under the name {name}: either its tokens have \
-                 expired or are of an earlier release, or the name is misspelt (see `tradewind tokens`)"
+                "no node or token named {name} was found; its tokens may have expired or been \
+                 created by an older release, or the name may be misspelt (see `tradewind tokens`)"
             )
         };
 
@@ -157,14 +161,14 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
 
     if !revoked.older_nodes.is_empty() {
         warnings.push(format!(
-            "nodes of an earlier release ({}) still accept the tokens that {name} made: upgrade \
+            "nodes running an older release ({}) still accept tokens created by {name}; upgrade \
              them, or revoke each holder by name",
             revoked.older_nodes.join(", ")
         ));
     }
 
     if drain && !revoked.is_node {
-        warnings.push(format!("--drain is for nodes, and no node {name} is known"));
+        warnings.push(format!("--drain only applies to nodes, and node {name} was not found"));
     } else if drain && revoked.drained == 0 {
         warnings.push(format!("{name} may still report that it is ready: {DRAIN_BY_ADDRESS}"));
     }
@@ -181,11 +185,11 @@ fn check_known(group: &str, known: &[GroupRow]) -> Result<(), CommandFailure> {
     }
 
     let evidence = if names.is_empty() {
-        "no group has a known node".to_owned()
+        "there are no groups with known nodes".to_owned()
     } else {
         format!("known groups: {}", names.join(", "))
     };
-    let cause = format!("the orchestrator knows no node of group {group}; nothing was revoked");
+    let cause = format!("no nodes found in group {group}; nothing was revoked");
     Err(CommandFailure::failed(cause)
         .evidence(evidence)
         .next("correct the name, or add --force if the group has a token but no nodes"))
@@ -230,16 +234,21 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
 
         // Say whether the group's nodes still take clients.
         if drained > 0 {
-            lines.push(format!("drained {}, until they join again", plural(drained, "node")));
+            lines.push(format!("drained {} until they rejoin", plural(drained, "node")));
         } else if drain && nodes == 0 {
-            lines.push("its nodes are drained when they next reach an orchestrator".to_owned());
+            lines.push(
+                "the group's nodes will be drained when they next reach an orchestrator".to_owned(),
+            );
         } else if nodes > 0 && !tokens_only {
-            let revoked =
-                if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };
+            let revoked = if certificates > 0 {
+                ", and the certificates that they serve are being revoked by the CA"
+            } else {
+                ""
+            };
             lines.push(format!(
-                "the revoked nodes still take clients, but they get no more rules or drains, lose \
-                 their relays{revoked}; unless their region was drained before, repeat this with \
-                 --drain --force, or replace them at once"
+                "the revoked nodes still accept clients, but they no longer receive rules or drains \
+                 and cannot use relays{revoked}; unless their region is already drained, run this \
+                 command again with --drain --force, or replace them immediately"
             ));
         }
 

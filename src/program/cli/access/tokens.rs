@@ -13,7 +13,7 @@ pub(crate) async fn list(client: &FleetArguments) -> Result<(), CommandFailure> 
     output::print(client.output, &json(&tokens), || {
         if tokens.is_empty() { "no tokens are recorded".to_owned() } else { table(tokens) }
     })?;
-    eprintln!("note: operator.token and the tokens that releases up to 0.2.0 made have no record");
+    eprintln!("note: operator.token and tokens created by releases up to 0.2.0 are not listed");
     Ok(())
 }
 

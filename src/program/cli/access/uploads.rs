@@ -19,10 +19,11 @@ use crate::console::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArguments {
-    /// A PEM file with the certificate and its issuers, or a directory of certbot or of a Kubernetes
-    /// secret. The key is in the same file, or beside it in a file of the same name that ends in .key
+    /// A PEM file with the certificate chain, or a certbot or Kubernetes Secret directory. The
+    /// private key must be in the same file, or in a .key file with the same name in the same
+    /// directory
     file: PathBuf,
-    /// The PEM file with the private key, if it has another name
+    /// The PEM file with the private key, if it has a different file name
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     /// Serve the certificate only for this name (repeatable) [default: all its names]
@@ -34,11 +35,13 @@ pub(crate) struct PutArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArguments {
-    /// The name, as `certificate list` shows it [default: all names of the uploads of --from]
+    /// The name, as `certificate list` shows it [default: all names uploaded from the --from
+    /// source]
     #[arg(required_unless_present = "from")]
     name: Option<String>,
-    /// Which certificate, if the name has several: the column FROM of `certificate list`. A text that
-    /// ends in a slash, such as kubernetes-secret/, stands for all sources that begin with it
+    /// The source of the certificate to remove if the name has several, as shown in the FROM column
+    /// of `certificate list`. A value ending in a slash, such as kubernetes-secret/, matches all
+    /// sources with that prefix
     #[arg(long, value_name = "SOURCE")]
     from: Option<String>,
     #[command(flatten)]
@@ -56,8 +59,8 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), CommandFailure> 
     let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
     if pair.lacks_issuer() {
         eprintln!(
-            "warning: the file has no certificate of the issuer; unless that is a root CA, many \
-             clients will refuse the connection, so upload the full chain"
+            "warning: the file does not include the issuer's certificate; unless the issuer is a \
+             root CA, many clients will refuse to connect, so upload the full chain"
         );
     }
 
@@ -107,11 +110,12 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFai
             }
         };
         let mut lines = vec![match from {
-            Some(from) => format!("nodes do not serve {what} from {from} any more"),
-            None => format!("nodes do not serve {what} any more"),
+            Some(from) => format!("nodes no longer serve {what} from {from}"),
+            None => format!("nodes no longer serve {what}"),
         }];
         if uploads.keys().any(|source| *source != MANUAL_SOURCE) {
-            let note = "a running `sync --secrets` uploads a Secret again while an object names it";
+            let note = "a running `sync --secrets` will upload a Secret again as long as an object \
+             references it";
             lines.push(note.to_owned());
         }
         output::lines(lines)
@@ -128,7 +132,8 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
     let cause =
         format!("the fleet cannot renew the certificate for {name}, because it was uploaded");
     Err(CommandFailure::failed(cause).next(format!(
-        "renew its file or Secret, or order one by ACME: tradewind certificate add {name}"
+        "update its file or Secret, or order a certificate through ACME: tradewind certificate add \
+         {name}"
     )))
 }
 
@@ -221,12 +226,12 @@ impl<'a> States<'a> {
                 "not in use, because it is self-signed and the one from {source} is not"
             ));
         } else if let Some((.., source)) = longer {
-            parts.push(format!("not in use, because the one from {source} lasts longer"));
+            parts.push(format!("not in use, because the one from {source} expires later"));
         }
 
         // Add the problems of its private key.
         if row.digest.is_empty() {
-            parts.push("its key cannot be decrypted, so upload it again".to_owned());
+            parts.push("its private key cannot be decrypted; upload it again".to_owned());
         }
         if row.exposed {
             parts.push("its private key may be exposed".to_owned());
@@ -261,7 +266,7 @@ fn chosen_uploads<'a>(
     match from {
         Some(from) if sources.is_empty() => {
             let of_name = name.map_or_else(String::new, |name| format!(" for {name}"));
-            let cause = format!("there is no certificate{of_name} from {from}");
+            let cause = format!("no certificate found{of_name} from {from}");
             Err(CommandFailure::failed(cause).next("tradewind certificate list"))
         }
         None if sources.len() > 1 => {
@@ -288,9 +293,9 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailu
         [file] => file,
         [] => return Err(unusable(CertificateError::NoCertificate(Vec::new()).at(path))),
         [first, ..] => {
-            let cause = format!("{} has {} certificate files", path.display(), found.len());
+            let cause = format!("{} contains {} certificate files", path.display(), found.len());
             let next =
-                format!("upload each by itself: tradewind certificate put {}", first.display());
+                format!("upload them one at a time: tradewind certificate put {}", first.display());
             return Err(CommandFailure::usage(cause).next(next));
         }
     };
@@ -304,9 +309,9 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailu
     let pair = CertificatePair::of_files(&files.map_err(unusable)?);
     pair.and_then(CertificatePair::with_names).map_err(|why| {
         let next = match why {
-            CertificateError::NoKey => Some("or name the file with the key: --key FILE"),
+            CertificateError::NoKey => Some("or pass the key file with --key FILE"),
             CertificateError::NoCertificate(_) => {
-                Some("name the file with the certificate, and give a separate key with --key FILE")
+                Some("pass the certificate file as the argument, and a separate key file with --key FILE")
             }
             _ => None,
         };

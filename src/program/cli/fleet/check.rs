@@ -28,16 +28,16 @@ const WATCHED_PERIOD: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArguments {
-    /// List the problems of this period, such as 12h or 7d, including those that have ended
+    /// List problems from this period, such as 12h or 7d, including resolved ones
     #[arg(long, value_name = "DURATION")]
     since: Option<String>,
-    /// Only the problems of this rule
+    /// Show only problems of this rule
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
     /// Keep running, and print each problem when it begins and when it ends
     #[arg(long)]
     watch: bool,
-    /// Exit with 3 also if there is a warning, such as a target that is still out of service
+    /// Exit with code 3 on warnings too, such as a target that is still out of service
     #[arg(long, conflicts_with = "watch")]
     fail_on_warning: bool,
     #[command(flatten)]
@@ -52,8 +52,9 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), CommandFailure
     // With `--node`, only the open problems are available.
     if let Some(node) = client.node().await? {
         if period.is_some() || arguments.watch {
-            let cause = "--since and --watch read the journal, which only orchestrators keep";
-            return Err(CommandFailure::usage(cause).next("leave out --node and TRADEWIND_NODE"));
+            let cause = "--since and --watch require an orchestrator, because nodes do not keep a \
+             problem history";
+            return Err(CommandFailure::usage(cause).next("omit --node and unset TRADEWIND_NODE"));
         }
         return arguments.show_open(FleetStatus::of_node(read(&node.get("/v1/fleet").await?)?));
     }
@@ -166,7 +167,7 @@ impl CheckArguments {
         let since = self.since.as_deref().unwrap_or_default();
         output::print(self.client.fleet.output, &document(&fleet), || {
             if fleet.problems.is_empty() {
-                return format!("the journal has no problems in the last {since}");
+                return format!("no problems recorded in the last {since}");
             }
             Vec::from_iter(fleet.problems.iter().map(journal_entry)).join("\n")
         })?;
@@ -224,7 +225,7 @@ impl CheckArguments {
 
             if lost.is_some() {
                 lost = None;
-                eprintln!("an orchestrator answers again");
+                eprintln!("reconnected to an orchestrator");
             }
 
             // Print each problem that has begun, ended, or become or ceased to be an error.

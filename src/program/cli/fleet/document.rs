@@ -42,8 +42,9 @@ impl DocumentSource {
         let list: FleetList = read(&self.read(&selection).await?)?;
 
         if list.rules.first().is_none_or(|rule| rule.id != id) {
-            return Err(CommandFailure::failed(format!("there is no rule {id}"))
-                .next("tradewind rule list"));
+            return Err(
+                CommandFailure::failed(format!("rule {id} not found")).next("tradewind rule list")
+            );
         }
         Ok(list)
     }

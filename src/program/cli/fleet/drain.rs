@@ -72,9 +72,8 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
         Ok(known) => known,
         Err(_) if is_at_node && *force => region,
         Err(unknown) if is_at_node => {
-            return Err(
-                unknown.next("correct the name, or add --force if this node does not know it")
-            );
+            return Err(unknown
+                .next("correct the name, or add --force if the region is unknown to this node"));
         }
         Err(unknown) => return Err(unknown),
     };
@@ -111,11 +110,11 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
     written?;
 
     if subject.client.fleet.output == Format::Table {
-        let effect = ": its ready rules answer 503, and kept connections end within a minute";
+        let effect = ": its ready rules now return 503, and keep-alive connections will close within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
         let flags = subject.client.node_flags();
-        say!("the requests that still arrive: tradewind status{flags}");
-        say!("to put it back: tradewind undrain --region {region}{flags}");
+        say!("to see the remaining traffic, run: tradewind status{flags}");
+        say!("to undo this, run: tradewind undrain --region {region}{flags}");
     }
     Ok(())
 }
@@ -176,7 +175,7 @@ impl DrainDestination {
             if failure.is_usage() {
                 return failure;
             }
-            failure.next("write it at a node instead: add --node http://HOST:7500")
+            failure.next("send the change to a node instead with --node http://HOST:7500")
         })?;
         Ok(DrainDestination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
     }
@@ -211,16 +210,16 @@ impl DrainDestination {
         let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
         if !inside.is_empty() {
             return Ok(Some(format!(
-                "the release of {} is too old for a drain, so clients may keep coming there; update \
-                 these nodes, or remove their addresses from DNS by hand",
+                "the release running on {} does not support region drains, so clients may keep \
+                 connecting there; upgrade these nodes, or remove their addresses from DNS manually",
                 inside.join(", ")
             )));
         }
 
         Ok((!older.is_empty()).then(|| {
             format!(
-                "older nodes in other regions reject the rule; that does not affect the drain of \
-                 {region}"
+                "older nodes in other regions will reject the drain rule, but this does not affect \
+                 the drain of {region}"
             )
         }))
     }
@@ -259,7 +258,7 @@ impl DrainDestination {
 fn older_orchestrator(failure: &CommandFailure) -> Option<CommandFailure> {
     failure.summary().contains(OLDER_RELEASE_UNKNOWN_FIELD).then(|| {
         CommandFailure::failed(
-            "no region was drained: the orchestrator is of a release without drains",
+            "no region was drained: the orchestrator's release does not support region drains",
         )
         .next("upgrade all orchestrators first")
     })
@@ -267,7 +266,7 @@ fn older_orchestrator(failure: &CommandFailure) -> Option<CommandFailure> {
 
 fn rule_id(region: &str) -> Result<RuleId, CommandFailure> {
     drain_rule_id(region).ok_or_else(|| {
-        CommandFailure::usage(format!("rules cannot name the region {region:?}"))
+        CommandFailure::usage(format!("the region name {region:?} cannot be used in rules"))
             .next("drain its nodes one by one: tradewind drain NODE")
     })
 }
@@ -285,8 +284,9 @@ fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
     let applies = rules.any(|rule| rule.nodes.selects(region, &rule.nodes.labels));
     if !applies {
         eprintln!(
-            "warning: no ready rule applies in region {region}, so the drain moves no client; write \
-             one, and point the health checks of DNS or BGP at it (docs/reference/rules.md#ready)"
+            "warning: no ready rule applies in region {region}, so draining it will not move any \
+             clients; add a ready rule and point your DNS or BGP health checks at it \
+             (docs/reference/rules.md#ready)"
         );
     }
     applies

@@ -10,10 +10,11 @@ use crate::cli::connection::ClientArguments;
 pub(crate) struct DrainArguments {
     #[command(flatten)]
     pub(super) subject: SubjectArguments,
-    /// With --region: drain it even if no other region is in service
+    /// With --region, drain the region even if no other region is in service
     #[arg(long, conflicts_with = "name")]
     pub(super) force: bool,
-    /// Keep the node drained over restarts and hand-overs, until `undrain`. A region always stays drained
+    /// Keep the node drained across restarts and hot restarts until you run `undrain`. Region
+    /// drains always persist
     #[arg(long)]
     pub(super) keep: bool,
 }
@@ -25,8 +26,8 @@ pub(crate) struct SubjectArguments {
     #[arg(add = completion::nodes(), required_unless_present = "region")]
     #[arg(conflicts_with_all = ["region", "message"])]
     pub(super) name: Option<String>,
-    /// A whole region instead of one node. Its `ready` rules answer 503 while it is drained, also at
-    /// nodes that restart or join
+    /// Apply to a whole region instead of one node. While a region is drained, its `ready` rules
+    /// return 503, even on nodes that restart or join later
     #[arg(long)]
     pub(super) region: Option<String>,
     #[command(flatten)]

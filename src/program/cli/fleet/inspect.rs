@@ -32,7 +32,7 @@ pub(crate) async fn latency(
             if let Some(why) = row["handicap"].as_str() {
                 let target = one_line(target);
                 let why = one_line(why);
-                text.push_str(&format!("\n{target} costs more than its distance: {why}"));
+                text.push_str(&format!("\n{target} has a load balancing penalty: {why}"));
             }
         }
 
@@ -104,7 +104,7 @@ pub(crate) async fn healthcheck(
         (None, None) => vec!["http://127.0.0.1:7500", "http://127.0.0.1:7401"],
     };
 
-    let mut last = CommandFailure::failed("no URL was given");
+    let mut last = CommandFailure::failed("no URL specified");
     for url in asked {
         match Http::new(url, None).call(Method::GET, "/readyz", None).await {
             Ok(answer) if answer.status == StatusCode::OK => {

@@ -25,7 +25,7 @@ pub(super) fn text(status: &StatusDocument) -> String {
 
 fn state(status: &StatusDocument) -> &'static str {
     if status.drain_kept {
-        "draining, also after a restart"
+        "draining (persists across restarts)"
     } else if status.draining {
         "draining"
     } else if status.provisional {
@@ -56,7 +56,7 @@ fn problems(status: &StatusDocument) -> Vec<String> {
         [&status.alarm].into_iter().chain(&status.not_following).chain(&status.rules_missing);
     let mut problems: Vec<String> = texts.filter(|text| !text.is_empty()).cloned().collect();
 
-    problems.extend(status.disk_trouble.iter().map(|why| format!("the disk fails: {why}")));
+    problems.extend(status.disk_trouble.iter().map(|why| format!("disk error: {why}")));
     problems
         .extend(status.rejected.iter().map(|it| format!("rule {} is rejected: {}", it.id, it.why)));
     problems.extend(status.unresolved.iter().map(|(url, why)| format!("{url}: {why}")));

@@ -17,7 +17,7 @@ pub(crate) struct ForgetArguments {
     /// The name of the node
     #[arg(add = completion::nodes(), required_unless_present = "group")]
     pub(crate) name: Option<String>,
-    /// Remove the nodes that this node group has lost. This revokes nothing
+    /// Remove this node group's lost nodes. Tokens and certificates are not revoked
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     pub(crate) group: Option<String>,
     #[command(flatten)]
@@ -38,20 +38,19 @@ pub(crate) async fn drain(
     };
     if keep && !kept {
         let cause = format!("{name} is out of service, but only until it restarts");
-        return Err(
-            CommandFailure::failed(cause).next("upgrade the node and the orchestrators for --keep")
-        );
+        return Err(CommandFailure::failed(cause)
+            .next("upgrade the node and the orchestrators to use --keep"));
     }
 
-    let lasting = if kept { ", also after a restart" } else { "" };
+    let lasting = if kept { ", even after a restart" } else { "" };
     let value = json!({ "node": name, "draining": draining, "kept": kept });
     output::print(client.output, &value, || {
         if !draining {
             return format!("{name} is in service");
         }
         format!(
-            "{name} is out of service{lasting}: its readiness probe fails, and it serves on; to put \
-             it back: tradewind undrain {name}"
+            "{name} is out of service{lasting}: its readiness probe fails, but it keeps serving \
+             requests; to undo this, run: tradewind undrain {name}"
         )
     })
 }
@@ -65,9 +64,9 @@ async fn drain_at(
 ) -> Result<bool, CommandFailure> {
     let status: StatusDocument = read(&node.get("/v1/status").await?)?;
     if status.node != name {
-        let cause = format!("--node leads to {:?}, and not to {name}", status.node);
+        let cause = format!("--node points to node {:?}, not {name}", status.node);
         return Err(CommandFailure::usage(cause)
-            .next(format!("name the peer port of {name}, or leave out --node")));
+            .next(format!("pass the peer port of {name}, or omit --node")));
     }
 
     let path = format!("/v1/{}?keep={keep}", if draining { "drain" } else { "undrain" });
@@ -83,5 +82,5 @@ pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), CommandFai
     let name = name.as_deref().unwrap_or_default();
     client.connect_to_write().await?.forget(name).await?;
     let value = json!({ "node": name, "forgotten": true });
-    output::print(client.output, &value, || format!("{name} is forgotten"))
+    output::print(client.output, &value, || format!("removed {name} from the node list"))
 }

@@ -16,14 +16,14 @@ use crate::console::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SilenceCommand {
-    /// Begin a silence, or replace one; `check` still lists its problems
+    /// Add or replace a silence; `check` still lists silenced problems
     Add {
         #[command(flatten)]
         subject: PagingArguments,
-        /// How long it lasts, up to 30d
+        /// How long the silence lasts, up to 30d
         #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
         lasts: String,
-        /// The reason, which `check` shows
+        /// The reason for the silence, shown by `check`
         #[arg(short = 'm', long, alias = "message", value_name = "TEXT")]
         reason: String,
         #[command(flatten)]
@@ -43,7 +43,8 @@ pub(crate) enum SilenceCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PagingArguments {
-    /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a whole kind
+    /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a problem kind to
+    /// match all problems of that kind
     problem: Option<String>,
     /// All problems of this rule
     #[arg(long, add = completion::rules())]
@@ -55,7 +56,7 @@ pub(crate) struct PagingArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotifyCommand {
-    /// Let the orchestrator post a test to the URL of its --notify
+    /// Send a test notification to the orchestrator's --notify URL
     Test(FleetArguments),
 }
 
@@ -97,9 +98,8 @@ async fn add(
     client: &FleetArguments,
 ) -> Result<(), CommandFailure> {
     if lasts.is_zero() {
-        return Err(
-            CommandFailure::usage("--for is 0").next("to end a silence: tradewind silence remove")
-        );
+        return Err(CommandFailure::usage("--for must be greater than zero")
+            .next("to end a silence, run: tradewind silence remove"));
     }
 
     let orchestrator = client.connect_to_write().await?;
@@ -109,7 +109,7 @@ async fn add(
 
     let open = orchestrator.journal(Duration::ZERO).await?;
     if open.iter().flat_map(|it| &it.silence).all(|it| it.name != *name) {
-        lines.push("  it applies to no problem that is open now".to_owned());
+        lines.push("  it does not match any open problem".to_owned());
     }
     for problem in open {
         match &problem.silence {
@@ -127,7 +127,7 @@ pub(crate) async fn notify(
 ) -> Result<(), CommandFailure> {
     client.connect_to_write().await?.test_notification().await?;
     output::print(client.output, &json!({ "delivered": true }), || {
-        "the receiver has accepted the test".to_owned()
+        "the test notification was delivered".to_owned()
     })
 }
 

@@ -12,7 +12,7 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
         && problem.recurrences > 0
     {
         text.push_str(&format!(
-            " (again: {} times since {})",
+            " (occurred {} times since {})",
             problem.recurrences + 1,
             time(first)
         ));

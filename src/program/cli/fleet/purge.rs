@@ -14,33 +14,34 @@ use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// The advice for a purge that fails at the orchestrator.
-const PURGE_AT_NODE_ADVICE: &str = "purge at any node instead: add --node http://HOST:7500";
+const PURGE_AT_NODE_ADVICE: &str =
+    "send the purge to any node instead with --node http://HOST:7500";
 
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArguments {
     /// Purge these URLs, or HOST/PATH, for all schemes, ports and variants. A URL without a query
-    /// covers all its queries
+    /// string matches any query string
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// The host for --prefix, --tag and --all, such as shop.example.com or '*.example.com'. '*' is
-    /// every host that your token may purge (repeatable)
+    /// The host for --prefix, --tag and --all, such as shop.example.com or '*.example.com'. '*'
+    /// matches every host that your token may purge (repeatable)
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// Purge this path and everything below it, by whole segments (repeatable)
+    /// Purge this path and everything below it, matching whole path segments (repeatable)
     #[arg(long, value_name = "PATH")]
     prefix: Vec<String>,
     /// Purge the responses with this tag in Cache-Groups, Surrogate-Key, Cache-Tag or xkey
     /// (repeatable)
     #[arg(long)]
     tag: Vec<String>,
-    /// Purge all responses of the hosts
+    /// Purge all cached responses for the selected hosts
     #[arg(long)]
     all: bool,
-    /// Make the responses stale instead of removing them, so that they can still be revalidated and
-    /// can answer when the targets fail
+    /// Mark responses as stale instead of removing them, so that they can still be revalidated, or
+    /// served if the targets fail
     #[arg(long)]
     soft: bool,
-    /// Wait until all connected nodes have applied the purge; exit code 3 if some have not in time
+    /// Wait until all connected nodes have applied the purge; exit code 3 on timeout
     #[arg(long)]
     wait: bool,
     /// How long to wait, up to 25s [default: 20s]
@@ -49,7 +50,7 @@ pub(crate) struct PurgeArguments {
     /// Show the last 100 purges
     #[arg(long, conflicts_with_all = ["urls", "host", "prefix", "tag", "all", "soft", "wait"])]
     list: bool,
-    /// The author of the purge [default: your user name and this machine, such as anna@laptop]
+    /// The author of the purge [default: your user name and host name, such as anna@laptop]
     #[arg(long, env = "TRADEWIND_AUTHOR", value_name = "NAME")]
     author: Option<String>,
     #[command(flatten)]
@@ -95,7 +96,8 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
         return Err(CommandFailure::not_met(cause).next(
-            "the purge is still on its way to them; see `tradewind status` for their state",
+            "the purge is still propagating to these nodes; check their state with `tradewind \
+             status`",
         ));
     }
     Ok(())
@@ -145,20 +147,24 @@ fn summary(purges: usize, answer: &Value) -> String {
     let progress = &answer["progress"];
     let Some(applied) = progress["applied"].as_u64() else { return issued };
 
-    let mut lines = vec![format!("{issued}; applied at {}", plural(applied, "node"))];
+    let mut lines = vec![format!("{issued}; applied on {}", plural(applied, "node"))];
     let count = |key: &str| progress[key].as_u64().unwrap_or_default();
     if progress["byNeighbours"] == true {
         let found = applied + count("waiting") + count("absent") + count("withoutCache");
         let found = plural(found, "node");
-        lines.push(format!("no orchestrator took part: found {found} by following neighbours"));
+        lines
+            .push(format!("purged without an orchestrator; discovered {found} through neighbours"));
     }
 
     if count("withoutCache") > 0 {
         let older = plural(count("withoutCache"), "node");
-        lines.push(format!("skipped {older} of an earlier release, which has no cache"));
+        lines.push(format!("skipped {older} running an older release without a cache"));
     }
     if count("absent") > 0 {
-        lines.push(format!("not reachable, and purged on return: {}", nodes(progress, "absent")));
+        lines.push(format!(
+            "unreachable, will be purged after reconnecting: {}",
+            nodes(progress, "absent")
+        ));
     }
 
     output::lines(lines)

@@ -20,7 +20,7 @@ use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
-    /// Only the node with this name
+    /// Show only the node with this name
     #[arg(add = completion::nodes())]
     pub(crate) name: Option<String>,
     /// List every member of each node group, not only those that need attention
@@ -82,7 +82,7 @@ fn keep_only(fleet: &mut FleetStatus, name: &str) -> Result<(), CommandFailure> 
     fleet.groups.clear();
 
     if fleet.nodes.is_empty() {
-        let cause = format!("the fleet has no node {name}");
+        let cause = format!("node {name} not found");
         return Err(CommandFailure::failed(cause).next("tradewind status --all"));
     }
     Ok(())

@@ -14,19 +14,19 @@ use crate::console::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub(crate) struct TapArguments {
-    /// Only requests that this rule took, or that this rule or site refused
+    /// Show only requests handled by this rule, or refused by this rule or site
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
-    /// Only requests for this host
+    /// Show only requests for this host
     #[arg(long)]
     host: Option<String>,
-    /// Only requests of this client address or network, such as 203.0.113.7 or 10.0.0.0/8
+    /// Show only requests from this client address or network, such as 203.0.113.7 or 10.0.0.0/8
     #[arg(long = "client", value_name = "ADDRESS", value_parser = network)]
     client_network: Option<Network>,
-    /// Only responses with this status, such as 404 or 5xx
+    /// Show only responses with this status, such as 404 or 5xx
     #[arg(long)]
     status: Option<String>,
-    /// The maximum number of requests to show each second
+    /// The maximum number of requests to show per second
     #[arg(long, default_value_t = 20)]
     rate: usize,
     #[command(flatten)]
@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> 
     drop(requests);
 
     // Print requests until the streams of all nodes have ended.
-    let mut last = CommandFailure::failed("the nodes have ended");
+    let mut last = CommandFailure::failed("all nodes closed their request streams");
     loop {
         tokio::select! {
             Some(request) = received.recv() => show(&request, arguments.client.fleet.output)?,

@@ -24,16 +24,16 @@ const STATE_ALIASES: [(&str, &str); 2] = [("healthy", "ok"), ("down", "unreachab
 
 #[derive(Debug, Args)]
 pub(crate) struct TargetsArguments {
-    /// Only the targets of this rule, with the requests of this rule
+    /// Show only this rule's targets, and count only its requests
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
-    /// Only the targets in this region
+    /// Show only targets in this region
     #[arg(long)]
     region: Option<String>,
-    /// Only the targets in this state; healthy means ok, and down means unreachable
+    /// Show only targets in this state; healthy means ok, and down means unreachable
     #[arg(long, value_parser = state_parser())]
     state: Option<String>,
-    /// List each address of the names that have several
+    /// List each address of targets that resolve to several addresses
     #[arg(long)]
     replicas: bool,
     #[command(flatten)]
@@ -54,9 +54,9 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), CommandFailur
     if let Some(rule) = &rule
         && source.rule(rule).await?.rules.iter().all(|it| it.action == "pool")
     {
-        let why = format!("{rule} only fills a pool, and takes no requests itself");
+        let why = format!("{rule} only adds targets to a pool and does not handle requests");
         return Err(
-            CommandFailure::failed(why).next("name a rule that uses the pool, or leave out --rule")
+            CommandFailure::failed(why).next("specify a rule that uses the pool, or omit --rule")
         );
     }
 
@@ -68,7 +68,8 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), CommandFailur
         limit: MAX_LIMIT,
         ..FleetSelection::default()
     };
-    let upgrade = "servers up to 0.3.0 cannot list targets: upgrade this one, or use tradewind top";
+    let upgrade =
+        "servers up to 0.3.0 cannot list targets; upgrade this server, or use `tradewind top`";
     let list = source.read(&selection).await.and_then(|json| read(&json));
     let list: FleetList = list.map_err(|failure| failure.or_next(upgrade))?;
 
@@ -80,7 +81,7 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), CommandFailur
 
 fn text(list: &FleetList) -> String {
     if list.targets.is_empty() {
-        return "no target matches".to_owned();
+        return "no matching targets".to_owned();
     }
 
     let heading =
@@ -106,7 +107,7 @@ fn text(list: &FleetList) -> String {
     if list.total > list.targets.len() {
         let listed = list.targets.len();
         let all = plural(list.total, "target");
-        text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
+        text.push_str(&format!("\n\n{listed} of {all}; narrow the list with --rule or --region"));
     }
     text
 }
@@ -137,7 +138,7 @@ fn replica_table(list: &FleetList) -> String {
     }
 
     if rows.is_empty() {
-        return "no node has reported several addresses for these targets".to_owned();
+        return "no node has reported multiple addresses for these targets".to_owned();
     }
     output::table(&["TARGET", "REPLICA", "STATE", "NOT USED AT"], rows)
 }

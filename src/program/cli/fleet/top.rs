@@ -20,7 +20,7 @@ use crate::console::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct TopArguments {
-    /// Only the requests and the targets of this rule
+    /// Show only this rule's requests and targets
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
     #[command(flatten)]
@@ -105,7 +105,7 @@ fn text(document: &FleetDocument) -> String {
     let mut text = traffic_summary(&document.traffic);
 
     if let Some(why) = &document.detached {
-        text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
+        text.push_str(&format!("\nshowing only this node and its neighbours: {}", one_line(why)));
     }
     for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(MAX_PROBLEMS) {
         text.push_str(&format!("\n{}: {}", problem.severity, one_line(&problem.text)));
@@ -129,10 +129,10 @@ fn text(document: &FleetDocument) -> String {
 
 fn traffic_summary(traffic: &Figures) -> String {
     if traffic.traffic_unknown {
-        return "the traffic is unknown, because no node reports it".to_owned();
+        return "traffic is unknown because no node is reporting stats".to_owned();
     }
     if traffic.requests_per_second.is_none() {
-        return "no traffic figures yet".to_owned();
+        return "no traffic stats yet".to_owned();
     }
 
     let abandoned = traffic

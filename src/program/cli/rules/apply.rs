@@ -38,10 +38,10 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
     let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
-        return Err(CommandFailure::usage("the input contains no rule"));
+        return Err(CommandFailure::usage("the input contains no rules"));
     }
     if arguments.if_version.is_some() && rules.len() != 1 {
-        return Err(CommandFailure::usage("--if-version goes with exactly one rule"));
+        return Err(CommandFailure::usage("--if-version requires exactly one rule"));
     }
     warn(&rules);
 
@@ -51,12 +51,15 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     // With `--node`, write at that node instead of the orchestrator.
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
-            let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
-            return Err(CommandFailure::usage(cause).next("leave out --node or --rollout"));
+            let cause = "--rollout requires an orchestrator, because a node cannot compare its \
+             results with other nodes";
+            return Err(CommandFailure::usage(cause).next("omit --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
         if arguments.prune.prune {
-            eprintln!("warning: --prune deletes nothing with --node: it needs an orchestrator");
+            eprintln!(
+                "warning: --prune is ignored with --node, because it requires an orchestrator"
+            );
         }
 
         if !empty_lists.is_empty() {
@@ -124,7 +127,10 @@ fn confirm_deletions(
         eprintln!("{}   v{}   not in the files", write.id, write.expected.unwrap_or(0));
     }
     if gone.len() > MAX_LISTED_DELETIONS {
-        eprintln!("{} more; `tradewind diff --prune` lists all", gone.len() - MAX_LISTED_DELETIONS);
+        eprintln!(
+            "and {} more; run `tradewind diff --prune` for the full list",
+            gone.len() - MAX_LISTED_DELETIONS
+        );
     }
 
     let noun = if gone.len() == 1 { "rule" } else { "rules" };

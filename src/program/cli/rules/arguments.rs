@@ -16,7 +16,7 @@ pub(crate) struct ApplyArguments {
     pub(crate) what: FileArguments,
     #[command(flatten)]
     pub(crate) prune: PruneArguments,
-    /// Delete without asking; required with --prune where there is no terminal
+    /// Delete without confirmation; required with --prune when not running in a terminal
     #[arg(long, requires = "prune")]
     pub(crate) yes: bool,
     /// Show what would change, without writing
@@ -26,7 +26,8 @@ pub(crate) struct ApplyArguments {
     pub(crate) wait: WaitArguments,
     #[command(flatten)]
     pub(crate) rollout: StagingArguments,
-    /// Write only if this is the current version (one rule; 0: it must not exist)
+    /// Apply only if the rule is currently at this version; 0 means that it must not exist.
+    /// Requires a single rule
     #[arg(long)]
     pub(crate) if_version: Option<u64>,
     #[command(flatten)]
@@ -35,7 +36,7 @@ pub(crate) struct ApplyArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RuleArguments {
-    /// The rule
+    /// The rule id
     #[arg(add = completion::rules())]
     pub(crate) id: String,
     #[command(flatten)]
@@ -46,7 +47,7 @@ pub(crate) struct RuleArguments {
 pub(crate) struct GetArguments {
     #[command(flatten)]
     pub(crate) rule: RuleArguments,
-    /// An earlier version, from the orchestrator's history
+    /// Show an earlier version from the orchestrator's history
     #[arg(long, value_name = "VERSION")]
     pub(crate) version: Option<u64>,
     /// Include the settings of the sites that apply to the rule, and show where each comes from
@@ -61,20 +62,20 @@ pub(crate) enum RuleCommand {
     Get(GetArguments),
     /// List all rules
     List {
-        /// Only rules whose id starts with this
+        /// Show only rules with this id prefix
         #[arg(default_value = "", add = completion::rules())]
         prefix: String,
         #[command(flatten)]
         client: ClientArguments,
     },
-    /// Delete rules, as one commit
+    /// Delete rules in a single commit
     Delete(DeleteArguments),
-    /// Give a rule another id; it keeps its precedence
+    /// Rename a rule without changing its precedence
     Rename {
-        /// The rule
+        /// The rule id
         #[arg(add = completion::rules())]
         old: String,
-        /// Its new id
+        /// The new rule id
         new: String,
         #[command(flatten)]
         note: WriteArguments,
@@ -93,15 +94,15 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetOnlyArguments,
     },
-    /// Write an earlier version of a rule again, as a new version
+    /// Restore an earlier version of a rule as a new version
     Rollback {
-        /// The rule
+        /// The rule id
         #[arg(add = completion::rules())]
         id: String,
-        /// The version to write again [default: the newest one with other contents]
+        /// The version to restore [default: the latest version with different contents]
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
-        /// Write the edit again that has lost in a conflict after a partition
+        /// Restore the edit that lost a conflict after a network partition
         #[arg(long, conflicts_with = "to")]
         conflict: bool,
         #[command(flatten)]
@@ -111,20 +112,20 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List the versions that a recovery has replaced with conflicting ones
+    /// List rule versions that were archived because of conflicts during a recovery
     Archived {
-        /// Only versions of this rule
+        /// Show only versions of this rule
         #[arg(default_value = "", add = completion::rules())]
         id: String,
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// Write an archived version of a rule again, as a new version
+    /// Restore an archived version of a rule as a new version
     Restore {
-        /// The rule
+        /// The rule id
         #[arg(add = completion::rules())]
         id: String,
-        /// Its number in `rule archived` [default: the last one]
+        /// The entry number shown by `rule archived` [default: the last one]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         number: u64,
         #[command(flatten)]
@@ -134,23 +135,23 @@ pub(crate) enum RuleCommand {
     },
     /// Delete archived versions of a rule, and accept the result of its conflict
     Discard {
-        /// The rule
+        /// The rule id
         #[arg(add = completion::rules())]
         id: String,
-        /// Its number in `rule archived` [default: all archived versions of the rule]
+        /// The entry number shown by `rule archived` [default: all archived versions of the rule]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         number: u64,
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List pairs of rules that match the same requests: the older rule gets them
+    /// List pairs of rules that match the same requests; the older rule takes precedence
     ///
     /// If two sites have the same host, the protection of both applies. All other settings come
     /// from the older site.
     Conflicts(FleetOnlyArguments),
-    /// Print every change from now on
+    /// Watch for rule changes and print them as they happen
     Watch {
-        /// Only rules whose id starts with this
+        /// Show only rules with this id prefix
         #[arg(default_value = "", add = completion::rules())]
         prefix: String,
         #[command(flatten)]
@@ -160,22 +161,23 @@ pub(crate) enum RuleCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArguments {
-    /// The request's URL; a TCP connection has only --port
+    /// The request URL; for a TCP connection, pass only --port
     #[arg(required_unless_present = "port")]
     pub(crate) url: Option<String>,
-    /// The name of the port at which it arrives [default: the ordinary ports]
+    /// The named port that receives the request [default: the default listeners]
     #[arg(long, value_name = "NAME")]
     pub(crate) port: Option<String>,
-    /// Its method
+    /// The request method
     #[arg(short = 'X', long, default_value = "GET")]
     pub(crate) method: String,
-    /// A header, as NAME: VALUE
+    /// A request header, as NAME: VALUE
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
-    /// The address of its client, for rules that depend on it
+    /// The client address, for rules that depend on it
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) from: Option<String>,
-    /// The address of the CDN or proxy through which it comes, for `peerAddress` [default: that of --from]
+    /// The address of the CDN or proxy that forwards the request, for `peerAddress` [default: same
+    /// as --from]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer: Option<String>,
     #[command(flatten)]

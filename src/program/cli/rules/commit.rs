@@ -19,11 +19,11 @@ use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArguments {
-    /// Wait until the rules are in force at all connected nodes, or at this share of them
+    /// Wait until the rules are active on all connected nodes, or on this percentage of them
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "all",
           value_name = "all|90%")]
     pub(crate) wait: Option<String>,
-    /// How long to wait [default: 30s; for a rollout until it ends]
+    /// How long to wait [default: 30s, or until a rollout ends]
     #[arg(long)]
     pub(crate) timeout: Option<String>,
 }
@@ -69,7 +69,7 @@ pub(crate) async fn commit(
     let mut result = Ok(());
     if !dry_run && let Some(Started { id, rules }) = started {
         if format == Format::Table {
-            say!("rollout {id} begins: {}", rules.join(", "));
+            say!("rollout {id} started: {}", rules.join(", "));
         }
         outcome["rollout"] = json!({ "id": id, "rules": rules });
 
@@ -79,7 +79,9 @@ pub(crate) async fn commit(
                 outcome["rollout"] = state;
                 result = ended;
             }
-            None if format == Format::Table => say!("its state: tradewind rollout status {id}"),
+            None if format == Format::Table => {
+                say!("to follow its progress, run: tradewind rollout status {id}")
+            }
             None => {}
         }
     } else if !dry_run
@@ -167,7 +169,7 @@ impl WaitArguments {
         let share = self.wait.as_deref().map(read_share).transpose()?;
         let time = self.timeout.as_deref().map(parse_duration).transpose();
         let time =
-            time.map_err(|_| CommandFailure::usage("--timeout is not a duration such as 30s"))?;
+            time.map_err(|_| CommandFailure::usage("--timeout must be a duration such as 30s"))?;
         Ok(share.map(|share| Wait { share, time }))
     }
 
@@ -175,14 +177,18 @@ impl WaitArguments {
         if self.wait.is_none() {
             return Ok(());
         }
-        let cause = "--wait needs an orchestrator: a node knows of its own rules only";
-        Err(CommandFailure::usage(cause).next("leave out --node or --wait"))
+        let cause =
+            "--wait requires an orchestrator, because a node only knows the state of its own rules";
+        Err(CommandFailure::usage(cause).next("omit --node or --wait"))
     }
 }
 
 fn read_share(text: &str) -> Result<f64, CommandFailure> {
-    let wrong =
-        || CommandFailure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
+    let wrong = || {
+        CommandFailure::usage(format!(
+            "--wait={text} is invalid: expected all or a percentage such as 90%"
+        ))
+    };
     match text {
         "all" => Ok(1.0),
         share => {
@@ -220,7 +226,8 @@ impl Wait {
             if self.is_over(&state, begun) {
                 for id in response.without_nodes {
                     eprintln!(
-                        "warning: {id}: its `nodes` selects no known node, so it is in force nowhere"
+                        "warning: {id}: `nodes` does not match any known node, so the rule is not \
+                         active anywhere"
                     );
                 }
                 return Ok(state);
@@ -266,15 +273,17 @@ impl Wait {
             return Ok(());
         }
         if state.connected == 0 {
-            let cause = "it is written, and no node is connected that could have it in force";
+            let cause = "the change was saved, but no node is connected to apply it";
             return Err(CommandFailure::not_met(cause).next("tradewind status"));
         }
 
         let refusing: BTreeSet<&str> =
             state.rejections.iter().map(|one| one.node.as_str()).collect();
         if refusing.is_empty() || !state.waiting.is_empty() {
-            let cause =
-                format!("not enough nodes have it in force after {:?}", self.effective_timeout());
+            let cause = format!(
+                "the change is not active on enough nodes after {:?}",
+                self.effective_timeout()
+            );
             return Err(CommandFailure::not_met(cause)
                 .evidence(format!("waiting for: {}", state.waiting.join(", ")))
                 .next("tradewind status"));
@@ -283,7 +292,7 @@ impl Wait {
         let names: Vec<&str> = refusing.into_iter().collect();
         let all = plural(state.connected, "node");
         Err(CommandFailure::not_met(format!("rejected by {} of {all}", names.len()))
-            .evidence(format!("rejected at: {}", names.join(", ")))
+            .evidence(format!("rejected by: {}", names.join(", ")))
             .next("tradewind check"))
     }
 }

@@ -21,12 +21,12 @@ use crate::console::http::Http;
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArguments {
-    /// The rules. With --node, they are deleted one after another
+    /// The rules to delete. With --node, they are deleted one at a time
     #[arg(required = true, value_name = "ID", add = completion::rules())]
     ids: Vec<String>,
     #[command(flatten)]
     client: ClientArguments,
-    /// Delete only if this is the current version (one rule)
+    /// Delete only if the rule is currently at this version. Requires a single rule
     #[arg(long)]
     if_version: Option<u64>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(super) async fn run(arguments: &DeleteArguments) -> Result<(), CommandFailur
     let DeleteArguments { ids, client, if_version, wait, note } = arguments;
     let ids = ids.iter().map(|id| rule_id(id)).collect::<Result<BTreeSet<_>, _>>()?;
     if if_version.is_some() && ids.len() != 1 {
-        return Err(CommandFailure::usage("--if-version goes with exactly one rule"));
+        return Err(CommandFailure::usage("--if-version requires exactly one rule"));
     }
 
     let options = CommitOptions::immediate(client.fleet.output, wait.read()?);
@@ -91,7 +91,7 @@ fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Comma
     let held: BTreeMap<_, _> = held.iter().collect();
     if let Some(unknown) = ids.iter().find(|id| !held.contains_key(id)) {
         return Err(CommandFailure::failed(format!(
-            "the node has no rule {unknown}; nothing was deleted"
+            "rule {unknown} not found on the node; nothing was deleted"
         )));
     }
 

@@ -45,10 +45,10 @@ pub(crate) struct DiffArguments {
 /// Which rules are deleted because no file has them.
 #[derive(Debug, Default, Args)]
 pub(crate) struct PruneArguments {
-    /// Delete the rules that are not in the files, too
+    /// Also delete rules that are not in the files
     #[arg(long)]
     pub(crate) prune: bool,
-    /// With --prune: delete only rules whose id starts with this
+    /// With --prune, delete only rules with this id prefix
     #[arg(long, value_name = "TEXT", requires = "prune", default_value = "")]
     #[arg(hide_default_value = true)]
     pub(crate) prefix: String,
@@ -229,7 +229,8 @@ impl HeldRules {
     /// nothing else differs.
     fn difference_without_passwords(&self, rule: &ParsedRule) -> Option<Value> {
         eprintln!(
-            "note: the passwords of {} are not compared: this token may not see them",
+            "note: the passwords of {} were not compared, because this token is not allowed to read \
+             them",
             rule.id
         );
 
@@ -260,8 +261,9 @@ impl PruneArguments {
         if !self.prune {
             return Ok(());
         }
-        let cause = "--prune needs an orchestrator: only that has all rules";
-        Err(CommandFailure::usage(cause).next("leave out --node or --prune"))
+        let cause = "--prune requires an orchestrator, because only an orchestrator has the \
+         complete set of rules";
+        Err(CommandFailure::usage(cause).next("omit --node or --prune"))
     }
 }
 

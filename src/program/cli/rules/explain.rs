@@ -137,15 +137,15 @@ fn site_settings(explained: &ExplanationDocument) -> Vec<String> {
 fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Vec<String> {
     let mut lines = Vec::new();
     for step in explained.steps.iter().filter(|step| step.result == "skipped") {
-        lines.push(format!("not {} of {}: {}", step.phase, source(step), step.text));
+        lines.push(format!("skipped {} of {}: {}", step.phase, source(step), step.text));
     }
 
     let others = &explained.rejected;
     for other in others.iter().take(MAX_NAMED) {
-        lines.push(format!("not {}: {}", other.rule, other.why));
+        lines.push(format!("rule {} does not match: {}", other.rule, other.why));
     }
     if let more @ 1.. = others.len().saturating_sub(MAX_NAMED) {
-        lines.push(format!("nor {more} more rules: -o json lists them"));
+        lines.push(format!("{more} more rules do not match; use -o json to list them"));
     }
 
     lines.extend(explained.notes.iter().map(|note| format!("note: {note}")));
@@ -173,10 +173,13 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
     for target in targets {
         let url = one_line(&target.url);
         if let Some(why) = &target.left_out {
-            text.push_str(&format!("\n{url} is left out: {}", one_line(why)));
+            text.push_str(&format!("\n{url} is excluded: {}", one_line(why)));
         }
         if let Some(why) = &target.handicap {
-            text.push_str(&format!("\nrequests go farther than {url}: {}", one_line(why)));
+            text.push_str(&format!(
+                "\nmore distant targets are preferred over {url}: {}",
+                one_line(why)
+            ));
         }
         if let Some(why) = &target.check_failure {
             text.push_str(&format!("\n{url} fails its health check: {}", one_line(why)));
@@ -195,7 +198,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         text.push_str(&format!("\n{}\n  next: {}", one_line(what), one_line(&or_dash(Some(next)))));
     }
     for set in explained.sets_out.iter().flatten() {
-        let why = "none of its targets is available, so the other sets have its share";
+        let why = "none of its targets is available, so its traffic goes to the other sets";
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
     }
 
@@ -274,16 +277,16 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
     }
 
     let version = explained.version.unwrap_or_default();
-    let mut lines = vec![format!("rule {rule} v{version} takes the request")];
+    let mut lines = vec![format!("rule {rule} v{version} handles the request")];
     lines.extend(own_response(explained));
     lines.extend(explained.sites.iter().map(|id| format!("the site {id} applies")));
     let protecting = explained.protected_by.iter();
-    lines.extend(protecting.map(|id| format!("the protection of {id} applies, too")));
+    lines.extend(protecting.map(|id| format!("the protection of {id} also applies")));
 
     if explained.status.is_none() {
         lines.push(format!(
-            "note: this node runs an earlier release, whose explanation ignores authentication and rate \
-             limits; `tradewind rule get {rule} --effective` lists them"
+            "note: this node runs an older release whose explanation ignores authentication and \
+             rate limits; to see them, run `tradewind rule get {rule} --effective`"
         ));
     }
 
@@ -304,9 +307,9 @@ fn own_response(explained: &ExplanationDocument) -> Option<String> {
             "the host is in maintenance: the proxy responds with status 503".to_owned()
         }
         "maintenance" => {
-            format!("the proxy responds with status {status}, whatever other rules the host has")
+            format!("the proxy responds with status {status}, regardless of the host's other rules")
         }
-        _ => format!("the proxy responds itself with status {status}"),
+        _ => format!("the proxy responds directly with status {status}"),
     })
 }
 

@@ -72,7 +72,7 @@ pub(super) fn since_ms(text: &str) -> Result<u64, &'static str> {
     };
 
     (text == "all").then_some(0).or_else(ago).or_else(at).ok_or(
-        "give a duration such as 12h or 7d, a date such as 2026-05-31, a time such as \
+        "expected a duration such as 12h or 7d, a date such as 2026-05-31, a time such as \
          2026-05-31T14:00:00Z, or all",
     )
 }
@@ -108,7 +108,8 @@ pub(super) async fn show_commits(
         if changes.is_empty() {
             return match since {
                 Some(since) => format!("no rule has changed since {}", output::time(since)),
-                None => "no rule has changed in the last hour; --since 7d goes further back".into(),
+                None => "no rule has changed in the last hour; use --since 7d to look further back"
+                    .into(),
             };
         }
 
@@ -226,7 +227,7 @@ fn offer_deletion(
     }
 
     let flags = arguments.destination_flags();
-    Err(CommandFailure::failed(format!("{cause}; deleting it undoes the change"))
+    Err(CommandFailure::failed(format!("{cause}; delete it to undo the change"))
         .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
 }
 
@@ -289,7 +290,8 @@ fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>,
     let before = find(versions, id, |one| was_active(one) && settled(one) != data.as_ref())?;
     match settled(&before).cloned() {
         None if !before.retired && before.rollout.is_none() => {
-            let what = format!("version {} of rule {id} is of a later release", before.version);
+            let what =
+                format!("version {} of rule {id} was written by a later release", before.version);
             Err(CommandFailure::failed(what)
                 .next(format!("tradewind rule rollback {id} --to VERSION")))
         }
@@ -323,7 +325,7 @@ fn find(
     used.into_iter().chain(others).find(|one| is_wanted(one)).ok_or_else(|| {
         let what = if known.len() < 2 { "earlier" } else { "such" };
         CommandFailure::failed(format!("the history of rule {id} has no {what} version"))
-            .evidence(format!("known: {}", known.join(", ")))
+            .evidence(format!("available versions: {}", known.join(", ")))
     })
 }
 

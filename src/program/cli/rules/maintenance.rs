@@ -28,9 +28,9 @@ use crate::console::output::{self, Format};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {
-    /// Answer all requests for these hosts with a fixed response
+    /// Serve a fixed response for all requests to these hosts
     On(OnArguments),
-    /// Let the rules of these hosts serve again
+    /// End maintenance for these hosts and resume normal routing
     Off {
         /// The hosts, as given to `maintenance on`
         #[arg(required = true)]
@@ -46,17 +46,18 @@ pub(crate) enum MaintenanceCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct OnArguments {
-    /// Host names; *.example.com stands for all names below it, * for every host
+    /// Host names; *.example.com matches all subdomains, and * matches every host
     #[arg(required = true)]
     hosts: Vec<String>,
-    /// The status of the response
+    /// The response status code
     #[arg(long, default_value_t = 503)]
     status: u16,
-    /// The body of the response
+    /// The response body
     #[arg(long, value_name = "TEXT", default_value = maintenance::DEFAULT_BODY)]
     #[arg(hide_default_value = true, conflicts_with = "body_file")]
     body: String,
-    /// A file with the body: .html and .json are sent as such, others as plain text
+    /// A file containing the response body; .html and .json files set the matching content type,
+    /// and others are sent as plain text
     #[arg(long, value_name = "FILE")]
     body_file: Option<PathBuf>,
     /// When clients should try again, such as 10m
@@ -123,8 +124,8 @@ fn warn_of_unknown_hosts(hosts: &[String], rules: &[FetchedRule]) {
             let hint =
                 did_you_mean(host, &known).map(|hint| format!(" ({hint})")).unwrap_or_default();
             eprintln!(
-                "warning: no rule names the host {host}{hint}; to undo this: tradewind maintenance \
-                 off '{host}'"
+                "warning: no rule is configured for host {host}{hint}; to undo this, run: tradewind \
+                 maintenance off '{host}'"
             );
         }
     }
@@ -136,7 +137,7 @@ fn response(arguments: &OnArguments) -> Result<Value, CommandFailure> {
     let mut body = arguments.body.clone();
     if let Some(file) = &arguments.body_file {
         body = std::fs::read_to_string(file).map_err(|error| {
-            CommandFailure::failed(format!("{} cannot be read: {error}", file.display()))
+            CommandFailure::failed(format!("failed to read {}: {error}", file.display()))
         })?;
         let content_type = content_type(file);
         headers.extend(content_type.map(|value| json!({ "name": "content-type", "value": value })));
@@ -144,7 +145,7 @@ fn response(arguments: &OnArguments) -> Result<Value, CommandFailure> {
 
     if let Some(text) = &arguments.retry_after {
         let wait = parse_duration(text)
-            .map_err(|_| CommandFailure::usage("--retry-after is not a duration such as 10m"))?;
+            .map_err(|_| CommandFailure::usage("--retry-after must be a duration such as 10m"))?;
         headers.push(json!({ "name": "retry-after", "value": wait.as_secs().to_string() }));
     }
 

@@ -39,7 +39,7 @@ pub(super) async fn check_after(
             .zip(taker.and_then(|it| RuleVersion::oldest(&it).outline()));
         if let Some(kinds) = outlines.and_then(|(rule, taker)| unenforced_protection(&rule, &taker))
         {
-            open.push(format!("  {id}: rule {by} takes its requests without {kinds}"));
+            open.push(format!("  {id}: rule {by} handles its requests without {kinds}"));
         }
     }
 
@@ -48,7 +48,7 @@ pub(super) async fn check_after(
     }
 
     let cause = format!(
-        "the rules are written, but the protection of {} does not apply",
+        "the rules were saved, but the protection of {} is not enforced",
         plural(open.len(), "rule")
     );
     Err(CommandFailure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
@@ -86,7 +86,7 @@ const YOUNGEST: WallTime = WallTime(u64::MAX);
 
 fn warn(rule: &str, by: &str) {
     eprintln!(
-        "warning: {rule}: it never matches, because rule {by} takes all its requests; change the \
-         conditions of one of them"
+        "warning: {rule}: this rule never matches, because rule {by} handles all its requests; \
+         change the match conditions of either rule"
     );
 }

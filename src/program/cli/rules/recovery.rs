@@ -22,17 +22,17 @@ use crate::console::token;
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArguments {
-    /// URLs of peer ports of further nodes to ask (repeatable)
+    /// The peer port URL of an additional node to recover from (repeatable)
     #[arg(long = "from")]
     pub(crate) from: Vec<String>,
-    /// The directory of a stopped orchestrator
+    /// The data directory of a stopped orchestrator
     #[arg(long)]
     pub(crate) data: Option<PathBuf>,
-    /// Start without rules if no node has any. If a node with rules connects later, writes stop
-    /// again
+    /// Start without rules if no node has any. If a node with rules connects later, writes are
+    /// blocked again
     #[arg(long)]
     pub(crate) new_fleet: bool,
-    /// Continue although nodes may have newer rules that they have not sent
+    /// Continue even if nodes may have newer rules that they have not sent
     #[arg(long)]
     pub(crate) yes: bool,
     /// Show the nodes and the changes, without recovering
@@ -72,10 +72,15 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), CommandFailur
     }
 
     let (Some(position), Some(branch)) = (recovery.position, recovery.branch) else {
-        return Err(CommandFailure::failed("the response has no position"));
+        return Err(CommandFailure::failed(
+            "the orchestrator's response does not include a revision",
+        ));
     };
     if position == branch && recovery.changes.is_empty() && !arguments.new_fleet {
-        say!("nothing to recover: {} has everything that the nodes have", position_text(position));
+        say!(
+            "nothing to recover: {} already includes all changes from the nodes",
+            position_text(position)
+        );
     } else {
         say_recovered(recovery.rules, position, branch);
     }
@@ -86,7 +91,8 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), CommandFailur
 async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(), CommandFailure> {
     let RecoverArguments { from, new_fleet, yes: accept_loss, client, .. } = arguments;
     if from.is_empty() && !new_fleet {
-        let cause = "a stopped orchestrator has no followers: name nodes with --from URL";
+        let cause =
+            "no nodes are connected to a stopped orchestrator; specify the nodes with --from URL";
         return Err(CommandFailure::usage(cause));
     }
 
@@ -96,9 +102,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
     let report = offline_admin::recover(options).await.map_err(|failure| {
         let why = CommandFailure::failed(format!("nothing was recovered: {failure}"));
         match failure {
-            RecoverFailure::Start(_) => {
-                why.next("if the orchestrator is running, leave out --data")
-            }
+            RecoverFailure::Start(_) => why.next("if the orchestrator is running, omit --data"),
             _ => why,
         }
     })?;
@@ -110,7 +114,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
 
 fn say_recovered(rules: u64, at: Position, left: Position) {
     say!(
-        "recovered {}: epoch {} goes on at revision {} (left epoch {} at revision {})",
+        "recovered {}: epoch {} continues at revision {} (branched from epoch {} at revision {})",
         plural(rules, "rule"),
         at.epoch.0,
         at.revision.0,
@@ -121,10 +125,11 @@ fn say_recovered(rules: u64, at: Position, left: Position) {
 
 fn say_details(archived: u64, failures: &[(String, String)]) {
     if archived > 0 {
-        say!("archived {}: tradewind rule archived", plural(archived, "conflicting version"));
+        say!("archived {}; see: tradewind rule archived", plural(archived, "conflicting version"));
     }
 
-    let failures = failures.iter().map(|(node, why)| format!("no rules from {node}: {why}"));
+    let failures =
+        failures.iter().map(|(node, why)| format!("failed to fetch rules from {node}: {why}"));
     let failures = output::lines(failures);
     if !failures.is_empty() {
         say!("{failures}");

@@ -25,19 +25,19 @@ use crate::console::output::{self, Format, say};
 /// `tradewind rollback REVISION`.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArguments {
-    /// Undo what this revision changed; `rule history` lists them
+    /// The revision to undo; see `rule history`
     #[arg(required_unless_present = "to", value_parser = read_revision)]
     revision: Option<u64>,
-    /// Return all rules except pools to what they were after this revision
+    /// Restore all rules except pools to their state at this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "revision")]
     to: Option<u64>,
-    /// Only rules whose id starts with this
+    /// Roll back only rules with this id prefix
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
     /// Show what would change, without writing
     #[arg(long)]
     dry_run: bool,
-    /// Write without asking; required where there is no terminal
+    /// Skip the confirmation prompt; required when not running in a terminal
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -50,11 +50,12 @@ pub(crate) struct RollbackArguments {
 
 fn read_revision(text: &str) -> Result<u64, String> {
     match text.parse() {
-        Ok(0) => Err("revisions begin with 1".to_owned()),
+        Ok(0) => Err("revision numbers start at 1".to_owned()),
         Ok(revision) => Ok(revision),
-        Err(_) => {
-            Err(format!("a revision is a number; for a rule: tradewind rule rollback {text}"))
-        }
+        Err(_) => Err(format!(
+            "expected a revision number; to roll back a single rule, run: tradewind \
+             rule rollback {text}"
+        )),
     }
 }
 
@@ -98,14 +99,14 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
     let is_text = arguments.client.output == Format::Table;
     if is_text {
         for difference in &differences {
-            print_difference(difference, "was not there");
+            print_difference(difference, "did not exist");
         }
     }
 
     // Confirm and commit, unless there is nothing to write or this is a dry run.
     match writes.len() {
         0 if is_text => {
-            say!("nothing to do: the rules are as they were after revision {before}");
+            say!("nothing to do: the rules already match revision {before}");
             return Ok(());
         }
         0 => {}
@@ -141,12 +142,12 @@ fn is_only_a_pool(earlier: &RuleChangedSince, current: Option<&FetchedRule>) -> 
 /// Checks that a commit can be undone, which requires that none of its rules has changed since.
 fn check_undoable(changed: &[RuleChangedSince], revision: u64) -> Result<(), CommandFailure> {
     if changed.is_empty() {
-        let cause = format!("revision {revision} changed no rule whose history reaches back to it");
+        let cause = format!("revision {revision} was not found in the history of any rule");
         return Err(CommandFailure::failed(cause).next("tradewind rule history"));
     }
 
     let later = changed.iter().filter(|one| one.revision > revision);
-    let later = later.map(|one| format!("  {}: by revision {}", one.id, one.revision));
+    let later = later.map(|one| format!("  {}: changed in revision {}", one.id, one.revision));
     let later: Vec<String> = later.collect();
     if later.is_empty() {
         return Ok(());
@@ -156,8 +157,8 @@ fn check_undoable(changed: &[RuleChangedSince], revision: u64) -> Result<(), Com
     let all = changed.len();
     let cause = format!("{count} of {all} rules have changed again since revision {revision}");
     let next = format!(
-        "`tradewind rollback --to {}` undoes all changes since then, `tradewind rule rollback ID --to \
-         VERSION` those of one rule",
+        "run `tradewind rollback --to {}` to undo all changes since then, or `tradewind rule \
+         rollback ID --to VERSION` to roll back a single rule",
         revision - 1
     );
     Err(CommandFailure::failed(cause).evidence(output::lines(later)).next(next))
@@ -179,8 +180,8 @@ fn writes(
         changed.iter().filter(unknown).map(|one| format!("  {}", one.id)).collect();
     if !unknown.is_empty() {
         let cause =
-            format!("what these rules said after revision {revision} is not known any more");
-        let next = "tradewind rule history ID, or leave them out with --prefix";
+            format!("the contents of these rules at revision {revision} are no longer available");
+        let next = "check `tradewind rule history ID`, or exclude these rules with --prefix";
         return Err(CommandFailure::failed(cause).evidence(output::lines(unknown)).next(next));
     }
 

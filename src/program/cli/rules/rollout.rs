@@ -13,7 +13,7 @@ use crate::console::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
-    /// Show the rollouts under way, and those that ended in the last hour
+    /// Show rollouts that are in progress or ended in the last hour
     Status {
         /// The name of a rollout, or of one of its rules [default: all rollouts]
         #[arg(default_value = "", hide_default_value = true, add = completion::rules())]
@@ -21,11 +21,11 @@ pub(crate) enum RolloutCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// Do not start the next stage; a new version that is worse is still rolled back
+    /// Pause before the next stage; a new version that performs worse is still rolled back
     Pause(RolloutArguments),
     /// Continue a paused rollout
     Resume(RolloutArguments),
-    /// Return to the old version at all nodes
+    /// Abort a rollout and restore the old version on all nodes
     Abort(RolloutArguments),
 }
 
@@ -71,7 +71,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), CommandFai
     let rollouts = arguments.connect().await?.rollouts(name).await?;
     output::print(arguments.output, &rollouts.iter().map(rollout_json).collect(), || {
         if rollouts.is_empty() {
-            return "no rollout is under way, and none ended in the last hour".to_string();
+            return "no rollouts are in progress or ended in the last hour".to_string();
         }
 
         let rows = rollouts.iter().map(status_row);

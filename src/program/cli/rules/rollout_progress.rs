@@ -41,7 +41,7 @@ pub(super) async fn wait(
         retries.answered(Instant::now());
 
         let Some(rollout) = found else {
-            let cause = format!("another write has replaced the rollout {id}");
+            let cause = format!("rollout {id} was superseded by another change");
             return (
                 Value::Null,
                 Err(CommandFailure::not_met(cause).next("tradewind rule history")),
@@ -74,12 +74,12 @@ pub(super) async fn wait(
             has_explained = false;
         }
         if format == Format::Table && rollout.unclear && !has_explained {
-            say!("rollout {id}   waits   {}   {}", rollout.stage, rollout.detail);
+            say!("rollout {id}   waiting   {}   {}", rollout.stage, rollout.detail);
         }
         has_explained = rollout.unclear;
 
         if time.is_some_and(|time| begun.elapsed() >= time) {
-            let cause = format!("the rollout {id} has not ended after {:?}", begun.elapsed());
+            let cause = format!("rollout {id} has not finished after {:?}", begun.elapsed());
             return (value, Err(CommandFailure::failed(cause).evidence(rollout.detail).next(next)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

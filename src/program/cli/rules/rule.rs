@@ -59,13 +59,14 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
     // With `--node`, show that node's current version.
     if let Some(node) = arguments.client.node().await? {
         if version.is_some() {
-            let cause = "--version needs an orchestrator: a node has the current version only";
-            return Err(CommandFailure::usage(cause).next("leave out --node"));
+            let cause =
+                "--version requires an orchestrator, because nodes only keep the current version";
+            return Err(CommandFailure::usage(cause).next("omit --node"));
         }
         if effective {
-            let cause = "--effective needs an orchestrator";
+            let cause = "--effective requires an orchestrator";
             return Err(
-                CommandFailure::usage(cause).next("leave out --node, or: tradewind explain URL")
+                CommandFailure::usage(cause).next("omit --node, or run `tradewind explain URL`")
             );
         }
 
@@ -108,11 +109,11 @@ fn rollout_comment(rule: &FetchedRule, rollout: &Rollout) -> String {
     let stage = rollout.stage().unwrap_or_else(|| "none yet".to_string());
     let mut text = format!("rollout {}, stage {stage}: ", rollout.id);
     if rule.data.as_ref() == Some(&rollout.next) {
-        text.push_str("there was no such rule before");
+        text.push_str("this rule is new");
     } else {
         let next = rule_data_to_json(&rollout.next).ok();
         let next = next.and_then(|next| to_yaml(&json!({ "data": next })).ok());
-        text.push_str("below is the old version, this is the new one:\n");
+        text.push_str("the new version is shown in this comment, followed by the old version:\n");
         text.push_str(&next.unwrap_or_default());
     }
 
@@ -213,7 +214,7 @@ async fn rename(
     let old = rule_id(old)?;
     let new = rule_id(new)?;
     if old == new {
-        return Err(CommandFailure::usage("both ids are the same"));
+        return Err(CommandFailure::usage("the old and new ids must be different"));
     }
 
     let client = arguments.connect_to_write().await?;
@@ -239,9 +240,9 @@ async fn list_conflicts(client: &FleetArguments) -> Result<(), CommandFailure> {
 
     output::print(client.output, &json!(rows), || {
         if rows.is_empty() {
-            return "no two rules match the same".to_string();
+            return "no conflicting rules found".to_string();
         }
-        output::table(&["RULE", "MATCHES THE SAME"], rows.clone())
+        output::table(&["RULE", "CONFLICTS WITH"], rows.clone())
     })
 }
 
@@ -287,5 +288,6 @@ async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), CommandFailu
         }
     }
 
-    Err(CommandFailure::failed("the orchestrator ended the watch").next("tradewind rule watch"))
+    Err(CommandFailure::failed("the orchestrator closed the watch stream")
+        .next("tradewind rule watch"))
 }

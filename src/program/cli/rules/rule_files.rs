@@ -28,13 +28,13 @@ use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct RulePaths {
-    /// Files with rules, directories of such files, or - for standard input [env: TRADEWIND_FILE]
+    /// Rule files, directories of rule files, or - for standard input [env: TRADEWIND_FILE]
     #[arg(value_name = "PATH")]
     paths: Vec<String>,
     /// The same as PATH (repeatable)
     #[arg(short, long = "file", value_name = "PATH")]
     files: Vec<String>,
-    /// Read the subdirectories of directories too
+    /// Read directories recursively
     #[arg(short = 'R', long)]
     pub(super) recursive: bool,
 }
@@ -52,8 +52,8 @@ impl RulePaths {
 
         match std::env::var("TRADEWIND_FILE") {
             Ok(path) if !path.is_empty() => Ok(vec![path]),
-            _ => Err(CommandFailure::usage("no rules are named")
-                .next("give a file, a directory, or - for standard input")),
+            _ => Err(CommandFailure::usage("no rule files specified")
+                .next("pass a file, a directory, or - for standard input")),
         }
     }
 
@@ -133,7 +133,7 @@ pub(super) async fn read_for_write(
         Ok(_) => stored
             .await
             .inspect_err(|failure| {
-                eprintln!("note: all rules are checked as new ones: {}", failure.summary());
+                eprintln!("note: validating all rules as if they were new: {}", failure.summary());
             })
             .ok(),
         Err(_) => None,
@@ -201,7 +201,7 @@ fn parse(
             Ok(parsed) => {
                 for rule in parsed {
                     if let Some(other) = locations.insert(rule.id.clone(), name) {
-                        wrong.push(format!("{name}: the rule {} is in {other}, too", rule.id));
+                        wrong.push(format!("{name}: rule {} is also defined in {other}", rule.id));
                     }
                     rules.push(rule);
                 }
@@ -215,7 +215,10 @@ fn parse(
         empty_lists.append(&mut state.empty_lists);
         for (id, problems) in &state.tolerated {
             warnings.extend(problems.list().iter().map(|problem| {
-                format!("{id}: it is unchanged, but its next change has to correct {problem}")
+                format!(
+                    "{id}: accepted because the rule is unchanged, but the next change must fix \
+                 {problem}"
+                )
             }));
         }
     }
@@ -240,15 +243,15 @@ fn parse(
 
 /// Builds the error for a file that holds the configuration of another proxy instead of rules.
 pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
-    let cause = format!("{name} is a configuration of {}, not a file of rules", proxy.name());
+    let cause = format!("{name} is a configuration file for {}, not a rules file", proxy.name());
     let next = match proxy.translation() {
         None => {
             let file = if name == "standard input" { "-" } else { name };
-            format!("translate it: tradewind import {file} > rules.yaml")
+            format!("to convert it, run: tradewind import {file} > rules.yaml")
         }
         Some(translation) => format!(
-            "write rules: {translation}. docs/guides/migrating.md#terms-of-other-proxies has \
-             every feature"
+            "rewrite it as rules: {translation}. See \
+             docs/guides/migrating.md#terms-of-other-proxies for all features"
         ),
     };
     CommandFailure::configuration(cause).next(next)
@@ -294,7 +297,7 @@ impl RuleFileText {
     ) -> Result<RuleFileText, CommandFailure> {
         match read.map_err(|error| error.to_string()).and_then(file_text::decode) {
             Ok(text) => Ok(RuleFileText { name, text, folder: folder.to_owned() }),
-            Err(error) => Err(CommandFailure::failed(format!("{name} cannot be read: {error}"))),
+            Err(error) => Err(CommandFailure::failed(format!("failed to read {name}: {error}"))),
         }
     }
 
@@ -372,8 +375,8 @@ mod tests {
 
         std::fs::write(at("d.yaml"), rule("a")).unwrap();
         let failure = ids(directory.path()).unwrap_err();
-        assert!(failure.contains("d.yaml: the rule a is in "), "{failure}");
+        assert!(failure.contains("d.yaml: rule a is also defined in "), "{failure}");
         let blank = ids(&at("notes.yaml")).unwrap_err();
-        assert!(blank.contains("there is no rule in this text"), "{blank}");
+        assert!(blank.contains("no rules found"), "{blank}");
     }
 }

@@ -61,7 +61,8 @@ impl RuleFolder {
         let was_read = |path: &Path| path.canonicalize().is_ok_and(|it| visited.contains(&it));
         for skipped in self.directories.iter().filter(|path| !was_read(path) && has_rules(path)) {
             eprintln!(
-                "warning: skipped the rules in {}; to use them, name that directory or add --recursive",
+                "warning: skipped the rules in {}; to use them, pass that directory or add \
+                 --recursive",
                 skipped.display()
             );
         }
@@ -171,7 +172,7 @@ fn is_rule_file(path: &Path) -> bool {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> CommandFailure {
-    CommandFailure::failed(format!("{} cannot be read: {error}", path.display()))
+    CommandFailure::failed(format!("failed to read {}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -70,8 +70,8 @@ impl SiteEffects {
     pub(super) fn warn(&self) {
         for (id, _) in self.after.iter().filter(|(_, effect)| effect.rules.is_empty()) {
             eprintln!(
-                "warning: {id}: this site affects no rule; compare its `match.hosts` and `nodes` with \
-                 those of the rules: tradewind rule list"
+                "warning: {id}: this site does not affect any rule; compare its `match.hosts` and \
+                 `nodes` with those of your rules (see `tradewind rule list`)"
             );
         }
     }
@@ -95,7 +95,7 @@ impl SiteEffects {
             let mut line = format!("site {id} {verb} {}", effect.text());
             if let Some(before) = self.before.get(id).filter(|before| before.hosts != effect.hosts)
             {
-                line.push_str(&format!("; until now {}", before.text()));
+                line.push_str(&format!("; previously {}", before.text()));
             }
             lines.push(line);
         }
@@ -116,7 +116,7 @@ impl SiteEffect {
             hosts => format!("{} ({})", plural(hosts.len(), "host"), first_few(hosts)),
         };
         let rules = match self.rules.len() {
-            0 => return format!("{hosts} and no rule"),
+            0 => return format!("{hosts} and no rules"),
             count @ 2.. if count == self.rules_total => format!("all {count} rules"),
             count => format!("{count} of {}", plural(self.rules_total, "rule")),
         };

@@ -32,7 +32,8 @@ pub(super) async fn show_effective(
     let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, RulePorts)>());
 
     // A pool rule has no settings, so show only its targets.
-    let own = level(&rule).ok_or_else(|| CommandFailure::failed(format!("{id} cannot be read")))?;
+    let own = level(&rule)
+        .ok_or_else(|| CommandFailure::failed(format!("failed to decode rule {id}")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
     if let Action::Pool(_) = decoded.action {
@@ -83,7 +84,7 @@ pub(super) async fn show_effective(
 /// Formats settings as a table, each with the rule or site that it comes from.
 fn settings_table(settings: &[Setting]) -> String {
     if settings.is_empty() {
-        return "all settings have their defaults".to_owned();
+        return "all settings have their default values".to_owned();
     }
 
     let rows = settings.iter().map(|one| {

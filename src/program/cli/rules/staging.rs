@@ -14,11 +14,11 @@ pub(crate) struct StagingArguments {
     /// Apply new versions in stages, and roll them back if they fail more often or are slower
     #[arg(long)]
     rollout: bool,
-    /// The stages. Each is node (one node), a share such as 10%, the name of a region, or regions
-    /// (one region after another) [default: node,10%,regions]
+    /// The rollout stages. Each stage is node (a single node), a percentage such as 10%, a region
+    /// name, or regions (one region after another) [default: node,10%,regions]
     #[arg(long, value_name = "STAGE,…", value_delimiter = ',', requires = "rollout")]
     stages: Vec<String>,
-    /// A stage with little traffic ends after this time, if it has had enough requests for a
+    /// End a low-traffic stage after this time, provided that it has received enough requests for a
     /// decision [default: 1m]
     #[arg(long, value_name = "TIME", requires = "rollout")]
     stage_time: Option<String>,
@@ -26,7 +26,8 @@ pub(crate) struct StagingArguments {
     /// revert=30m to act that long after the stage began [default: wait]
     #[arg(long, value_name = "ACTION", requires = "rollout")]
     if_unclear: Option<String>,
-    /// Apply new versions at all nodes at once, even if the orchestrator has --rollout for them
+    /// Apply new versions to all nodes immediately, even if the orchestrator's --rollout covers
+    /// these rules
     #[arg(long, conflicts_with = "rollout")]
     now: bool,
 }
@@ -35,20 +36,20 @@ impl StagingArguments {
     /// Validates the flags and returns the rollout settings. Returns `None` with `--now`.
     pub(super) fn staging(&self) -> Result<Option<Staging>, CommandFailure> {
         if let Some(wrong) = self.stages.iter().find(|text| Stage::parse(text).is_none()) {
-            let cause = format!("{wrong:?} in --stages is not a stage");
-            let next = "write node, a share such as 10%, the name of a region, or regions";
+            let cause = format!("invalid stage {wrong:?} in --stages");
+            let next = "use node, a percentage such as 10%, a region name, or regions";
             return Err(CommandFailure::usage(cause).next(next));
         }
 
         let stage_time = self.stage_time.clone().unwrap_or_default();
         if !stage_time.is_empty() && parse_duration(&stage_time).is_err() {
-            return Err(CommandFailure::usage("--stage-time is not a duration such as 1m"));
+            return Err(CommandFailure::usage("--stage-time must be a duration such as 1m"));
         }
 
         let unclear = self.if_unclear.clone().unwrap_or_default();
         if !unclear.is_empty() && read_unclear(&unclear).is_none() {
-            let cause = format!("{unclear:?} is not what --if-unclear can be");
-            return Err(CommandFailure::usage(cause).next("write wait, continue=30m or revert=30m"));
+            let cause = format!("invalid value {unclear:?} for --if-unclear");
+            return Err(CommandFailure::usage(cause).next("use wait, continue=30m or revert=30m"));
         }
 
         let by_prefix = !self.rollout;

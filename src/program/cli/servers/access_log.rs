@@ -14,15 +14,15 @@ pub(crate) struct AccessLogArguments {
     /// Where to write the access log: a file, - for standard output, or off
     #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
     access_log: PathBuf,
-    /// Log only errors from this status on, such as 400 or 500, and the slow requests of
-    /// --access-log-min-duration
+    /// Log only responses with this status or higher, such as 400 or 500, plus slow requests
+    /// selected by --access-log-min-duration
     #[arg(long, env = "TRADEWIND_ACCESS_LOG_MIN_STATUS", value_name = "STATUS")]
     #[arg(value_parser = value_parser!(u16).range(100..600))]
     access_log_min_status: Option<u16>,
-    /// Log only requests that take at least this long, such as 1s, and the errors of
+    /// Log only requests that take at least this long, such as 1s, plus errors selected by
     /// --access-log-min-status
     #[arg(long, env = "TRADEWIND_ACCESS_LOG_MIN_DURATION", value_name = "DURATION")]
-    #[arg(value_parser = |text: &str| parse_duration(text).map_err(|_| "write it such as 500ms"))]
+    #[arg(value_parser = |text: &str| parse_duration(text).map_err(|_| "expected a duration such as 500ms"))]
     access_log_min_duration: Option<Duration>,
 }
 

@@ -13,8 +13,8 @@ use crate::console::failure::CommandFailure;
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {
     /// Order certificates for the fleet from this certificate authority (CA): letsencrypt,
-    /// letsencrypt-staging, zerossl, or the URL of an ACME directory. You agree to its terms of
-    /// service. `tradewind orchestrator` also needs --advertise
+    /// letsencrypt-staging, zerossl, or the URL of an ACME directory. By setting this, you agree to
+    /// its terms of service. `tradewind orchestrator` also needs --advertise
     #[arg(long, env = "TRADEWIND_ACME", value_name = "AUTHORITY")]
     acme: Option<String>,
     /// An email address at which the CA can contact you (repeatable)
@@ -25,34 +25,33 @@ pub(crate) struct AcmeArguments {
         value_delimiter = ','
     )]
     contacts: Vec<String>,
-    /// Also order a certificate for each host of a rule that resolves to the fleet. Always on for
+    /// Also order a certificate for each rule host that resolves to the fleet. Always on for
     /// `serve`
     #[arg(long, env = "TRADEWIND_ACME_RULES")]
     acme_rules: bool,
-    /// Order certificates on demand, for names that clients connect with. The application at this
-    /// URL receives URL?domain=NAME, and allows the order with any 2xx status
+    /// Order certificates on demand, for the server names that clients request. The application at
+    /// this URL receives URL?domain=NAME, and allows the order with any 2xx status
     #[arg(long, env = "TRADEWIND_ACME_ASK", value_name = "URL")]
     acme_ask: Option<String>,
-    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public CAs and
-    /// the machine's]
+    /// Verify the --acme-ask endpoint with the CAs in this PEM file [default: the public and system
+    /// CAs]
     #[arg(long, env = "TRADEWIND_ACME_ASK_CA", value_name = "FILE")]
     acme_ask_ca: Option<PathBuf>,
     /// A program that adds and removes the TXT records for wildcard certificates and for
     /// `certificate add --dns`. It is run as PROGRAM present|cleanup NAME VALUE
     #[arg(long, env = "TRADEWIND_ACME_DNS_HOOK", value_name = "PROGRAM")]
     acme_dns_hook: Option<PathBuf>,
-    /// The certificate profile, such as shortlived or tlsserver [default: the CA chooses]
+    /// The certificate profile, such as shortlived or tlsserver [default: chosen by the CA]
     #[arg(long, env = "TRADEWIND_ACME_PROFILE", value_name = "NAME")]
     acme_profile: Option<String>,
     /// The key id of your account with the CA (external account binding); needs
     /// --acme-account-key-file
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT", value_name = "ID")]
     acme_account: Option<String>,
-    /// A file with the key for --acme-account, in base64 as the CA shows it
+    /// A file with the key for --acme-account, in base64 as provided by the CA
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT_KEY_FILE", value_name = "FILE")]
     acme_account_key_file: Option<PathBuf>,
-    /// Verify the ACME server with the CAs in this PEM file [default: the public CAs and
-    /// the machine's]
+    /// Verify the ACME server with the CAs in this PEM file [default: the public and system CAs]
     #[arg(long, env = "TRADEWIND_ACME_CA", value_name = "FILE")]
     acme_ca: Option<PathBuf>,
     /// Skip the check that a new name resolves to the fleet. Use this if the orchestrator cannot
@@ -66,8 +65,9 @@ impl AcmeArguments {
     pub(crate) fn settings(&self) -> Result<Option<AcmeSettings>, CommandFailure> {
         let Some(acme) = self.acme.as_deref().filter(|acme| !acme.is_empty()) else {
             return if self.has_others() {
-                let cause = "--acme-… has no effect without --acme";
-                Err(CommandFailure::configuration(cause).next("name the CA: --acme letsencrypt"))
+                let cause = "the --acme-* flags have no effect without --acme";
+                Err(CommandFailure::configuration(cause)
+                    .next("specify a CA, such as --acme letsencrypt"))
             } else {
                 Ok(None)
             };
@@ -81,7 +81,7 @@ impl AcmeArguments {
         };
         if let Some(contact) = self.contacts.iter().find(wrong) {
             return Err(CommandFailure::configuration(format!(
-                "--acme-contact {contact} is no mail address"
+                "--acme-contact {contact} is not a valid email address"
             )));
         }
 
@@ -89,8 +89,7 @@ impl AcmeArguments {
             (Some(id), Some(file)) => Some((id.clone(), read_key(file)?)),
             (None, None) => None,
             _ => {
-                let cause =
-                    "--acme-account and --acme-account-key-file are given together or not at all";
+                let cause = "--acme-account and --acme-account-key-file must be used together";
                 return Err(CommandFailure::configuration(cause));
             }
         };
@@ -101,17 +100,19 @@ impl AcmeArguments {
             url.is_some_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
         };
         if let Some(url) = self.acme_ask.as_ref().filter(|url| !is_http(url)) {
-            let cause = format!("--acme-ask {url} is no URL such as http://10.0.0.5:9000/may-have");
+            let cause = format!(
+                "--acme-ask {url} is not a valid URL; expected one such as http://10.0.0.5:9000/allow"
+            );
             return Err(CommandFailure::configuration(cause));
         }
         let ask_dialer = HttpDialer::external(self.acme_ask_ca.as_deref())
             .map_err(|why| CommandFailure::configuration(format!("--acme-ask-ca {why}")))?;
 
         if let Some(hook) = self.acme_dns_hook.as_deref().filter(|hook| !is_program(hook)) {
-            let cause = format!("--acme-dns-hook {}: there is no such program", hook.display());
-            return Err(
-                CommandFailure::configuration(cause).next("give its full path, and chmod +x")
-            );
+            let cause =
+                format!("--acme-dns-hook {}: program not found or not executable", hook.display());
+            return Err(CommandFailure::configuration(cause)
+                .next("pass the program's full path, and make it executable with chmod +x"));
         }
 
         Ok(Some(AcmeSettings {
@@ -155,7 +156,7 @@ fn directory(text: &str) -> Result<String, CommandFailure> {
         _ => {
             let names: Vec<&str> = AUTHORITIES.iter().map(|(name, _)| *name).collect();
             let cause =
-                format!("--acme {text}: not an https:// URL, and none of {}", names.join(", "));
+                format!("--acme {text}: expected an https:// URL or one of {}", names.join(", "));
             Err(CommandFailure::configuration(cause))
         }
     }
@@ -169,9 +170,7 @@ fn read_key(file: &Path) -> Result<Vec<u8>, CommandFailure> {
     let text = text.trim().trim_end_matches('=');
     let read = URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text));
     let read = read.ok().filter(|key| !key.is_empty());
-    read.ok_or_else(|| {
-        CommandFailure::configuration(format!("{}: this is no key in base64", flag()))
-    })
+    read.ok_or_else(|| CommandFailure::configuration(format!("{}: invalid base64 key", flag())))
 }
 
 /// Whether `path` is an executable file. A bare name is looked up in `PATH`.
@@ -236,17 +235,20 @@ mod tests {
         std::fs::write(&file, "no base64!").unwrap();
         let file = file.to_str().unwrap();
         for (words, cause) in [
-            (&["--acme", "lets-encrypt"][..], "none of letsencrypt, letsencrypt-staging, zerossl"),
-            (&["--acme", "http://ca.example/dir"], "not an https:// URL"),
+            (&["--acme", "lets-encrypt"][..], "one of letsencrypt, letsencrypt-staging, zerossl"),
+            (&["--acme", "http://ca.example/dir"], "expected an https:// URL"),
             (&["--acme-contact", "a@b.example"], "no effect without --acme"),
-            (&["--acme", "letsencrypt", "--acme-contact", "mailto:a@b.c"], "is no mail address"),
-            (&["--acme", "zerossl", "--acme-account", "1"], "are given together"),
+            (
+                &["--acme", "letsencrypt", "--acme-contact", "mailto:a@b.c"],
+                "not a valid email address",
+            ),
+            (&["--acme", "zerossl", "--acme-account", "1"], "must be used together"),
             (
                 &["--acme", "zerossl", "--acme-account", "1", "--acme-account-key-file", file],
-                "this is no key in base64",
+                "invalid base64 key",
             ),
-            (&["--acme", "letsencrypt", "--acme-dns-hook", file], "there is no such program"),
-            (&["--acme", "letsencrypt", "--acme-ask", "shop"], "is no URL such as"),
+            (&["--acme", "letsencrypt", "--acme-dns-hook", file], "program not found"),
+            (&["--acme", "letsencrypt", "--acme-ask", "shop"], "not a valid URL"),
             (&["--acme", "letsencrypt", "--acme-ask-ca", file], "contains no certificate"),
         ] {
             let why = settings(words).unwrap_err();

@@ -10,9 +10,9 @@ use crate::cli::values::paths;
 
 #[derive(Debug, Args)]
 pub(crate) struct ControlCertificateArguments {
-    /// A certificate that browsers trust, for the dashboard and the APIs: a PEM file with the chain
-    /// and its key, or a directory of certbot or of a Kubernetes secret. Clients that request one of
-    /// its names get it. Files are reloaded when they change (repeatable)
+    /// A browser-trusted certificate for the dashboard and APIs: a PEM file with the chain and
+    /// private key, or a certbot or Kubernetes Secret directory. It is served to clients that
+    /// request one of its names. Files are reloaded when they change (repeatable)
     #[arg(long, env = "TRADEWIND_CONTROL_CERTIFICATE", value_name = "PATH", value_delimiter = ',')]
     control_certificate: Vec<PathBuf>,
 }

@@ -35,7 +35,7 @@ pub(super) fn admission(
         let region = &flags.region;
         let certified = &admission.joined().identity.region;
         if !region.is_empty() && region != certified {
-            tracing::warn!(region, %certified, "--region is ignored: the certificate has another");
+            tracing::warn!(region, %certified, "ignoring --region because the node's certificate specifies a different region");
         }
     }
     Ok(decided)
@@ -63,5 +63,5 @@ pub(super) fn failure(error: JoinError) -> CommandFailure {
 }
 
 const CREDENTIAL: &str = "tradewind.join-token";
-const ANOTHER_TOKEN: &str = "start the node with another token of `tradewind join-token`";
+const ANOTHER_TOKEN: &str = "start the node with a new token from `tradewind join-token`";
 const CANNOT_JOIN: &str = "the node cannot join the fleet";

@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
             && let Err(error) = before.replaced()
         {
             running.shutdown(Duration::ZERO, pace.shutdown, CancellationToken::new()).await;
-            return Err(hot_restart_failure("the replaced process did not end", &error));
+            return Err(hot_restart_failure("the old process did not exit", &error));
         }
         let handover = handover.and_then(HotRestartSocket::open);
         service::notify(&service::ready());
@@ -118,7 +118,7 @@ async fn start(
     // node serves anything.
     let handover = path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
         CommandFailure::configuration(format!(
-            "cannot listen on the socket of --hot-restart: {error}"
+            "failed to listen on the --hot-restart socket: {error}"
         ))
     })?;
 
@@ -127,11 +127,11 @@ async fn start(
     let running = started.map_err(|error| match error {
         NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
         NodeError::NoRules => {
-            CommandFailure::configuration(format!("this process does not take over: {error}"))
+            CommandFailure::configuration(format!("hot restart aborted: {error}"))
                 .evidence(format!("--data is {}", data.display()))
-                .next("give it the directory of the running process, which keeps serving")
+                .next("use the data directory of the running process, which is still serving")
         }
-        other => CommandFailure::failed(format!("the node cannot start: {other}")),
+        other => CommandFailure::failed(format!("failed to start the node: {other}")),
     })?;
     Ok((running, before, handover))
 }
@@ -150,18 +150,19 @@ async fn take_sockets(
     taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
         TakeError::Unprepared(why) => {
             let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
-            CommandFailure::configuration(format!("the rules file {file} cannot be loaded"))
+            CommandFailure::configuration(format!("failed to load the rules file {file}"))
                 .evidence(why)
-                .next("correct it and start again; the running process keeps serving")
+                .next("fix the file and try again; the running process keeps serving")
         }
         TakeError::Io(error) => {
-            hot_restart_failure("the running process does not hand over its sockets", &error)
+            hot_restart_failure("failed to take over the sockets of the running process", &error)
         }
     })
 }
 
 fn hot_restart_failure(what: &str, error: &std::io::Error) -> CommandFailure {
-    CommandFailure::failed(format!("{what}: {error}")).next("check the process that runs already")
+    CommandFailure::failed(format!("{what}: {error}"))
+        .next("check the process that is already running")
 }
 
 /// Serves until a signal arrives, `stop` resolves, or a new process takes over through `handover`; then
@@ -242,7 +243,7 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
         let Some(certificates) = certificates.clone() else { continue };
         match tokio::task::spawn_blocking(move || certificates.reload()).await {
             Ok(Err(why)) => {
-                tracing::error!(%why, "cannot read the certificates; keeping the previous ones");
+                tracing::error!(%why, "failed to reload the certificates; keeping the previous ones");
             }
             Ok(Ok(_)) => tracing::info!("reloaded the certificates"),
             Err(_) => return,
@@ -256,7 +257,7 @@ pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Command
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {
             CommandFailure::configuration(format!(
-                "{flag} {text:?} is not a duration such as 500ms"
+                "invalid {flag} {text:?}: expected a duration such as 500ms"
             ))
         })
     };
@@ -293,20 +294,25 @@ pub(super) fn node_options(
 
     let id = node_id(&arguments.id, own.as_ref().map(|own| own.name.as_str()), &mut note)?;
     let labels = parse_each(&arguments.common.labels, read_label, &mut note, |label| {
-        format!("--label {label:?} is not NAME=VALUE")
+        format!("invalid --label {label:?}: expected NAME=VALUE")
     });
     let labels = with_host_label(labels, own.as_ref());
 
     let advertise = arguments.common.peer_advertise.as_deref().map(PeerAddr::parse);
     if advertise == Some(None) {
-        note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
+        note(
+            "--peer-advertise must be http://ADDRESS:PORT, where ADDRESS is an IP address"
+                .to_string(),
+        );
     }
     let trusted = parse_each(&arguments.trust, PublicKey::parse, &mut note, |key| {
-        format!("--trust {key:?} is not 64 hexadecimal digits")
+        format!("invalid --trust {key:?}: expected 64 hexadecimal digits")
     });
     let allow_targets = networks("--allow-target", &arguments.common.allow_target, &mut note);
     let relays = parse_each(&arguments.relays, read_relay, &mut note, |relay| {
-        format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
+        format!(
+            "invalid --relay {relay:?}: expected REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600"
+        )
     });
 
     let traffic = arguments.common.traffic.options(&mut note);
@@ -327,8 +333,8 @@ pub(super) fn node_options(
     if !region.is_empty() && !can_name_region(&region) {
         tracing::warn!(
             %region,
-            "rules cannot select this region in nodes.regions: it has other characters than letters, \
-             digits and, inside, -_./"
+            "rules cannot select this region in nodes.regions; region names may only contain \
+             letters, digits and -_./ and must start and end with a letter or digit"
         );
     }
 
@@ -375,16 +381,18 @@ fn node_id(
     let name = certified.unwrap_or(given);
     if name.is_empty() {
         return Err(CommandFailure::usage(
-            "--id is missing: give the node a name, or --join TOKEN",
+            "--id is required unless the node joins with --join TOKEN",
         ));
     }
 
     let id = NodeId::parse(name);
     if certified.is_some() && !given.is_empty() && given != name {
-        note(format!("--id {given}: this node joins as {name}"));
+        note(format!(
+            "--id {given} does not match the name {name} in the node's token or certificate"
+        ));
     }
     if id.is_none() {
-        note(format!("--id {given:?} is not [a-z0-9-]{{1,63}}"));
+        note(format!("invalid --id {given:?}: must match [a-z0-9-]{{1,63}}"));
     }
     Ok(id)
 }

@@ -13,19 +13,20 @@ use crate::cli::values::listener;
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeArguments {
-    /// A TOML file whose keys are flags of this command; flags and variables take precedence
+    /// A TOML settings file with this command's flags as keys; flags and environment variables take
+    /// precedence
     #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// The node's name: [a-z0-9-]{1,63}; required unless the node has joined with a token
     #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
     pub(crate) id: String,
     /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
-    /// token gives the node its name, region, certificate and orchestrator. A node that has joined
-    /// keeps its name. A node of a group reads the file again to renew its certificate
-    /// [default: the systemd credential tradewind.join-token, if there is one]
+    /// token provides the node's name, region, certificate and orchestrator. A node that has joined
+    /// keeps its name. A node in a group rereads the file to renew its certificate [default: the
+    /// systemd credential tradewind.join-token, if there is one]
     #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
     pub(crate) join: Option<String>,
-    /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)
+    /// An address to listen on for HTTP; :8080 means all interfaces (repeatable)
     #[arg(
         long,
         env = "TRADEWIND_LISTEN",
@@ -46,7 +47,7 @@ pub(crate) struct NodeArguments {
         value_parser = listener
     )]
     pub(crate) peer_listen: Option<SocketAddr>,
-    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). The node learns the other
+    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). The node discovers the other
     /// orchestrators from it
     #[arg(
         long = "orchestrator",
@@ -55,12 +56,12 @@ pub(crate) struct NodeArguments {
         value_delimiter = ','
     )]
     pub(crate) orchestrators: Vec<String>,
-    /// The peer port of another node, through which this node finds the fleet. A node of a group gets
-    /// its rules there if it cannot join at an orchestrator (repeatable)
+    /// The peer port of another node, used to discover the fleet. A node in a group fetches its
+    /// rules from there if it cannot join through an orchestrator (repeatable)
     #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
     pub(crate) seeds: Vec<String>,
-    /// The --relay-listen port of a node in another region, besides those that an orchestrator names
-    /// (repeatable)
+    /// The --relay-listen port of a node in another region, in addition to the relays provided by
+    /// the orchestrator (repeatable)
     #[arg(
         long = "relay",
         env = "TRADEWIND_RELAY",
@@ -68,7 +69,7 @@ pub(crate) struct NodeArguments {
         value_delimiter = ','
     )]
     pub(crate) relays: Vec<String>,
-    /// Use exactly these nodes as neighbours [default: the node chooses them]
+    /// Use exactly these nodes as neighbours [default: chosen automatically]
     #[arg(long, env = "TRADEWIND_NEIGHBOURS", value_name = "URL,…", value_delimiter = ',')]
     pub(crate) neighbours: Vec<String>,
     /// How many of the closest nodes to keep as neighbours; at most 16 together with --far
@@ -77,10 +78,10 @@ pub(crate) struct NodeArguments {
     /// How many random nodes to keep as neighbours
     #[arg(long, env = "TRADEWIND_FAR", default_value_t = DEFAULT_FAR_NEIGHBOURS)]
     pub(crate) far: usize,
-    /// The directory of the rules and the key of the node
+    /// The directory where the node stores its rules and its key
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-node")]
     pub(crate) data: PathBuf,
-    /// A rules file, reloaded when it changes; rules from elsewhere take precedence
+    /// A rules file, reloaded when it changes; rules from other sources take precedence
     #[arg(long, env = "TRADEWIND_RULES")]
     pub(crate) rules: Option<PathBuf>,
     /// A trusted cluster key, as 64 hexadecimal digits (repeatable) [default: the first key that
@@ -93,13 +94,13 @@ pub(crate) struct NodeArguments {
     /// A file with simulated distances between regions; for demonstrations only
     #[arg(long, env = "TRADEWIND_SIMULATE")]
     pub(crate) simulate: Option<PathBuf>,
-    /// A file with one token that the whole fleet shares, in place of certificates (--join).
-    /// Nothing is encrypted, so use it only in a network that you trust
+    /// A file with a token shared by the whole fleet, used instead of certificates (--join).
+    /// Control traffic is not encrypted, so use this only on a trusted network
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// How nodes prove to each other that they have the shared token. With signed, they only sign
-    /// their requests. With compatible, they also send the token itself to nodes that accept no
-    /// signatures [default: compatible, with a notice once all nodes accept signatures]
+    /// How nodes authenticate to each other with the shared token. With signed, they only sign
+    /// their requests. With compatible, they also send the token itself to nodes that do not
+    /// support signatures [default: compatible, with a notice once all nodes accept signatures]
     #[arg(long, env = "TRADEWIND_PEER_AUTH", value_name = "compatible|signed")]
     pub(crate) peer_auth: Option<PeerAuth>,
 }
@@ -107,10 +108,10 @@ pub(crate) struct NodeArguments {
 /// The flags that `tradewind serve` has, too.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// The region of the node, such as fra. `serve` keeps the region of its last start
+    /// The region of the node, such as fra. `serve` remembers the region from its previous run
     #[arg(long, env = "TRADEWIND_REGION", default_value = "")]
     pub(crate) region: String,
-    /// A label, by which rules select nodes (repeatable)
+    /// A node label that rules can select on (repeatable)
     #[arg(long = "label", env = "TRADEWIND_LABEL", value_name = "K=V", value_delimiter = ',')]
     pub(crate) labels: Vec<String>,
     #[command(flatten)]
@@ -118,7 +119,7 @@ pub(crate) struct CommonArguments {
     #[command(flatten)]
     pub(crate) traffic: TrafficArguments,
     /// The URL at which other nodes reach the peer port, for a node behind NAT: http://ADDRESS:PORT
-    /// [default: the address of its connections to them]
+    /// [default: the source address of its connections to them]
     #[arg(long, env = "TRADEWIND_PEER_ADVERTISE")]
     pub(crate) peer_advertise: Option<String>,
     /// Allow targets on the node's own machine in this network, such as 127.0.0.0/8. Not needed if
@@ -135,10 +136,11 @@ pub(crate) struct CommonArguments {
     /// On shutdown, how long the node reports that it is not ready before it refuses connections
     #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
     pub(crate) drain_delay: String,
-    /// How long running requests may take to finish [default: 15s on shutdown, 5m after a hand-over]
+    /// How long in-flight requests may take to finish [default: 15s on shutdown, 5m after a hot
+    /// restart]
     #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT")]
     pub(crate) drain_timeout: Option<String>,
-    /// The number of threads that serve clients; 0 means one for each core
+    /// The number of threads that serve clients; 0 means one per core
     #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
     pub(crate) traffic_threads: usize,
 }

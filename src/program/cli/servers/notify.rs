@@ -13,19 +13,19 @@ use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct NotifyArguments {
-    /// Post JSON to this URL when an error has lasted, and when it ends. It can be a webhook of Slack,
-    /// Mattermost, Discord, Teams or Google Chat
+    /// Post a JSON notification to this URL when an error persists and when it is resolved. Slack,
+    /// Mattermost, Discord, Teams and Google Chat webhooks are supported
     #[arg(long, env = "TRADEWIND_NOTIFY", value_name = "URL", hide_env_values = true)]
     notify: Option<String>,
-    /// Verify the receiver of --notify with the CAs in this PEM file [default: the public CAs and
-    /// the machine's]
+    /// Verify the --notify endpoint with the CAs in this PEM file [default: the public and system
+    /// CAs]
     #[arg(long, env = "TRADEWIND_NOTIFY_CA", value_name = "FILE")]
     notify_ca: Option<PathBuf>,
-    /// Post errors that are not urgent when they have lasted this long. With 20s, all errors are posted as
-    /// soon as urgent ones [default: 10m]
+    /// How long a non-urgent error must last before it is posted. With 20s, all errors are posted
+    /// as quickly as urgent ones [default: 10m]
     #[arg(long, env = "TRADEWIND_NOTIFY_DELAY", value_name = "DURATION")]
     notify_delay: Option<String>,
-    /// The body that the receiver of --notify expects [default: chosen by its host]
+    /// The payload format for --notify [default: detected from the URL's host]
     #[arg(long, env = "TRADEWIND_NOTIFY_FORMAT", value_name = "FORMAT", value_parser = MessageFormat::ALL.map(MessageFormat::as_str))]
     notify_format: Option<String>,
 }
@@ -36,8 +36,9 @@ impl NotifyArguments {
             return Ok(None);
         };
 
-        let url = ServiceUrl::parse(url, "is not a URL such as https://chat.example.com/hooks/KEY")
-            .map_err(|why| CommandFailure::configuration(format!("--notify {why}")))?;
+        let url =
+            ServiceUrl::parse(url, "must be a URL such as https://chat.example.com/hooks/KEY")
+                .map_err(|why| CommandFailure::configuration(format!("--notify {why}")))?;
         let dialer = HttpDialer::external(self.notify_ca.as_deref())
             .map_err(|why| CommandFailure::configuration(format!("--notify-ca {why}")))?;
 

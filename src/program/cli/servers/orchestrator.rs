@@ -39,8 +39,8 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
     begin_server_log();
     let inherited = InheritedSockets::from_service_manager().map_err(|error| {
         let cause =
-            format!("the sockets of the service manager (LISTEN_FDS) are unusable: {error}");
-        CommandFailure::configuration(cause).next("pass stream sockets only: ListenStream=")
+            format!("the sockets passed by the service manager (LISTEN_FDS) are unusable: {error}");
+        CommandFailure::configuration(cause).next("pass only stream sockets (ListenStream=)")
     })?;
 
     // Listen on loopback by default, and on all interfaces with `--advertise`.
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
             () = signals.ended() => return Ok(()),
         };
         let running = running.map_err(|error| {
-            CommandFailure::failed(format!("the orchestrator cannot start: {error}"))
+            CommandFailure::failed(format!("failed to start the orchestrator: {error}"))
         })?;
 
         // Run until a signal arrives, and renew the tokens of `--token-secret` meanwhile.
@@ -110,7 +110,7 @@ fn token_reconciler(
         return Ok(None);
     }
     if arguments.advertise.is_none() {
-        let cause = "--token-secret needs the address that its tokens lead to";
+        let cause = "--token-secret requires an advertised address to include in its tokens";
         return Err(CommandFailure::usage(cause).next("add --advertise HOST"));
     }
 
@@ -125,14 +125,14 @@ fn run_command(command: OrchestratorCommand) -> Result<(), CommandFailure> {
             offline_admin::back_up(&local_data::or_found(data), &to)
                 .map_err(|error| CommandFailure::failed(format!("the backup failed: {error}")))?;
             say!(
-                "wrote the store to {}; back up cluster.key and any authority.key, too",
+                "saved the backup to {}; also back up cluster.key, and authority.key if it exists",
                 to.display()
             );
             Ok(())
         }
         OrchestratorCommand::Keys { data } => {
             let key = offline_admin::show_key(&local_data::or_found(data)).map_err(|error| {
-                CommandFailure::failed(format!("the key cannot be shown: {error}"))
+                CommandFailure::failed(format!("failed to read the cluster key: {error}"))
             })?;
             say!("{key}");
             Ok(())

@@ -19,7 +19,8 @@ use crate::cli::values::{advertised, listener};
 pub(crate) struct OrchestratorArguments {
     #[command(subcommand)]
     pub(crate) command: Option<OrchestratorCommand>,
-    /// A TOML file whose keys are flags of this command; flags and variables take precedence
+    /// A TOML settings file with this command's flags as keys; flags and environment variables take
+    /// precedence
     #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// The gRPC port, for nodes and for writes [default: 127.0.0.1:7400; with --advertise :7400]
@@ -41,24 +42,25 @@ pub(crate) struct OrchestratorArguments {
     pub(crate) http_listen: Option<SocketAddr>,
     #[command(flatten)]
     pub(crate) control_certificate: ControlCertificateArguments,
-    /// The directory of the rules and the cluster key
+    /// The directory that stores the rules and the cluster key
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
     pub(crate) data: PathBuf,
     /// The host at which other machines reach this orchestrator. Creates the fleet's certificate
     /// authority, and serves with TLS on all interfaces: see `tradewind join-token`
     #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
     pub(crate) advertise: Option<String>,
-    /// The name of the fleet, for display
+    /// The display name of the fleet
     #[arg(long, env = "TRADEWIND_CLUSTER", default_value = "tradewind")]
     pub(crate) cluster: String,
-    /// A file with one token that the whole fleet shares, in place of certificates (--advertise).
-    /// Nothing is encrypted, so use it only in a network that you trust
+    /// A file with a token shared by the whole fleet, used instead of certificates (--advertise).
+    /// Control traffic is not encrypted, so use this only on a trusted network
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// Keep a valid token in an existing Secret of this pod's Kubernetes cluster. For nodes:
     /// secret=NAMESPACE/NAME,group=NAME, optionally with region= and prefix=. For sync:
     /// secret=NAMESPACE/NAME,writer=NAME,prefix=TEXT, optionally with pool= and port=. The token is
-    /// stored under `token`, or under key=. Separate several by ; in the variable (repeatable)
+    /// stored under `token`, or under key=. In the environment variable, separate multiple values
+    /// with ; (repeatable)
     #[arg(
         long = "token-secret",
         env = "TRADEWIND_TOKEN_SECRET",
@@ -66,19 +68,19 @@ pub(crate) struct OrchestratorArguments {
         value_delimiter = ';'
     )]
     pub(crate) token_secrets: Vec<TokenSecret>,
-    /// Keep the rules in an etcd that several orchestrators share:
-    /// etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// for TLS [default: the directory of --data]
+    /// Store the rules in an etcd cluster shared by multiple orchestrators:
+    /// etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// for TLS [default: the --data directory]
     #[arg(long, env = "TRADEWIND_STORE", value_name = "URL")]
     pub(crate) store: Option<String>,
-    /// The directory of cluster.key and authority.key, which orchestrators of one fleet have in
-    /// common [default: that of --data]
+    /// The directory containing cluster.key and authority.key, which must be identical on all
+    /// orchestrators in a fleet [default: same as --data]
     #[arg(long, env = "TRADEWIND_KEYS", value_name = "DIRECTORY")]
     pub(crate) keys: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) etcd: EtcdArguments,
-    /// Use a rollout for rules whose ids begin with PREFIX, unless `apply` has --now. The longest
-    /// prefix applies. Separate several by ; in the variable, and write them as the table [rollout]
-    /// in the settings file (repeatable)
+    /// Use a staged rollout for rules whose ids start with PREFIX, unless `apply` is run with
+    /// --now. The longest matching prefix wins. Separate multiple values with ; in the environment
+    /// variable, or use the [rollout] table in the settings file (repeatable)
     #[arg(
         long = "rollout",
         env = "TRADEWIND_ROLLOUT",
@@ -96,24 +98,25 @@ pub(crate) struct OrchestratorArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OrchestratorCommand {
-    /// Move the rules of a stopped orchestrator into an etcd that several share, or back
+    /// Move a stopped orchestrator's rules to or from a shared etcd cluster
     Move(MoveArguments),
     /// Restore the rules from the fleet after the store was lost
     ///
-    /// Without --data, a running orchestrator asks the nodes that follow it. With --data, this
-    /// command restores the directory of a stopped orchestrator from the nodes given by --from.
+    /// Without --data, a running orchestrator recovers the rules from its connected nodes. With
+    /// --data, this command restores the directory of a stopped orchestrator from the nodes given
+    /// by --from.
     Recover(RecoverArguments),
-    /// Copy and check the store, without the cluster key; the orchestrator may be running
+    /// Back up and verify the store, excluding the cluster key; the orchestrator can keep running
     Backup {
         /// The file to create
         to: PathBuf,
-        /// The orchestrator's directory [default: that of the orchestrator on this machine]
+        /// The orchestrator's data directory [default: the local orchestrator's directory]
         #[arg(long, env = "TRADEWIND_DATA")]
         data: Option<PathBuf>,
     },
-    /// Print the public cluster key, for --trust at nodes
+    /// Print the public cluster key, for use with a node's --trust
     Keys {
-        /// The orchestrator's directory [default: that of the orchestrator on this machine]
+        /// The orchestrator's data directory [default: the local orchestrator's directory]
         #[arg(long, env = "TRADEWIND_DATA")]
         data: Option<PathBuf>,
     },

@@ -13,14 +13,13 @@ use crate::console::token;
 /// How to authenticate to etcd.
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArguments {
-    /// Verify etcd with the CAs in this PEM file [default: the public CAs and
-    /// the machine's]
+    /// Verify etcd with the CAs in this PEM file [default: the public and system CAs]
     #[arg(long, env = "TRADEWIND_ETCD_CA", value_name = "PATH")]
     etcd_ca: Option<PathBuf>,
-    /// The client certificate for etcd, in the forms of a node's --certificate
+    /// The client certificate for etcd, in the same formats as a node's --certificate
     #[arg(long, env = "TRADEWIND_ETCD_CERTIFICATE", value_name = "PATH")]
     etcd_certificate: Option<PathBuf>,
-    /// The user of etcd; needs --etcd-password-file
+    /// The etcd user name; requires --etcd-password-file
     #[arg(long, env = "TRADEWIND_ETCD_USER", value_name = "NAME")]
     etcd_user: Option<String>,
     /// A file with the user's password
@@ -34,7 +33,7 @@ impl EtcdArguments {
         let has_files = self.etcd_ca.is_some() || self.etcd_certificate.is_some();
         if has_files && !options.has_tls() {
             let cause = "--etcd-ca and --etcd-certificate have no effect without TLS";
-            return Err(CommandFailure::configuration(cause).next("write the address as etcds://…"));
+            return Err(CommandFailure::configuration(cause).next("use an etcds:// address"));
         }
 
         let password = self.etcd_password_file.as_deref().map(token::read_password).transpose()?;
@@ -42,7 +41,7 @@ impl EtcdArguments {
             (Some(name), Some(password)) => Some((name, password)),
             (None, None) => None,
             _ => {
-                let cause = "--etcd-user and --etcd-password-file are given together or not at all";
+                let cause = "--etcd-user and --etcd-password-file must be used together";
                 return Err(CommandFailure::configuration(cause));
             }
         };
@@ -57,17 +56,17 @@ impl EtcdArguments {
 /// `tradewind orchestrator move`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveArguments {
-    /// Copy the rules into this etcd, which orchestrators share from then on
+    /// Copy the rules to this etcd cluster, which orchestrators can then share
     #[arg(long, value_name = "URL", required_unless_present = "from", conflicts_with = "from")]
     to: Option<String>,
-    /// Move the rules from this etcd back into the directory. Other orchestrators of this etcd then
-    /// refuse writes
+    /// Move the rules from this etcd cluster back to the data directory. Other orchestrators that
+    /// use the cluster then refuse writes
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// The directory of the stopped orchestrator
+    /// The data directory of the stopped orchestrator
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
     data: PathBuf,
-    /// The directory of its keys [default: that of --data]
+    /// The orchestrator's key directory [default: same as --data]
     #[arg(long, env = "TRADEWIND_KEYS", value_name = "DIRECTORY")]
     keys: Option<PathBuf>,
     #[command(flatten)]
@@ -77,7 +76,7 @@ pub(crate) struct MoveArguments {
 impl MoveArguments {
     pub(super) async fn run(self) -> Result<(), CommandFailure> {
         let keys = self.keys.as_deref();
-        let failed = |error| CommandFailure::failed(format!("the rules were not moved: {error}"));
+        let failed = |error| CommandFailure::failed(format!("failed to move the rules: {error}"));
         let address = self.to.as_ref().or(self.from.as_ref()).map_or("", |address| address);
         let etcd = self.etcd.options(address)?;
 
@@ -86,7 +85,10 @@ impl MoveArguments {
             say!("copied the rules to {etcd}; start the orchestrator with --store {etcd}");
         } else {
             offline_admin::move_from_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
-            say!("{} has all rules; start the orchestrator without --store", self.data.display());
+            say!(
+                "moved all rules to {}; start the orchestrator without --store",
+                self.data.display()
+            );
         }
         Ok(())
     }

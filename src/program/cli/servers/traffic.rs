@@ -21,8 +21,8 @@ use crate::cli::values::{entries, listener, paths};
 
 #[derive(Debug, Args)]
 pub(crate) struct TrafficArguments {
-    /// An address for HTTPS from clients (repeatable). Certificates come from --certificate, or from the
-    /// fleet: see `tradewind certificate`
+    /// An address to listen on for HTTPS (repeatable). Certificates come from --certificate, or
+    /// from the fleet: see `tradewind certificate`
     #[arg(
         long = "listen-tls",
         env = "TRADEWIND_LISTEN_TLS",
@@ -31,21 +31,23 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_tls: Vec<SocketAddr>,
-    /// A port that serves only the rules with its name in match.ports, such as ssh=:2222 (repeatable).
-    /// It takes HTTP and TLS, unless /http or /tls follows. spare=:20000-20063 opens spare-0 to spare-63
+    /// A named port that serves only the rules that list it in match.ports, such as ssh=:2222
+    /// (repeatable). It accepts both HTTP and TLS unless you append /http or /tls.
+    /// spare=:20000-20063 opens spare-0 to spare-63
     // The variable is plural because Kubernetes sets `TRADEWIND_PORT` for a Service named
     // tradewind.
     #[arg(long = "port", env = "TRADEWIND_PORTS", value_name = "NAME=ADDRESS")]
     #[arg(value_delimiter = ',', value_parser = |text: &str| NamedPort::read(text, listener))]
     ports: Vec<NamedPort>,
-    /// Also serve HTTP/3 at the addresses of --listen-tls, over UDP
+    /// Also serve HTTP/3 over UDP on the --listen-tls addresses
     #[arg(long, env = "TRADEWIND_HTTP3")]
     http3: bool,
-    /// The congestion control of HTTP/3; `tolerant` keeps its rate under the light packet loss of radio links
+    /// The HTTP/3 congestion control algorithm; `tolerant` maintains throughput under the light
+    /// packet loss of wireless links
     #[arg(long, env = "TRADEWIND_HTTP3_CONGESTION", value_name = "KIND")]
     #[arg(value_parser = ["tolerant", "cubic"], default_value = "tolerant")]
     http3_congestion: String,
-    /// Redirect all plain HTTP requests to HTTPS, before any rule applies. Give a port if clients
+    /// Redirect all plain HTTP requests to HTTPS, before any rule applies. Pass a port if clients
     /// reach --listen-tls through a port mapping [default: off; on for `serve` with HTTPS]
     #[arg(
         long,
@@ -56,8 +58,8 @@ pub(crate) struct TrafficArguments {
         value_parser = https_redirect
     )]
     redirect_https: Option<HttpsRedirect>,
-    /// An address for other nodes, which send requests here for targets that only this region reaches
-    /// (`via: region` in rules); may be one of --listen-tls (repeatable)
+    /// An address to listen on for requests that other nodes relay to targets reachable only from
+    /// this region (`via: region` in rules); may be the same as a --listen-tls address (repeatable)
     #[arg(
         long = "relay-listen",
         env = "TRADEWIND_RELAY_LISTEN",
@@ -66,8 +68,9 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_relay: Vec<SocketAddr>,
-    /// The IP address and port at which other regions reach --relay-listen, such as those of a TCP load
-    /// balancer; several nodes of a region may have the same [default: that of --relay-listen]
+    /// The IP address and port at which other regions reach --relay-listen, such as those of a TCP
+    /// load balancer; several nodes in a region may share one address [default: same as
+    /// --relay-listen]
     #[arg(
         long,
         env = "TRADEWIND_RELAY_ADVERTISE",
@@ -75,14 +78,14 @@ pub(crate) struct TrafficArguments {
         value_parser = relay_address
     )]
     relay_advertise: Option<SocketAddr>,
-    /// Whether requests for `via: region` may go through a third region while the direct way is broken
-    /// or slower, and whether this relay carries such requests of others
+    /// Allow `via: region` requests to detour through a third region when the direct path is down
+    /// or slower, and let this relay carry detours for other nodes
     #[arg(long, env = "TRADEWIND_DETOURS", value_name = "on|off", default_value = "on", value_parser = ["on", "off"], hide_possible_values = true)]
     detours: String,
-    /// A PEM file with a certificate chain and its key, or a directory of such files, of certbot or
-    /// of a Kubernetes secret. The key can also be in a file of the same name that ends in .key.
-    /// The client's server name (SNI) selects the certificate, and the first one is the default.
-    /// Files are reloaded when they change (repeatable)
+    /// A PEM file with a certificate chain and its key, or a directory of such files, including a
+    /// certbot or Kubernetes Secret directory. The key can also be in a file of the same name that
+    /// ends in .key. The client's server name (SNI) selects the certificate, and the first one is
+    /// the default. Files are reloaded when they change (repeatable)
     #[arg(
         long = "certificate",
         env = "TRADEWIND_CERTIFICATE",
@@ -107,8 +110,7 @@ pub(crate) struct TrafficArguments {
     )]
     trusted_proxies: Vec<String>,
     /// Verify https targets with the CAs in this PEM file, or in a directory of such files
-    /// (repeatable) [default: the public CAs and
-    /// the machine's]
+    /// (repeatable) [default: the public and system CAs]
     #[arg(
         long = "target-ca",
         env = "TRADEWIND_TARGET_CA",
@@ -116,7 +118,7 @@ pub(crate) struct TrafficArguments {
         value_delimiter = ','
     )]
     target_ca: Vec<PathBuf>,
-    /// A client certificate and its key for https targets that request one, in the same forms as
+    /// A client certificate and its key for https targets that request one, in the same formats as
     /// --certificate
     #[arg(long = "target-certificate", env = "TRADEWIND_TARGET_CERTIFICATE", value_name = "PATH")]
     target_certificate: Option<PathBuf>,
@@ -129,11 +131,11 @@ pub(crate) struct TrafficArguments {
     /// balancer in front of this node
     #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
     keep_alive: String,
-    /// The maximum number of client connections; 0 means the default [default: what the limit of
-    /// open files allows]
+    /// The maximum number of client connections; 0 means the default [default: based on the open
+    /// file limit]
     #[arg(long, env = "TRADEWIND_MAX_CONNECTIONS", value_name = "N")]
     max_connections: Option<u32>,
-    /// The maximum number of concurrent requests on one HTTP/2 or HTTP/3 connection of a client, up to 2048
+    /// The maximum number of concurrent requests per HTTP/2 or HTTP/3 client connection, up to 2048
     #[arg(long, env = "TRADEWIND_MAX_STREAMS", value_name = "N", default_value_t = DEFAULT_STREAMS)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_STREAMS)))]
     max_streams: u32,
@@ -149,24 +151,25 @@ pub(crate) struct TrafficArguments {
         default_value_t = shedding::DEFAULT_MAX_REQUESTS
     )]
     max_requests: u32,
-    /// Requests get a 503 while the node uses more than 90 % of this memory. 0 means no limit
+    /// Refuse requests with 503 while the node uses more than 90 % of this memory. 0 means no limit
     /// [default: the memory limit of the system]
     #[arg(long, env = "TRADEWIND_MAX_MEMORY", value_name = "SIZE")]
     max_memory: Option<String>,
-    /// The memory for responses of rules with the filter `cache`. The cache shrinks while the node
-    /// uses more than 80 % of --max-memory. 0 turns it off [default: an eighth of --max-memory]
+    /// The memory available to the response cache (the `cache` filter). The cache shrinks while the
+    /// node uses more than 80 % of --max-memory. 0 turns it off [default: an eighth of
+    /// --max-memory]
     #[arg(long, env = "TRADEWIND_CACHE_MEMORY", value_name = "SIZE")]
     cache_memory: Option<String>,
     /// The maximum size of a request body; a rule can set a lower one. 0 means no limit [default:
     /// no limit]
     #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
     max_request_body: Option<String>,
-    /// Whether each target has a histogram of its response times, or only each rule, which makes
-    /// far fewer series
+    /// Record response time histograms per target, or only per rule, which produces far fewer
+    /// series
     #[arg(long, env = "TRADEWIND_METRICS_HISTOGRAMS", value_name = "target|rule")]
     #[arg(default_value = "target", value_parser = ["target", "rule"], hide_possible_values = true)]
     metrics_histograms: String,
-    /// Count the responses of each rule by their exact status too
+    /// Also count each rule's responses by exact status code
     #[arg(long, env = "TRADEWIND_METRICS_STATUS_CODES")]
     metrics_status_codes: bool,
     #[command(flatten)]
@@ -219,12 +222,12 @@ impl TrafficArguments {
         let cache = size_limit("--cache-memory", self.cache_memory.as_deref(), note);
         let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
         if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
-            note("--cache-memory is a part of --max-memory, so it must be smaller".to_owned());
+            note("--cache-memory must be smaller than --max-memory, which includes it".to_owned());
         }
 
         let idle = parse_duration(&self.keep_alive).ok().filter(|idle| !idle.is_zero());
         if idle.is_none() {
-            let what = "is not a duration such as 75s, longer than zero";
+            let what = "must be a duration greater than zero, such as 75s";
             note(format!("--keep-alive {:?} {what}", self.keep_alive));
         }
 
@@ -288,7 +291,7 @@ fn size_limit(flag: &str, size: Option<&str>, note: &mut impl FnMut(String)) -> 
 fn relay_address(text: &str) -> Result<SocketAddr, &'static str> {
     let address = text.trim().parse::<SocketAddr>().ok();
     address.filter(|address| !address.ip().is_unspecified() && address.port() != 0).ok_or(
-        "write the IP address and port that other regions connect to, such as 203.0.113.7:7600; \
+        "expected the IP address and port that other regions connect to, such as 203.0.113.7:7600; \
          host names are not supported",
     )
 }
@@ -297,9 +300,10 @@ fn https_redirect(text: &str) -> Result<HttpsRedirect, &'static str> {
     match text.trim() {
         "on" | "true" => Ok(HttpsRedirect::On),
         "off" | "false" => Ok(HttpsRedirect::Off),
-        port => {
-            port.parse().map(HttpsRedirect::To).map_err(|_| "write on, off or a port such as 443")
-        }
+        port => port
+            .parse()
+            .map(HttpsRedirect::To)
+            .map_err(|_| "expected on, off or a port such as 443"),
     }
 }
 
@@ -310,7 +314,7 @@ pub(super) fn networks(
     note: &mut impl FnMut(String),
 ) -> Vec<Network> {
     parse_each(texts, Network::parse, note, |text| {
-        format!("{flag} {text:?} is not a network such as 10.0.0.0/8")
+        format!("invalid {flag} {text:?}: expected a network such as 10.0.0.0/8")
     })
 }
 

@@ -11,11 +11,11 @@ use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {
-    /// An entry point of Traefik that this fleet serves; repeat the flag for several [default: web
-    /// and websecure]
+    /// A Traefik entry point that this fleet serves; repeat the flag for several [default: web and
+    /// websecure]
     #[arg(long, env = "TRADEWIND_ENTRY_POINT", value_name = "NAME", value_delimiter = ',')]
     entry_point: Vec<String>,
-    /// Serve an entry point of Traefik, with its TCP routers, only at this named port of the nodes
+    /// Serve a Traefik entry point, including its TCP routers, only on this named node port
     /// (repeatable)
     #[arg(long, env = "TRADEWIND_MAP_ENTRY_POINT", value_name = "ENTRY_POINT=NAME", value_delimiter = ',', value_parser = mapped_entry_point)]
     map_entry_point: Vec<(String, NodePort)>,
@@ -23,25 +23,25 @@ pub(crate) struct TraefikEntrances {
 
 #[derive(Debug, Args)]
 pub(crate) struct KubernetesEntrances {
-    /// An ingress class that this fleet serves; needed if there are several
+    /// An ingress class that this fleet serves; required if there are several
     #[arg(long, env = "TRADEWIND_INGRESS_CLASS", value_name = "NAME", value_delimiter = ',')]
     ingress_class: Vec<String>,
-    /// A Gateway that this fleet serves; needed if there are several
+    /// A Gateway that this fleet serves; required if there are several
     #[arg(long, env = "TRADEWIND_GATEWAY", value_name = "[NAMESPACE/]NAME", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// A port of Gateway listeners whose routes this fleet serves (repeatable) [default: 80 and
-    /// 443, or all ports of a Gateway that has neither]
+    /// A Gateway listener port whose routes this fleet serves (repeatable) [default: 80 and 443, or
+    /// all ports of a Gateway that has neither]
     #[arg(long, env = "TRADEWIND_LISTENER_PORT", value_name = "PORT", value_delimiter = ',')]
     listener_port: Vec<u16>,
-    /// Serve the listeners at one port of a Gateway, also those for TCP, only at this named port
-    /// of the nodes (repeatable)
+    /// Serve a Gateway's listeners on one port, including TCP listeners, only on this named node
+    /// port (repeatable)
     #[arg(long, env = "TRADEWIND_MAP_LISTENER", value_name = "NAMESPACE/GATEWAY:PORT=NAME", value_delimiter = ',', value_parser = mapped_listener)]
     map_listener: Vec<((String, u16), NodePort)>,
-    /// The ConfigMap with the settings of ingress-nginx, for all served Ingresses [default: for
-    /// nginx classes, the one with a usual name]
+    /// The ingress-nginx ConfigMap to apply to all served Ingresses [default: for nginx classes,
+    /// the ConfigMap with a standard name]
     #[arg(long, env = "TRADEWIND_NGINX_CONFIG_MAP", value_name = "NAMESPACE/NAME", value_parser = object_name)]
     nginx_config_map: Option<(String, String)>,
-    /// Ignore the annotation ssl-passthrough, as ingress-nginx does unless it is enabled there
+    /// Ignore the ssl-passthrough annotation, as ingress-nginx does by default
     #[arg(long, env = "TRADEWIND_IGNORE_SSL_PASSTHROUGH")]
     ignore_ssl_passthrough: bool,
 }
@@ -87,14 +87,14 @@ pub(super) fn unambiguous<K: Clone + Ord>(
 }
 
 fn mapped_entry_point(text: &str) -> Result<(String, NodePort), String> {
-    let form = "write the entry point and the name of a --port of the nodes, such as lan=internal";
+    let form = "expected an entry point and the name of a node's --port, such as lan=internal";
     let (name, port) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or(form)?;
     Ok((name.to_ascii_lowercase(), node_port(port)?))
 }
 
 fn mapped_listener(text: &str) -> Result<((String, u16), NodePort), String> {
-    let form = "write the Gateway, the port of its listeners, and the name of a --port of the \
-                nodes, such as infra/edge:22=ssh";
+    let form = "expected a Gateway, its listener port and the name of a node's --port, such as \
+     infra/edge:22=ssh";
     let (listener, port) = text.split_once('=').ok_or(form)?;
     let (gateway, number) = listener.split_once(':').ok_or(form)?;
     object_name(gateway).map_err(|_| form)?;
@@ -102,15 +102,14 @@ fn mapped_listener(text: &str) -> Result<((String, u16), NodePort), String> {
 }
 
 pub(super) fn mapped_tcp_service(text: &str) -> Result<(u16, NodePort), String> {
-    let form =
-        "write the port in tcp-services and the name of a --port of the nodes, such as 5432=db";
+    let form = "expected a tcp-services port and the name of a node's --port, such as 5432=db";
     let (number, port) = text.split_once('=').ok_or(form)?;
     Ok((number.parse().map_err(|_| form)?, node_port(port)?))
 }
 
 fn node_port(name: &str) -> Result<NodePort, String> {
     if !is_port_name(name) {
-        return Err(format!("after =, write the name of a --port of the nodes: {PORT_NAME_FORM}"));
+        return Err(format!("expected the name of a node's --port after =: {PORT_NAME_FORM}"));
     }
     Ok((name != DEFAULT_PORT).then(|| name.to_owned()))
 }
@@ -125,7 +124,7 @@ pub(super) fn object_name(text: &str) -> Result<(String, String), &'static str> 
         Some((namespace, name)) if is_name(namespace) && is_name(name) => {
             Ok((namespace.to_owned(), name.to_owned()))
         }
-        _ => Err("write the namespace and the name of the object, such as tradewind/nodes"),
+        _ => Err("expected NAMESPACE/NAME, such as tradewind/nodes"),
     }
 }
 

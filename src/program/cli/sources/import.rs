@@ -24,21 +24,22 @@ use crate::sync::disk::{LocalMachine, files_below};
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
     /// Traefik's dynamic configuration, Compose files with Traefik labels, Kubernetes manifests,
-    /// directories of these, or - for standard input. Give files that refer to each other in one
+    /// directories of these, or - for standard input. Pass files that refer to each other in one
     /// command
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// What the ids of the rules begin with
+    /// The prefix for the generated rule ids
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     prefix: String,
-    /// Exit with code 3 unless every route was translated without a change
+    /// Exit with code 3 unless every route was translated without changes
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
     traefik: TraefikEntrances,
     #[command(flatten)]
     kubernetes: KubernetesEntrances,
-    /// Serve a port of ingress-nginx's ConfigMap tcp-services at this named port of the nodes (repeatable)
+    /// Serve a port from the ingress-nginx tcp-services ConfigMap on this named node port
+    /// (repeatable)
     #[arg(long, env = "TRADEWIND_MAP_TCP_SERVICE", value_name = "PORT=NAME", value_delimiter = ',', value_parser = mapped_tcp_service)]
     map_tcp_service: Vec<(u16, NodePort)>,
 }
@@ -69,21 +70,25 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
 
     if !wrong.is_empty() {
         let failure =
-            CommandFailure::configuration("not every file can be read; nothing was translated");
+            CommandFailure::configuration("failed to read some files; nothing was translated");
         return Err(failure.evidence(wrong.join("\n")));
     }
 
     // Translate them together, because they may refer to each other.
     let translated = documents.translate_on(&LocalMachine).map_err(|problems| {
-        CommandFailure::configuration("not every file can be read; nothing was translated")
+        CommandFailure::configuration("failed to read some files; nothing was translated")
             .evidence(problems.to_string())
-            .next("let Compose resolve the files: docker compose config | tradewind import -")
+            .next(
+                "resolve the files with Compose first: docker compose config | tradewind import -",
+            )
     })?;
 
     let import = translated.translation.finish(&arguments.prefix);
     report(&import);
     if import.rules.is_empty() {
-        return Err(CommandFailure::configuration("the files have nothing that becomes a rule"));
+        return Err(CommandFailure::configuration(
+            "the files contain nothing that can be translated into rules",
+        ));
     }
 
     // Print the rules, and then the summary.
@@ -110,7 +115,7 @@ pub(super) fn report(import: &Import) {
         let step = if note.is_advice { "next" } else { "instead" };
         eprintln!("{}: {location}: {what}\n  {step}: {instead}", note.heading());
         if note.closes {
-            eprintln!("  until then the rule refuses everybody: see its filter `access`");
+            eprintln!("  until then the rule denies all requests; see its `access` filter");
         }
     }
 }
@@ -130,7 +135,7 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, CommandFailure> {
             continue;
         }
 
-        let unreadable = |error| CommandFailure::failed(format!("{name} cannot be read: {error}"));
+        let unreadable = |error| CommandFailure::failed(format!("failed to read {name}: {error}"));
         let inside = files_below(Path::new(name)).map_err(unreadable)?;
         files.extend(inside.iter().map(|path| InputFile {
             path: path.display().to_string(),
@@ -148,6 +153,6 @@ fn read(file: &str) -> Result<(String, String), CommandFailure> {
     };
     let text = read.map_err(|error| error.to_string()).and_then(file_text::decode);
     let text =
-        text.map_err(|error| CommandFailure::failed(format!("{name} cannot be read: {error}")))?;
+        text.map_err(|error| CommandFailure::failed(format!("failed to read {name}: {error}")))?;
     Ok((name.to_owned(), text))
 }

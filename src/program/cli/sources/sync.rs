@@ -29,7 +29,7 @@ use crate::sync::prefix::{PrefixClaim, PrefixWriter, SourceIdentity};
 pub(crate) enum SyncCommand {
     /// Keep rules in sync with the Traefik labels of the running containers
     Docker {
-        /// The socket of the daemon
+        /// The Docker daemon's socket
         #[arg(
             long,
             env = "DOCKER_HOST",
@@ -72,7 +72,7 @@ pub(crate) enum SyncCommand {
         /// The controller name in the GatewayClass and IngressClass objects to follow
         #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
         controller: String,
-        /// Start to write only when no pod with these labels is ready, so that the old and the new
+        /// Start writing only once no pod with these labels is ready, so that the old and the new
         /// replicas of an upgrade do not undo each other's rules
         #[arg(long, env = "TRADEWIND_AFTER_PODS", value_name = "NAMESPACE/SELECTOR")]
         after_pods: Option<PredecessorPods>,
@@ -87,8 +87,8 @@ pub(crate) enum SyncCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct SyncArguments {
-    /// The prefix for the ids of the rules. All other rules with this prefix are deleted [default:
-    /// docker- or kubernetes-]
+    /// The prefix for the generated rule ids. All other rules with this prefix are deleted
+    /// [default: docker- or kubernetes-]
     #[arg(long, env = "TRADEWIND_PREFIX", value_name = "TEXT")]
     prefix: Option<String>,
     /// Run as one of several replicas that follow the same daemon or cluster
@@ -100,7 +100,7 @@ pub(crate) struct SyncArguments {
     /// Translate mirrors, so that a second backend gets copies of requests, including writes
     #[arg(long, env = "TRADEWIND_MIRRORS")]
     mirrors: bool,
-    /// `check` reports this process once it has been silent or failing for so long; `off` sends no
+    /// How long this process may be silent or failing before `check` reports it; `off` disables
     /// heartbeats
     #[arg(
         long,
@@ -207,7 +207,7 @@ impl SyncArguments {
             sends_heartbeats: !self.heartbeat_timeout.is_zero(),
         };
         let prefix = PrefixWriter::new(client, nodes, &ids, source, claim)?;
-        tracing::info!("rules that begin with {ids} follow {name}");
+        tracing::info!("syncing rules with prefix {ids} from {name}");
         Ok((prefix, ids))
     }
 }
@@ -218,7 +218,7 @@ fn heartbeat_timeout(text: &str) -> Result<Duration, &'static str> {
         return Ok(Duration::ZERO);
     }
     let timeout = parse_duration(text).ok().filter(|time| HEARTBEAT_TIMEOUTS.contains(time));
-    timeout.ok_or("give a duration from 1s to 24h, such as 5m, or `off`")
+    timeout.ok_or("expected a duration from 1s to 24h, such as 5m, or `off`")
 }
 
 fn now() -> WallTime {

@@ -8,8 +8,8 @@ use crate::sync::kubernetes::{Publish, PublishedAddress, SyncTasks};
 
 #[derive(Debug, Args)]
 pub(crate) struct IngressArguments {
-    /// Write the addresses of this Service, which leads to the nodes, into the status of the Ingresses
-    /// and Gateways that are served
+    /// Publish the addresses of this Service, which exposes the nodes, in the status of served
+    /// Ingresses and Gateways
     #[arg(
         long,
         env = "TRADEWIND_PUBLISH_SERVICE",
@@ -18,7 +18,7 @@ pub(crate) struct IngressArguments {
         conflicts_with = "publish_address"
     )]
     publish_service: Option<Publish>,
-    /// Write this IP address or host name there instead (repeatable)
+    /// Publish this IP address or host name instead of a Service's addresses (repeatable)
     #[arg(
         long,
         env = "TRADEWIND_PUBLISH_ADDRESS",
@@ -30,8 +30,8 @@ pub(crate) struct IngressArguments {
     /// A GatewayClass of the controller that this fleet serves (repeatable) [default: all of them]
     #[arg(long, env = "TRADEWIND_GATEWAY_CLASS", value_name = "NAME", value_delimiter = ',')]
     pub(super) gateway_class: Vec<String>,
-    /// Give each Gateway that --gateway and --map-listener do not name a Service of its own, made from
-    /// this template
+    /// Create a dedicated Service from this template for each Gateway that is not listed in
+    /// --gateway or --map-listener
     #[arg(
         long,
         env = "TRADEWIND_GATEWAY_SERVICES",
@@ -39,7 +39,7 @@ pub(crate) struct IngressArguments {
         requires = "gateway_ports"
     )]
     gateway_services: Option<Template>,
-    /// The range of the nodes' named ports that these Services lead to
+    /// The range of named node ports that the --gateway-services Services forward to
     #[arg(
         long,
         env = "TRADEWIND_GATEWAY_PORTS",
@@ -47,14 +47,15 @@ pub(crate) struct IngressArguments {
         requires = "gateway_services"
     )]
     gateway_ports: Option<PortRange>,
-    /// Read the Secrets that served objects name: certificates, which all nodes of the fleet then
-    /// serve, password hashes and CAs
+    /// Read the Secrets that served objects reference: password hashes, CAs and certificates. All
+    /// nodes in the fleet then serve those certificates
     #[arg(long, env = "TRADEWIND_SECRETS")]
     secrets: bool,
-    /// The Secret with the certificate for hosts that have no other
+    /// The Secret with the default certificate, for hosts without their own
     #[arg(long, env = "TRADEWIND_DEFAULT_CERTIFICATE", value_name = "NAMESPACE/NAME", value_parser = object_name, requires = "secrets")]
     default_certificate: Option<(String, String)>,
-    /// Serve ExternalName Services. Whoever can create one can then publish any host that nodes reach
+    /// Serve ExternalName Services. Anyone who can create one can then expose any host that the
+    /// nodes can reach
     #[arg(long, env = "TRADEWIND_EXTERNAL_NAMES")]
     pub(super) external_names: bool,
 }
@@ -79,5 +80,5 @@ fn service(text: &str) -> Result<Publish, &'static str> {
 
 fn address(text: &str) -> Result<PublishedAddress, &'static str> {
     PublishedAddress::parse(text.trim())
-        .ok_or("write an IP address or a host name, without scheme and port")
+        .ok_or("expected an IP address or host name, without a scheme or port")
 }

@@ -10,14 +10,15 @@ use crate::console::http::check_url;
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolArguments {
-    /// Add the endpoints of each service to a pool below this name. Services of the same name are
-    /// then one service in all clusters or Docker hosts that use this name
+    /// Add each service's endpoints to a pool under this name. Services with the same name are
+    /// merged across all clusters or Docker hosts that use it
     #[arg(long, env = "TRADEWIND_POOLS", value_name = "NAME", value_parser = pools)]
     pools: Option<String>,
-    /// The region of the pods or containers. With --pools, its nodes prefer the routes of this source
+    /// The region of the pods or containers. With --pools, nodes in that region prefer the routes
+    /// from this source
     #[arg(long, env = "TRADEWIND_SYNC_REGION", value_parser = region)]
     region: Option<String>,
-    /// Only the nodes of --region connect to the targets, and relay the requests of other regions
+    /// Connect to the targets only from nodes in --region, which relay requests from other regions
     #[arg(
         long,
         env = "TRADEWIND_VIA",
@@ -27,8 +28,8 @@ pub(crate) struct PoolArguments {
         requires = "region"
     )]
     via: Option<String>,
-    /// The peer port of a node at which pools are written while no orchestrator answers. Of several
-    /// URLs, the first that works is used (repeatable)
+    /// The peer port of a node to write pools to while no orchestrator is reachable. The first URL
+    /// that works is used (repeatable)
     #[arg(
         long,
         env = "TRADEWIND_SYNC_NODE",
@@ -53,18 +54,22 @@ impl PoolArguments {
 fn pools(name: &str) -> Result<String, String> {
     match PoolName::parse(name) {
         Some(_) if name.len() <= LABEL_BYTES => Ok(name.to_owned()),
-        _ => Err(format!("give 1 to {LABEL_BYTES} of a-z, 0-9 and, inside, -_./ such as prod")),
+        _ => Err(format!(
+            "expected a name such as prod: 1 to {LABEL_BYTES} characters from a-z, 0-9 \
+         and -_./ that start and end with a letter or digit"
+        )),
     }
 }
 
 fn region(name: &str) -> Result<String, &'static str> {
-    text::label(name).map_err(|_| "give the --region of the nodes beside the targets, such as fra")
+    text::label(name)
+        .map_err(|_| "expected the --region of the nodes closest to the targets, such as fra")
 }
 
 fn node_url(url: &str) -> Result<String, &'static str> {
     // Accept `https://` too, because with a personal token either scheme means TLS. Without such a
     // token, the client refuses `https://` later.
     check_url(&url.replacen("https://", "http://", 1), "")
-        .map_err(|_| "give the URL of a node's peer port, such as http://10.1.0.5:7500")?;
+        .map_err(|_| "expected the URL of a node's peer port, such as http://10.1.0.5:7500")?;
     Ok(url.to_owned())
 }

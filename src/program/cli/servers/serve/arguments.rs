@@ -22,34 +22,34 @@ use crate::console::local_data;
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
-    /// A TOML file whose keys are flags of this command; flags and variables take precedence
+    /// A TOML settings file with this command's flags as keys; flags and environment variables take
+    /// precedence
     #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The hosts whose requests go to --to [default: every host]
+    /// The hosts to proxy to the --to targets [default: every host]
     #[arg(long, env = "TRADEWIND_FROM", value_name = "HOST,…")]
     from: Vec<String>,
-    /// The targets for all hosts of --from, each as HOST:PORT, as :PORT on this machine, or as a
-    /// URL
+    /// The targets for the --from hosts, each as HOST:PORT, as :PORT on this machine, or as a URL
     #[arg(long, env = "TRADEWIND_TO", value_name = "TARGET,…")]
     to: Vec<String>,
-    /// The Host that the targets of --to receive: the client's, or each its own name, as hosting platforms
-    /// require [default: client]
+    /// The Host header to send to the --to targets: the client's original header, or the target's
+    /// own name, which hosting platforms require [default: client]
     #[arg(long, env = "TRADEWIND_HOST_HEADER", value_name = "client|target")]
     #[arg(value_parser = ["client", "target"], hide_possible_values = true)]
     host_header: Option<String>,
-    /// A rules file, applied again when it changes
+    /// A rules file, reapplied when it changes
     #[arg(long, env = "TRADEWIND_RULES", value_name = "FILE")]
     rules: Option<PathBuf>,
-    /// The directory of rules, keys and certificates [default: $XDG_DATA_HOME/tradewind, or
-    /// ~/.local/share/tradewind]
+    /// The directory that stores rules, keys and certificates [default: $XDG_DATA_HOME/tradewind,
+    /// or ~/.local/share/tradewind]
     #[arg(long, env = "TRADEWIND_DATA", value_name = "DIRECTORY")]
     data: Option<PathBuf>,
     /// The node's name: [a-z0-9-]{1,63}. It cannot be changed after the first start [default: the
     /// name of this machine]
     #[arg(long, env = "TRADEWIND_ID")]
     id: Option<String>,
-    /// An address for HTTP from clients (repeatable). With --acme or --certificate, HTTPS is served on
-    /// port 443 of the same addresses, unless --listen-tls names others
+    /// An address to listen on for HTTP (repeatable). With --acme or --certificate, HTTPS is served
+    /// on port 443 of the same addresses, unless --listen-tls is set
     #[arg(
         long,
         env = "TRADEWIND_LISTEN",
@@ -111,8 +111,10 @@ impl ServeArguments {
 
         // Choose the data directory, and the default address of the control ports.
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
-            CommandFailure::usage("there is no home directory for the data")
-                .next("name one with --data")
+            CommandFailure::usage(
+                "cannot choose a data directory because no home directory was found",
+            )
+            .next("specify a directory with --data")
         })?;
         let is_advertised = self.advertise.is_some();
         let control = if is_advertised { all_interfaces() } else { LOOPBACK };
@@ -153,7 +155,7 @@ impl ServeArguments {
             traffic.default_to_https(addresses.collect());
         } else if let Some(flag) = traffic.flag_for_https() {
             return Err(CommandFailure::configuration(format!("{flag} needs certificates")).next(
-                "order them with --acme letsencrypt, name files with --certificate, or add \
+                "order them with --acme letsencrypt, pass files with --certificate, or add \
                  --listen-tls and upload them",
             ));
         }

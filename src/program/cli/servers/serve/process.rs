@@ -91,7 +91,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
 
 async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator, CommandFailure> {
     Orchestrator::start(options).await.map_err(|error| {
-        let failure = CommandFailure::failed(format!("the orchestrator cannot start: {error}"));
+        let failure = CommandFailure::failed(format!("failed to start the orchestrator: {error}"));
         match error {
             OrchestratorError::Listen(..) => failure.next(OTHER_CONTROL_PORTS),
             _ => failure,
@@ -115,8 +115,12 @@ fn with_membership(
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());
     if is_named && id != options.id {
-        let cause = format!("--id {}: the node of {} is {id}", options.id, data.display());
-        return Err(CommandFailure::configuration(cause).next("leave out --id"));
+        let cause = format!(
+            "--id {} does not match the existing node in {}, which is named {id}",
+            options.id,
+            data.display()
+        );
+        return Err(CommandFailure::configuration(cause).next("omit --id"));
     }
     let region = match known {
         Some(known) if options.region.is_empty() => known.region,
@@ -128,9 +132,10 @@ fn with_membership(
     let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
     let orchestrators = vec![format!("http://{address}")];
     let certify = |key: &[u8]| orchestrator.certify_node(&id, &region, key);
-    let joined =
-        Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
-            .map_err(|why| CommandFailure::failed("the node gets no certificate").evidence(why))?;
+    let joined = Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
+        .map_err(|why| {
+        CommandFailure::failed("failed to issue the node's certificate").evidence(why)
+    })?;
 
     let identity = joined.identity.clone();
     let trusted = vec![orchestrator.first_key()];
@@ -141,13 +146,13 @@ fn with_membership(
 }
 
 fn node_failure(error: NodeError) -> CommandFailure {
-    let failure = CommandFailure::failed(format!("the node cannot start: {error}"));
+    let failure = CommandFailure::failed(format!("failed to start the node: {error}"));
     match error {
         NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
         NodeError::Listen { .. } => failure.next(OTHER_CONTROL_PORTS),
         NodeError::Traffic(_) => failure.next(
-            "ports 80 and 443 have to be free, and need root or CAP_NET_BIND_SERVICE; name others \
-             with --listen and --listen-tls",
+            "ports 80 and 443 must be free and require root or CAP_NET_BIND_SERVICE; choose other \
+             ports with --listen and --listen-tls",
         ),
         _ => failure,
     }
@@ -169,7 +174,9 @@ async fn wait_for_node(data: &Path, name: &str) {
     };
 
     if !matches!(tokio::time::timeout(FOLLOW_TIMEOUT, following).await, Ok(Ok(()))) {
-        tracing::warn!("the node does not have the newest rules yet; `tradewind check` says why");
+        tracing::warn!(
+            "the node does not have the newest rules yet; run `tradewind check` for details"
+        );
     }
 }
 
@@ -184,8 +191,8 @@ fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
 
     if let Some(current) = Clusters::read().ok().and_then(|clusters| clusters.current) {
         tracing::warn!(
-            "commands go to the fleet {current}, not to this one; to change that: tradewind \
-             cluster use local"
+            "commands currently use the fleet {current} instead of this one; to switch, run: \
+             tradewind fleet use local"
         );
     }
 
@@ -202,14 +209,14 @@ fn warn_of_loopback_targets(rules: &[ParsedRule]) {
     if let Some(rule) = rules.iter().find(|rule| !loopback_targets(&rule.rule).is_empty()) {
         tracing::warn!(
             rule = %rule.id,
-            "a target is on the loopback, so nodes on other machines reject this rule; name an \
-             address that they reach"
+            "this rule has a loopback target, so nodes on other machines will reject it; use an \
+             address that they can reach"
         );
     }
 }
 
-const OTHER_CONTROL_PORTS: &str = "stop the other orchestrator or node on this machine, or name other \
-                                   ports with --grpc-listen, --http-listen and --peer-listen";
+const OTHER_CONTROL_PORTS: &str = "stop the other orchestrator or node on this machine, or choose \
+ other ports with --grpc-listen, --http-listen and --peer-listen";
 /// How long startup waits for the node to receive its rules.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

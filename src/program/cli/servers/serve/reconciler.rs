@@ -15,9 +15,9 @@ use super::writer::RuleWriter;
 
 /// The time after a failed write until the next attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const NOT_WRITTEN: &str = "the rules of `tradewind serve` cannot be written; its log says why";
-const NOT_LOADED: &str = "the file of --rules cannot be loaded, so its last valid rules stay; \
-                          `tradewind validate FILE` says why";
+const NOT_WRITTEN: &str = "`tradewind serve` failed to apply its rules; see its log for details";
+const NOT_LOADED: &str = "failed to load the --rules file, so the last valid rules remain active; \
+ run `tradewind validate FILE` for details";
 
 pub(super) struct RuleReconciler<'o> {
     pub(super) source: RuleSource,
@@ -51,7 +51,7 @@ impl RuleReconciler<'_> {
             };
             match changed {
                 Some(Err(why)) => {
-                    tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
+                    tracing::error!(%why, "failed to load the rules file; keeping the last valid rules");
                     is_loaded = false;
                     continue;
                 }
@@ -78,7 +78,7 @@ impl RuleReconciler<'_> {
         let done = done.await;
 
         if let Err(why) = &done {
-            tracing::error!(why, "the rules of the command line are not in force; trying again");
+            tracing::error!(why, "failed to apply the rules from the command line; retrying");
         }
         done.is_ok()
     }

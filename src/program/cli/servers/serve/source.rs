@@ -40,7 +40,7 @@ impl RuleSource {
             return Err(CommandFailure::configuration(format!(
                 "--rules {directory} is a directory"
             ))
-            .next(format!("name one file, or run `tradewind apply {directory}` afterwards")));
+            .next(format!("pass a single file, or run `tradewind apply {directory}` afterwards")));
         }
 
         let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
@@ -72,9 +72,10 @@ impl RuleSource {
 
     fn with_flags(&self, mut rules: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, CommandFailure> {
         if self.of_flags.is_some() && rules.iter().any(|rule| rule.id.as_str() == FLAGS_RULE_ID) {
-            let cause =
-                format!("--rules has a rule with the id {FLAGS_RULE_ID}, which is that of --to");
-            return Err(CommandFailure::configuration(cause).next("give the rule another id"));
+            let cause = format!(
+                "the --rules file uses the rule id {FLAGS_RULE_ID}, which is reserved for --to"
+            );
+            return Err(CommandFailure::configuration(cause).next("rename the rule"));
         }
 
         rules.extend(self.of_flags.clone());
@@ -92,7 +93,7 @@ impl RuleSource {
         for host in hosts.collect::<BTreeSet<_>>() {
             match certified_name(&host, acme) {
                 Ok(name) => names.extend(name),
-                Err(why) => tracing::warn!(why, "no certificate is ordered for a host of a rule"),
+                Err(why) => tracing::warn!(why, "skipping the certificate order for a rule's host"),
             }
         }
         names
@@ -135,10 +136,10 @@ fn rule_of_flags(
     host_header: Option<&str>,
 ) -> Result<Option<ParsedRule>, CommandFailure> {
     if from.len() > 1 && to.len() > 1 {
-        let cause = "--from and --to make one rule, and cannot be repeated in pairs";
+        let cause = "--from and --to define a single rule and cannot be repeated in pairs";
         return Err(CommandFailure::usage(cause).next(
-            "for hosts with targets of their own, write a rules file and give --rules FILE; for hosts \
-             that share their targets, write lists with commas: --from A,B --to X,Y",
+            "to route hosts to different targets, use a rules file with --rules FILE; if the hosts \
+             share their targets, use comma-separated lists: --from A,B --to X,Y",
         ));
     }
 
@@ -148,7 +149,7 @@ fn rule_of_flags(
     if targets.is_empty() {
         if host_header.is_some() {
             return Err(CommandFailure::usage("--host-header applies only to --to")
-                .next("write hostHeader in the rules of the file"));
+                .next("set hostHeader in the rules file instead"));
         }
         if hosts.is_empty() {
             return Ok(None);
@@ -199,14 +200,17 @@ fn target_url(target: &str) -> String {
 /// redirected to an HTTPS that never works.
 fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), CommandFailure> {
     if hosts.is_empty() && acme.ask.is_none() {
-        return Err(CommandFailure::usage("--acme needs the name of the site for its certificate")
-            .next("add --from shop.example.com"));
+        return Err(CommandFailure::usage(
+            "--acme requires a host name to order a certificate for",
+        )
+        .next("add --from shop.example.com"));
     }
 
     for host in hosts {
         certified_name(&host.normal(), acme).map_err(|why| {
-            CommandFailure::configuration(format!("--from {why}"))
-                .next("without --acme it is served over plain HTTP, or with your own --certificate")
+            CommandFailure::configuration(format!("--from {why}")).next(
+                "omit --acme to serve this host over plain HTTP or with your own --certificate",
+            )
         })?;
     }
     Ok(())

@@ -61,8 +61,8 @@ impl RuleWriter {
             for kept in writes.extract_if(.., |write| write.data.is_none()) {
                 tracing::warn!(
                     rule = %kept.id,
-                    "this rule of an earlier command line stays in force; remove it with `tradewind \
-                     rule delete`"
+                    "this rule from a previous run is still active; remove it with `tradewind rule \
+                     delete`"
                 );
                 hashes.extend(written.get(&kept.id).map(|hash| (kept.id, *hash)));
             }
@@ -75,11 +75,11 @@ impl RuleWriter {
                 if rule.outcome == "retired" {
                     tracing::warn!(
                         rule = rule.id,
-                        "deleted a rule that the command line no longer has"
+                        "deleted a rule that is no longer in the flags or the rules file"
                     );
                 }
             }
-            tracing::info!(rules = writes.len(), "wrote the rules of the command line");
+            tracing::info!(rules = writes.len(), "applied the rules from the command line");
         }
 
         // Record what is configured now, for the next comparison.
@@ -134,12 +134,12 @@ impl RuleWriter {
 /// because the orchestrator replaces it daily.
 pub(super) async fn connect(data: &Path) -> Result<OrchestratorClient, CommandFailure> {
     let token = deferred::read(&data.join(OPERATOR_TOKEN)).map_err(|error| {
-        CommandFailure::failed(format!("{OPERATOR_TOKEN} cannot be read: {error}"))
+        CommandFailure::failed(format!("failed to read {OPERATOR_TOKEN}: {error}"))
     })?;
     let token = String::from_utf8(token).ok();
     let grant = token.as_deref().and_then(Grant::parse);
     let grant =
-        grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+        grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is corrupt")))?;
     OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
 }
 
@@ -165,15 +165,15 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
             Some((_, current)) if current == data => {}
             Some(_) if is_as_written(id, data) => tracing::warn!(
                 rule = %id,
-                "a command has changed this rule, and that version stays; to return to the one of \
-                 the command line, delete the rule and restart"
+                "keeping a manual change to this rule; to restore the version from the command \
+                 line, delete the rule and restart"
             ),
             Some((version, current)) => {
                 if !is_as_written(id, current) {
                     tracing::warn!(
                         rule = %id, version,
-                        "the command line replaces a version that a command wrote; `tradewind rule \
-                         history` has it"
+                        "replacing a manual change to this rule with the version from the command \
+                         line; see `tradewind rule history` for the previous version"
                     );
                 }
                 writes.push(write(id, Some(data), *version));

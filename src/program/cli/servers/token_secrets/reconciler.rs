@@ -46,7 +46,7 @@ impl TokenReconciler {
         kubeconfig: Option<&Path>,
     ) -> Result<TokenReconciler, CommandFailure> {
         let api = access::find(kubeconfig).map_err(|failure| {
-            failure.next("--token-secret needs a pod with the token of a service account")
+            failure.next("--token-secret requires running in a pod with a service account token")
         })?;
         Ok(TokenReconciler { api, operator_token: data.join(OPERATOR_TOKEN) })
     }
@@ -69,7 +69,7 @@ impl TokenReconciler {
                             secret = setting.name,
                             why = logged.as_str(),
                             next = failure.next_step(),
-                            "a Secret gets no new token"
+                            "failed to update the token in a Secret"
                         );
                     }
                 }
@@ -94,17 +94,18 @@ impl TokenReconciler {
         let secret = self.api.get(&path).await.map_err(inaccessible)?;
         let secret = AnyObject::of_kind("Secret", secret);
         let secret = secret.as_ref().and_then(AnyObject::typed::<Secret>);
-        let secret =
-            secret.ok_or_else(|| CommandFailure::failed("the API server has sent no Secret"))?;
+        let secret = secret
+            .ok_or_else(|| CommandFailure::failed("the API server did not return a Secret"))?;
         let stored = stored_tokens(&secret.spec);
 
         // Leave the token of another fleet alone. An orchestrator that has lost its volume starts a
         // new fleet, and a new token would move `sync` there, away from the running nodes.
         if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
-            return Err(CommandFailure::failed("it has the token of another fleet").next(
-                "restore the orchestrator's data; for a new fleet, remove the data of the Secret \
-                 and restart the pods that use it",
-            ));
+            return Err(CommandFailure::failed("the Secret contains a token from another fleet")
+                .next(
+                    "restore the orchestrator's data; for a new fleet, clear the Secret's data and \
+                 restart the pods that use it",
+                ));
         }
 
         let Some(plan) = plan(setting, stored, orchestrator.public_key(), now) else {
@@ -126,7 +127,7 @@ impl TokenReconciler {
         }
 
         match self.api.patch(&path, &change).await {
-            Ok(_) => tracing::info!(secret = name, key, "wrote a new token into a Secret"),
+            Ok(_) => tracing::info!(secret = name, key, "wrote a new token to a Secret"),
             // Another orchestrator has updated the Secret first.
             Err(refused) if refused.status == Some(StatusCode::CONFLICT) => {}
             Err(refused) => return Err(inaccessible(refused)),
@@ -139,7 +140,7 @@ impl TokenReconciler {
         let token = token::read(Some(&self.operator_token))?;
         let grant = token.as_deref().and_then(Grant::parse);
         let grant =
-            grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+            grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is corrupt")))?;
         OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
     }
 
@@ -180,7 +181,9 @@ fn check_not_revoked(
     orchestrator: &Orchestrator,
 ) -> Result<(), CommandFailure> {
     if let Some(why) = orchestrator.fenced() {
-        return Err(CommandFailure::failed("the revocations are not known").evidence(why));
+        return Err(
+            CommandFailure::failed("cannot check whether the name has been revoked").evidence(why)
+        );
     }
     if holder.revocations().iter().any(|id| orchestrator.has_record(id)) {
         return Err(CommandFailure::failed(format!("the name {} was revoked", holder.name())).next(
@@ -200,7 +203,7 @@ pub(super) fn stored_tokens(secret: &SecretData) -> BTreeMap<String, StoredToken
 }
 
 fn inaccessible(refused: ApiRequestError) -> CommandFailure {
-    CommandFailure::failed("the request to Kubernetes failed")
-        .evidence(refused.why)
-        .next("check that the Secret exists, and that the pod's account may get and patch it")
+    CommandFailure::failed("the request to Kubernetes failed").evidence(refused.why).next(
+        "check that the Secret exists, and that the pod's service account can get and patch it",
+    )
 }

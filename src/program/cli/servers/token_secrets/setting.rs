@@ -8,8 +8,8 @@ use tradewind_model::ledger::marks::revocation_of_person;
 use tradewind_model::protocol::group::GroupName;
 use tradewind_platform::identity::pools::{is_pool_pattern, is_port_pattern};
 
-const FORM: &str = "give secret=NAMESPACE/NAME, and either group=NAME with an optional region= and \
-    prefix=, or writer=NAME,prefix=TEXT with an optional pool= and a port= for each named port";
+const FORM: &str = "expected secret=NAMESPACE/NAME, and either group=NAME with an optional region= \
+ and prefix=, or writer=NAME,prefix=TEXT with an optional pool= and a port= for each named port";
 
 /// A token that the orchestrator keeps valid.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl FromStr for TokenSecret {
             if name == "port" {
                 ports.insert(value.to_owned());
             } else if value.is_empty() || fields.insert(name, value).is_some() {
-                return Err(format!("give {name}= once, with a value"));
+                return Err(format!("{name}= must be set only once, with a value"));
             }
         }
 
@@ -97,7 +97,8 @@ fn take_permissions(
         if !ports.is_empty() {
             return Err(format!("port= is not expected here: {FORM}"));
         }
-        let name = GroupName::parse(group).ok_or("group= takes 1 to 52 of a-z, 0-9 and -")?;
+        let name = GroupName::parse(group)
+            .ok_or("group= must be 1 to 52 lower-case letters, digits or hyphens")?;
         let region = fields.remove("region").unwrap_or_default().to_owned();
         return Ok(TokenPermissions {
             holder: TokenHolder::Group { name, region },
@@ -108,17 +109,21 @@ fn take_permissions(
 
     // Without `group=`, the token is for a writer.
     let writer = fields.remove("writer").ok_or(FORM)?;
-    let name = NodeId::parse(writer).ok_or("writer= takes 1 to 63 of a-z, 0-9 and -")?.to_string();
+    let name = NodeId::parse(writer)
+        .ok_or("writer= must be 1 to 63 lower-case letters, digits or hyphens")?
+        .to_string();
     if prefixes.is_empty() {
-        return Err("writer= needs prefix=, the prefix of its rules".to_owned());
+        return Err(
+            "writer= requires prefix=, the id prefix of the rules that it may write".to_owned()
+        );
     }
 
     let pools = Vec::from_iter(fields.remove("pool").map(str::to_owned));
     if !pools.iter().all(|pool| is_pool_pattern(pool)) {
-        return Err("pool= takes the name of a pool, or a pattern such as prod/*".to_owned());
+        return Err("pool= must be a pool name or a pattern such as prod/*".to_owned());
     }
     if !ports.iter().all(|port| is_port_pattern(port)) {
-        return Err("port= takes the name of a port, or a pattern such as spare-*".to_owned());
+        return Err("port= must be a port name or a pattern such as spare-*".to_owned());
     }
 
     Ok(TokenPermissions { holder: TokenHolder::Writer { name, ports }, prefixes, pools })
@@ -127,7 +132,9 @@ fn take_permissions(
 fn kubernetes_name(name: &str) -> Result<String, String> {
     let is_valid = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
     if name.is_empty() || !name.chars().all(is_valid) {
-        return Err(format!("{name:?} is not a name in Kubernetes: use letters, digits and -_."));
+        return Err(format!(
+            "{name:?} is not a valid Kubernetes name; use only letters, digits and -_."
+        ));
     }
     Ok(name.to_owned())
 }

@@ -177,13 +177,13 @@ fn rejects_invalid_token_secret_setting_with_reason() {
     for (text, cause) in [
         ("tokens", "secret=NAMESPACE/NAME"),
         ("secret=a/b", "either group=NAME"),
-        ("secret=a/b/c,group=edge", "not a name in Kubernetes"),
-        ("secret=a/b,group=Edge", "group= takes"),
+        ("secret=a/b/c,group=edge", "not a valid Kubernetes name"),
+        ("secret=a/b,group=Edge", "group= must be"),
         ("secret=a/b,group=edge,writer=sync", "writer= is not expected"),
-        ("secret=a/b,writer=sync", "needs prefix="),
+        ("secret=a/b,writer=sync", "requires prefix="),
         ("secret=a/b,writer=sync,prefix=", "with a value"),
         ("secret=a/b,writer=sync,prefix=a-,prefix=b-", "once"),
-        ("secret=a/b,writer=sync,prefix=a-,pool=Prod", "pool= takes"),
+        ("secret=a/b,writer=sync,prefix=a-,pool=Prod", "pool= must be"),
     ] {
         let error = text.parse::<TokenSecret>().unwrap_err();
         assert!(error.contains(cause), "{text}: {error}");
