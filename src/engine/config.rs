@@ -66,7 +66,7 @@ pub struct StoredState {
     pub ledger: Option<Ledger>,
     /// A ledger that another history has replaced. It is kept until an orchestrator has seen it.
     pub set_aside: Option<Ledger>,
-    /// The highest position ever applied; the ledger may be below it only when it was damaged.
+    /// The highest position ever applied; the ledger may be below it only when it was corrupt.
     pub high_water: Option<Position>,
     /// The winning override of each rule. All were verified before they were stored.
     pub overrides: OverrideSet,

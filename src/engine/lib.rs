@@ -11,10 +11,10 @@
 //! | [`config`], [`port`], [`times`] | The settings, the inputs and effects, and the timers of an [`Engine`]. |
 //! | [`commits`], [`merge`] | How writes become history, and how two histories become one. |
 //! | [`protection`] | The checks of writes that change who may reach a host. |
-//! | [`rollout`] | Whether a new version of a rule goes on to more nodes. |
+//! | [`rollout`] | Whether a new version of a rule advances to more nodes. |
 //! | [`purges`], [`relays`] | How cache purges reach every node, and which relays a node uses. |
 //! | [`fleet`], [`traffic`], [`refusals`] | The states of nodes, and the sums of their reports. |
-//! | [`places`] | Where the bad requests of a rule are. |
+//! | [`fault_locations`] | Where the bad requests of a rule are. |
 //! | [`problems`] | What needs attention, as [findings](fleet::problem::Finding) for `tradewind check`. |
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.

@@ -238,7 +238,7 @@ pub struct OverrideWrite {
     pub requires: Vec<RuleId>,
 }
 
-/// A write's precondition on the version of the rule that is in force at this node.
+/// A write's precondition on the version of the rule that is active at this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
     /// There is no precondition.
@@ -418,7 +418,7 @@ pub enum Event {
     NeighbourUp(PeerAddr),
     /// A peer is no longer a neighbour.
     NeighbourDown(PeerAddr),
-    /// A problem needs an operator, such as contradicting histories or a damaged ledger.
+    /// A problem needs an operator, such as contradicting histories or a corrupt ledger.
     Alarm(String),
     /// The node has begun to trust a cluster key.
     Trusted(tradewind_model::ledger::key::PublicKey, tradewind_model::ledger::trust::TrustSource),

@@ -171,8 +171,8 @@ const fn secs(seconds: u64) -> Duration {
 
 // These are separate constants, because `Times` is part of the stable API and cannot get new
 // fields.
-/// How long a node collects sightings (the status reports of other nodes) before it forwards them.
-/// The delay is short, so that they do not expire over many hops.
+/// How long a node collects indirect reports (the status reports of other nodes) before it forwards
+/// them. The delay is short, so that they do not expire over many hops.
 pub(crate) const INDIRECT_REPORT_DELAY: Duration = ms(250);
 /// How long overrides must differ from a peer's before the difference is examined. A shorter
 /// difference may be an edit that is still spreading.

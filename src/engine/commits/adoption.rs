@@ -104,7 +104,7 @@ impl Commits {
         let known = held.as_ref().map_or(0, |record| record.version.get());
 
         // Check whether someone else has changed the rule since the override's base version. The
-        // author's own edit on the same base is no conflict, because within one outage the later
+        // author's own edit on the same base is not a conflict, because within one outage the later
         // edit deliberately replaces the earlier.
         let moved_on =
             known != offered.base && !self.adopted.has_same_author_and_base(offered, known);

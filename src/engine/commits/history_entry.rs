@@ -21,7 +21,7 @@ pub struct RuleHistoryEntry {
     pub kind: HistoryKind,
     /// The node that the version came from, as an override or in a merged ledger.
     pub node: Option<NodeId>,
-    /// Who made the commit, and why.
+    /// The commit's author and message.
     pub note: CommitNote,
 }
 
@@ -35,13 +35,13 @@ words! {
         Retired = "retired",
         /// An override was adopted from a node.
         Adopted = "adopted",
-        /// The version lost against an edit on the other side of a partition, and is not in force.
+        /// The version lost against an edit on the other side of a partition, and is not active.
         Conflict = "conflict",
         /// A recovery left this version behind, by continuing from an earlier point of the history.
         Orphaned = "orphaned",
         /// A merge took the version from another history.
         Merged = "merged",
-        /// The version lost against another history in a merge, and is not in force.
+        /// The version lost against another history in a merge, and is not active.
         Archived = "archived",
     }
 }

@@ -20,7 +20,7 @@ use super::write_memory::Remembered;
 pub struct TakenOver {
     /// New entries for the rules' histories.
     pub filed: Vec<RuleHistoryEntry>,
-    /// The answers for retries of the copy's writes.
+    /// The responses for retries of the copy's writes.
     pub answers: Vec<(WriteId, Remembered)>,
 }
 

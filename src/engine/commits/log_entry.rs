@@ -20,7 +20,7 @@ pub struct LogEntry {
     pub delta: Option<Delta>,
     /// New entries for the rules' histories.
     pub filed: Vec<RuleHistoryEntry>,
-    /// The answers for retries of the group's writes.
+    /// The responses for retries of the group's writes.
     pub answers: Vec<(WriteId, Remembered)>,
     /// Authors that may write without a certificate.
     pub pinned: Vec<(NodeId, PublicKey)>,
@@ -78,7 +78,7 @@ impl LogEntry {
 }
 
 impl Commits {
-    /// Applies an entry of the shared log. Returns how many old answers were evicted.
+    /// Applies an entry of the shared log. Returns how many old responses were evicted.
     ///
     /// # Errors
     /// Fails if the entry does not continue this ledger. The state is then unchanged.

@@ -1,6 +1,6 @@
 //! Turns writes into commits: checks preconditions, assigns versions and recognises retries.
 //!
-//! `Commits` holds the ledger and the answers to recent writes. It neither stores commits nor
+//! `Commits` holds the ledger and the responses to recent writes. It neither stores commits nor
 //! interprets rule bodies. Only the last head of a group of commits is signed, by `seal`.
 //! Invariants:
 //!
@@ -33,7 +33,7 @@ use super::write_memory::{Remembered, WriteMemory, WritePrint};
 /// The placeholder signature of a head that `Commits::seal` has not signed yet.
 const UNSIGNED: Signature = Signature([0; 64]);
 
-/// The orchestrator's ledger, and the answers to its recent writes.
+/// The orchestrator's ledger, and the responses to its recent writes.
 #[derive(Clone, Debug)]
 pub struct Commits {
     pub(super) ledger: Ledger,
@@ -167,7 +167,7 @@ impl Commits {
     /// # Errors
     /// Returns why the write was refused. The state is then unchanged.
     pub fn decide(&mut self, write: &Write, now: WallTime) -> Result<Decision, WriteError> {
-        // A retry receives the original answer, even from a fenced orchestrator.
+        // A retry receives the original response, even from a fenced orchestrator.
         let print = write.write_id.is_some().then(|| WritePrint::of(&write.intents));
         if let Some(id) = &write.write_id
             && let Some(before) = self.memory.recall(id)
@@ -216,7 +216,7 @@ impl Commits {
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
 
-        // Switch to the new ledger, and remember the answer for retries.
+        // Switch to the new ledger, and remember the response for retries.
         let written = changes.iter().filter_map(|change| ledger.record(&change.id));
         let filed = written
             .map(|record| RuleHistoryEntry::committed((**record).clone(), write.note.clone()));
@@ -275,7 +275,8 @@ impl Commits {
     /// Returns the original creation time of each renamed rule, by its new id.
     fn created_before(&self, renamed: &BTreeMap<RuleId, RuleId>) -> BTreeMap<RuleId, WallTime> {
         let live = |id| self.ledger.record(id).filter(|record| !record.body.is_retired());
-        let created = renamed.iter().map(|(id, former)| Some((id.clone(), live(former)?.created)));
+        let created =
+            renamed.iter().map(|(id, previous)| Some((id.clone(), live(previous)?.created)));
         created.flatten().collect()
     }
 
@@ -367,18 +368,18 @@ impl Commits {
     }
 }
 
-/// The result of an accepted write: its answer, and the data to store.
+/// The result of an accepted write: its response, and the data to store.
 #[derive(Clone, Debug)]
 pub struct Decision {
-    /// The answer to send once the commit is stored.
+    /// The response to send once the commit is stored.
     pub answer: Answer,
     /// New entries for the rules' histories.
     pub filed: Vec<RuleHistoryEntry>,
     /// Whether the write was a retry or a dry run, which leaves nothing to store.
     pub repeated: bool,
-    /// The answer to store for retries, if the write has an id.
+    /// The response to store for retries, if the write has an id.
     pub remembered: Option<(WriteId, Remembered)>,
-    /// The number of old answers that were evicted to make room.
+    /// The number of old responses that were evicted to make room.
     pub forgotten: usize,
 }
 

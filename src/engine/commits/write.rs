@@ -1,4 +1,4 @@
-//! A write to the ledger and its answer.
+//! A write to the ledger and its response.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ pub struct Write {
     pub write_id: Option<WriteId>,
     /// The requested change of each rule.
     pub intents: Vec<Intent>,
-    /// Maps the new id of each renamed rule to its former id, so that the rule keeps its age.
+    /// Maps the new id of each renamed rule to its previous id, so that the rule keeps its age.
     pub renamed: BTreeMap<RuleId, RuleId>,
-    /// Whether to compute the answer without changing anything.
+    /// Whether to compute the response without changing anything.
     pub dry_run: bool,
     /// The author and message of the commit.
     pub note: CommitNote,
@@ -42,7 +42,7 @@ pub struct Intent {
     pub version: Option<Version>,
 }
 
-/// The answer to a write.
+/// The response to a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The result of each intent, in order.

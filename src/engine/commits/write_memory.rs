@@ -1,4 +1,4 @@
-//! Remembers the answers to recent writes, so that a retry receives the original answer.
+//! Remembers the responses to recent writes, so that a retry receives the original response.
 //!
 //! The memory is bounded, and the orchestrator keeps the same answers on disk. Invariant: memory
 //! and disk both evict the oldest answers first.
@@ -9,7 +9,7 @@ use tradewind_model::limits;
 
 use super::write::{Answer, Intent};
 
-/// The answers to recent writes, by write id. The oldest are evicted first.
+/// The responses to recent writes, by write id. The oldest are evicted first.
 #[derive(Clone, Debug, Default)]
 pub struct WriteMemory {
     answers: OrdMap<WriteId, Remembered>,
@@ -19,12 +19,12 @@ pub struct WriteMemory {
     results: usize,
 }
 
-/// The answer to a write, with a hash of the requested changes.
+/// The response to a write, with a hash of the requested changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
-    /// The original answer.
+    /// The original response.
     pub answer: Answer,
-    /// The hash of the requested changes. `None` if an earlier release stored the answer without
+    /// The hash of the requested changes. `None` if an earlier release stored the response without
     /// it.
     pub print: Option<WritePrint>,
 }
@@ -61,12 +61,12 @@ impl WriteMemory {
         self.answers.get(id)
     }
 
-    /// Iterates over the answers, oldest first.
+    /// Iterates over the responses, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&WriteId, &Remembered)> {
         self.order.iter().filter_map(|id| self.answers.get_key_value(id))
     }
 
-    /// Remembers an answer. Returns how many old answers were evicted to make room.
+    /// Remembers a response. Returns how many old responses were evicted to make room.
     pub(super) fn insert(&mut self, id: WriteId, remembered: Remembered) -> usize {
         let results = remembered.answer.results.len();
         if let Some(old) = self.answers.insert(id.clone(), remembered) {

@@ -37,7 +37,7 @@ pub(crate) struct Incident {
     /// Whether the incident began before this process started.
     pub(crate) is_resumed: bool,
     pub(crate) harm: Harm,
-    /// Whether there are too many bad requests for them to come from the usual visitors.
+    /// Whether there are too many bad requests for them to come from the usual clients.
     pub(crate) is_additional: bool,
 }
 
@@ -74,7 +74,7 @@ impl Incident {
     }
 
     /// Whether bad requests have suddenly replaced most good ones. A gradual change may only mean
-    /// that visitors left while a scanner was active.
+    /// that clients left while a scanner was active.
     pub(crate) fn is_collapse(&self) -> bool {
         let is_sudden =
             (self.found - self.since) as f64 <= SUSPICION_SECONDS + RECENT_BAD / self.rate;

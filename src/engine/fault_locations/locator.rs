@@ -38,8 +38,8 @@ const MISSED_FAILURES: f64 = 2.0;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locator {
     splits: BTreeMap<Symptom, Split>,
-    /// For each node, the second of its last report and the places in that report.
-    witnesses: BTreeMap<NodeId, (u64, Vec<FaultLocation>)>,
+    /// For each node, the second of its last report and the fault locations in that report.
+    reporters: BTreeMap<NodeId, (u64, Vec<FaultLocation>)>,
     /// The second since which nodes have reported a path or host at which most requests fail.
     path_fails_since: Option<u64>,
     /// For each symptom, the second since which nodes have reported a broken path.
@@ -112,18 +112,18 @@ impl Locator {
     pub(crate) fn record_locations(
         &mut self,
         node: &NodeId,
-        places: &[FaultLocation],
+        locations: &[FaultLocation],
         second: u64,
     ) {
-        self.witnesses.retain(|other, (heard, _)| other != node && is_current(*heard, second));
-        if !places.is_empty() && self.witnesses.len() < MAX_REPORTERS {
-            self.witnesses.insert(node.clone(), (second, places.to_vec()));
+        self.reporters.retain(|other, (heard, _)| other != node && is_current(*heard, second));
+        if !locations.is_empty() && self.reporters.len() < MAX_REPORTERS {
+            self.reporters.insert(node.clone(), (second, locations.to_vec()));
         }
 
         self.path_fails_since =
             self.has_failing_path(second).then(|| self.path_fails_since.unwrap_or(second));
 
-        let broken = self.places(second).filter(|it| it.dimension == Dimension::BrokenPath);
+        let broken = self.locations(second).filter(|it| it.dimension == Dimension::BrokenPath);
         self.broken_since = broken
             .map(|it| (it.symptom, *self.broken_since.get(&it.symptom).unwrap_or(&second)))
             .collect();
@@ -151,14 +151,14 @@ impl Locator {
     pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> SymptomLocation<'_> {
         // Keep the places that a majority of the reporting nodes agree on.
         let mut votes: BTreeMap<(Dimension, &str), usize> = BTreeMap::new();
-        for place in self.reported(symptom, second) {
-            *votes.entry((place.dimension, &place.value)).or_default() += 1;
+        for location in self.reported(symptom, second) {
+            *votes.entry((location.dimension, &location.value)).or_default() += 1;
         }
 
         let voters =
             self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
         let agreed =
-            votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
+            votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(location, _)| location);
         let mut location = SymptomLocation { values: agreed.collect(), share: None };
 
         // Blame a single client only if all nodes do. They may disagree on whether other clients
@@ -216,13 +216,13 @@ impl Locator {
     }
 
     fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &FaultLocation> {
-        self.places(second).filter(move |place| place.symptom == symptom)
+        self.locations(second).filter(move |location| location.symptom == symptom)
     }
 
-    /// The places that nodes have reported recently.
-    pub(crate) fn places(&self, second: u64) -> impl Iterator<Item = &FaultLocation> {
-        let current = self.witnesses.values().filter(move |(heard, _)| is_current(*heard, second));
-        current.flat_map(|(_, places)| places)
+    /// The fault locations that nodes have reported recently.
+    pub(crate) fn locations(&self, second: u64) -> impl Iterator<Item = &FaultLocation> {
+        let current = self.reporters.values().filter(move |(heard, _)| is_current(*heard, second));
+        current.flat_map(|(_, locations)| locations)
     }
 }
 
@@ -255,8 +255,8 @@ impl<'a> SymptomLocation<'a> {
         Senders::parse(self.value(Dimension::Client)?)
     }
 
-    /// Whether most of the bad requests come from one public network. A private network says
-    /// nothing about the clients, because it may be that of a load balancer.
+    /// Whether most of the bad requests come from one public network. A private network does not
+    /// identify the clients, because it may be that of a load balancer.
     pub(crate) fn is_of_one_public_network(&self) -> bool {
         let network = self.value(Dimension::Network).and_then(Network::parse);
         network.is_some_and(|network| !is_private(network.bounds()[0]))
@@ -268,15 +268,15 @@ impl<'a> SymptomLocation<'a> {
             && self
                 .value(Dimension::Target)
                 .is_some_and(|url| named.iter().any(|it| it.to_string() == url));
-        let places = [
+        let locations = [
             self.value(Dimension::Host).map(|host| format!("for host {host}")),
             self.value(Dimension::Path).map(|path| format!("for {path}")),
             self.origin().map(|origin| format!("at {origin}")),
             if is_named { None } else { self.server().map(|server| format!("at {server}")) },
         ];
-        let places: Vec<String> = places.into_iter().flatten().collect();
+        let locations: Vec<String> = locations.into_iter().flatten().collect();
 
-        let only = (!places.is_empty()).then(|| format!("only {}", places.join(", ")));
+        let only = (!locations.is_empty()).then(|| format!("only {}", locations.join(", ")));
         only.into_iter()
             .chain(self.value(Dimension::Network).map(|it| format!("most come from {it}")))
             .collect()

@@ -75,14 +75,14 @@ impl PathHistories {
 
     /// Returns the first broken path for each symptom.
     pub(super) fn broken(&self, second: u64) -> Vec<FaultLocation> {
-        let mut places: Vec<FaultLocation> = Vec::new();
+        let mut locations: Vec<FaultLocation> = Vec::new();
         for (path, past) in &self.0 {
             let Some(streak) = past.streak.as_ref().filter(|it| past.is_broken(it, second)) else {
                 continue;
             };
 
-            if places.iter().all(|it| it.symptom != streak.symptom) {
-                places.push(FaultLocation {
+            if locations.iter().all(|it| it.symptom != streak.symptom) {
+                locations.push(FaultLocation {
                     symptom: streak.symptom,
                     dimension: Dimension::BrokenPath,
                     value: path.clone(),
@@ -91,7 +91,7 @@ impl PathHistories {
             }
         }
 
-        places
+        locations
     }
 
     fn insert(&mut self, path: &str, second: u64) -> usize {

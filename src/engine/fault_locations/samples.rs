@@ -85,12 +85,12 @@ impl RuleSamples {
         }
 
         let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
-        let places: Vec<FaultLocation> = windows
+        let locations: Vec<FaultLocation> = windows
             .flat_map(|window| {
-                window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
+                window.locations(self.reported.iter().any(|it| it.symptom == window.symptom))
             })
             .collect();
-        self.report(places, second)
+        self.report(locations, second)
     }
 
     fn is_due(&self, second: u64) -> bool {
@@ -99,17 +99,17 @@ impl RuleSamples {
 
     fn report(
         &mut self,
-        mut places: Vec<FaultLocation>,
+        mut locations: Vec<FaultLocation>,
         second: u64,
     ) -> Option<Vec<FaultLocation>> {
-        places.extend(self.paths.broken(second));
-        if places == self.reported && !self.is_due(second) {
+        locations.extend(self.paths.broken(second));
+        if locations == self.reported && !self.is_due(second) {
             return None;
         }
 
-        self.reported.clone_from(&places);
+        self.reported.clone_from(&locations);
         self.reported_at = second;
-        Some(places)
+        Some(locations)
     }
 
     fn window(&self, symptom: Symptom, second: u64) -> Option<SymptomWindow<'_>> {
@@ -169,7 +169,7 @@ impl RuleSamples {
 }
 
 impl SymptomWindow<'_> {
-    fn places(&self, was_reported: bool) -> Vec<FaultLocation> {
+    fn locations(&self, was_reported: bool) -> Vec<FaultLocation> {
         // Ignore a rare symptom, unless requests fail.
         let min_share = if was_reported { MIN_SHARE / 2.0 } else { MIN_SHARE };
         let is_frequent = self.bad as f64 >= self.samples.len() as f64 * min_share;
@@ -179,15 +179,15 @@ impl SymptomWindow<'_> {
 
         // Find the path, host, replica and target that stand out.
         let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
-        let mut places: Vec<FaultLocation> =
-            dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
-        if places.is_empty() && !is_frequent {
-            return places;
+        let mut locations: Vec<FaultLocation> =
+            dimensions.into_iter().filter_map(|it| self.outlier(it)).collect();
+        if locations.is_empty() && !is_frequent {
+            return locations;
         }
 
         // Add whether one client or many sent the bad requests.
         if let Some(senders) = self.senders {
-            places.push(FaultLocation {
+            locations.push(FaultLocation {
                 symptom: self.symptom,
                 dimension: Dimension::Client,
                 value: senders.as_str().to_owned(),
@@ -203,7 +203,7 @@ impl SymptomWindow<'_> {
             if dimension != Dimension::Network
                 || is_of_clients && count >= self.bad as f64 * COMMON_PART
             {
-                places.push(FaultLocation {
+                locations.push(FaultLocation {
                     symptom: self.symptom,
                     dimension,
                     value,
@@ -212,7 +212,7 @@ impl SymptomWindow<'_> {
             }
         }
 
-        places
+        locations
     }
 
     fn is_bad(&self, sample: &RequestSample) -> bool {
@@ -235,7 +235,7 @@ impl SymptomWindow<'_> {
         Some((value, count))
     }
 
-    fn standing_out(&self, dimension: Dimension) -> Option<FaultLocation> {
+    fn outlier(&self, dimension: Dimension) -> Option<FaultLocation> {
         let (value, _) = self.commonest(dimension)?;
 
         let mut own = LocationCounts::default();
@@ -253,11 +253,11 @@ impl SymptomWindow<'_> {
         }
 
         let mut recent = self.samples.iter().rev().filter(|it| self.is_bad(it)).take(self.recent);
-        let is_place = recent.any(|it| values(it, dimension).contains(&value))
+        let is_location = recent.any(|it| values(it, dimension).contains(&value))
             && own.stands_out(peers, self.bad as f64)
             && !own.has_recovered(good_in_a_row);
 
-        is_place.then(|| FaultLocation {
+        is_location.then(|| FaultLocation {
             symptom: self.symptom,
             dimension,
             value,

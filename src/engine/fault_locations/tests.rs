@@ -51,10 +51,11 @@ impl Fleet {
                     bad,
                     self.second,
                 );
-                if let Some(places) = samples.update((0..100).map(sample).collect(), s(self.second))
+                if let Some(locations) =
+                    samples.update((0..100).map(sample).collect(), s(self.second))
                 {
                     self.reports += 1;
-                    self.locator.record_locations(&id, &places, self.second);
+                    self.locator.record_locations(&id, &locations, self.second);
                 }
             }
         }
@@ -67,10 +68,10 @@ impl Fleet {
 
 #[test]
 fn locates_failing_node_region_or_path_until_recovery() {
-    let check = |nodes, fails, place: &str| {
+    let check = |nodes, fails, location: &str| {
         let mut fleet = Fleet::of(nodes);
         assert!(!fleet.run(5, fails).1, "it has to last");
-        assert_eq!(fleet.run(10, fails), (format!("only {place}"), true));
+        assert_eq!(fleet.run(10, fails), (format!("only {location}"), true));
         assert_eq!(fleet.run(5, |_, _| false), (String::new(), false));
     };
     check(40, |node, _| node == 7, "at node n7");

@@ -520,7 +520,7 @@ const AWAITED_NODES: usize = 3;
 const INTRODUCED_PEERS: usize = 16;
 /// The number of quick stream replacements after which two nodes are assumed to share a name.
 ///
-/// A bad connection or a hand-over causes fewer. During a hand-over, the two processes take the
+/// A bad connection or a hot restart causes fewer. During a hot restart, the two processes take the
 /// stream from each other every second, until the new process has its rules and health checks.
 const TAKEOVERS: u32 = 20;
 

@@ -17,7 +17,7 @@ use crate::fault_locations::locator::SymptomLocation;
 words! {
     /// Whether a problem should page an operator. The most urgent level comes first.
     pub enum Urgency {
-        /// Visitors are harmed, or will be.
+        /// Clients are harmed, or will be.
         High = "high",
         /// The problem can wait for working hours.
         Low = "low",

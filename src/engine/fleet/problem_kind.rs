@@ -153,7 +153,7 @@ pub enum Topic {
     Node,
 }
 
-/// The topic and headline wording of a kind of problem that affects visitors.
+/// The topic and headline wording of a kind of problem that affects clients.
 #[derive(Clone, Copy, Debug)]
 pub struct KindFacts {
     /// What problems of this kind are about.

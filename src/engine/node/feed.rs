@@ -150,10 +150,10 @@ impl Feed {
 
     /// Records that a stream to `url` is being opened, in place of the current stream.
     pub(super) fn opening(&mut self, ticket: Ticket, url: Arc<str>, now: Moment) {
-        let former = self.stream.take().filter(|former| former.open);
-        let (last_beacon, interval) = former
+        let previous = self.stream.take().filter(|previous| previous.open);
+        let (last_beacon, interval) = previous
             .as_ref()
-            .map_or((now, TIMES.beacon), |former| (former.last_beacon, former.interval));
+            .map_or((now, TIMES.beacon), |previous| (previous.last_beacon, previous.interval));
 
         self.choosing = None;
         self.ask_at = now + TIMES.slow_opening;
@@ -162,7 +162,7 @@ impl Feed {
             url,
             asked: now,
             open: false,
-            replaces: former.is_some(),
+            replaces: previous.is_some(),
             last_beacon,
             proven: false,
             last_received: now,

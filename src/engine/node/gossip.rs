@@ -53,9 +53,9 @@ impl Engine {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
         let mut details = self.polled_details.take().unwrap_or_default();
-        for sighting in details.sightings.iter_mut().flatten() {
-            if sighting.node == self.config.node {
-                sighting.has_alarm |= has_alarm;
+        for report in details.sightings.iter_mut().flatten() {
+            if report.node == self.config.node {
+                report.has_alarm |= has_alarm;
             }
         }
         details
@@ -197,7 +197,7 @@ impl Engine {
             Ok(true) => {
                 self.replica.note_beacon_head(beacon, now);
                 if self.peers.link(from).takes_sightings {
-                    self.sightings.beacon_source = Some(from);
+                    self.indirect_reports.beacon_source = Some(from);
                 }
             }
             Ok(false) => {}
@@ -284,8 +284,8 @@ impl Engine {
 
     /// Returns the rules for which `versions` has a higher version than this node.
     fn missing<'v>(&self, versions: &'v [(RuleId, Version)]) -> impl Iterator<Item = &'v RuleId> {
-        let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
-        let mine = move |id| in_force(id).max(self.replica.waiting.version(id));
+        let active = |id| self.replica.set.effective(id).map(|rule| rule.version);
+        let mine = move |id| active(id).max(self.replica.waiting.version(id));
         let versions = versions.iter().take(limits::DIGEST_VERSIONS);
         versions.filter(move |(id, theirs)| mine(id) < Some(*theirs)).map(|(id, _)| id)
     }

@@ -138,7 +138,7 @@ pub struct Engine {
     neighbourhood: Neighbourhood,
     override_writes: OverrideWrites,
     purges: NodePurges,
-    sightings: indirect_reports::IndirectReports,
+    indirect_reports: indirect_reports::IndirectReports,
     effects: VecDeque<Effect>,
     /// The details of each digest and reply in `effects`, in the same order.
     details: VecDeque<DigestDetails>,
@@ -201,7 +201,7 @@ impl Engine {
             neighbourhood,
             override_writes: OverrideWrites::default(),
             purges: NodePurges::new(seed, now),
-            sightings: indirect_reports::IndirectReports::default(),
+            indirect_reports: indirect_reports::IndirectReports::default(),
             effects: VecDeque::new(),
             details: VecDeque::new(),
             polled_details: None,
@@ -308,7 +308,7 @@ impl Engine {
             Some(self.compare_at),
             Some(self.neighbourhood.deadline()),
             self.lazy_at,
-            self.sightings.tell_at,
+            self.indirect_reports.tell_at,
             self.remember_at,
             self.overlays_at,
             report,
@@ -486,7 +486,7 @@ impl Engine {
 
     fn peer_failed(&mut self, peer: PeerAddr) {
         self.peers.mark_not_live(peer);
-        self.sightings.beacon_source.take_if(|source| *source == peer);
+        self.indirect_reports.beacon_source.take_if(|source| *source == peer);
         if self.neighbourhood.failed(peer) {
             self.neighbour_down(peer);
         }

@@ -200,8 +200,8 @@ impl Neighbourhood {
         }
 
         if let Some(active) = self.active.get_mut(&card.address) {
-            // Do not reset `failures` here, because any sender can claim this address. Only an
-            // answer to this node's own request resets it.
+            // Do not reset `failures` here, because any sender can claim this address. Only a
+            // response to this node's own request resets it.
             active.last_received = now;
             active.card = card.clone();
             return;

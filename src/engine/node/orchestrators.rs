@@ -68,8 +68,9 @@ impl KnownOrchestrators {
             return;
         }
 
-        let former = self.known.split_off(self.configured);
-        let mut former: Vec<Option<OrchestratorHealth>> = former.into_iter().map(Some).collect();
+        let previous = self.known.split_off(self.configured);
+        let mut previous: Vec<Option<OrchestratorHealth>> =
+            previous.into_iter().map(Some).collect();
         for url in urls {
             if self.known.iter().any(|entry| *entry.url == **url) {
                 continue;
@@ -78,7 +79,7 @@ impl KnownOrchestrators {
             let same = |entry: &&mut Option<OrchestratorHealth>| {
                 entry.as_ref().is_some_and(|entry| *entry.url == **url)
             };
-            let held = former.iter_mut().find(same).and_then(Option::take);
+            let held = previous.iter_mut().find(same).and_then(Option::take);
             self.known.push(held.unwrap_or_else(|| OrchestratorHealth::new(url)));
         }
     }

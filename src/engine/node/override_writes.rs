@@ -57,7 +57,7 @@ impl OverrideWrites {
     }
 }
 
-/// Checks a batch. Returns its signed overrides, and the answer to send once they are stored.
+/// Checks a batch. Returns its signed overrides, and the response to send once they are stored.
 pub(super) fn decide(
     replica: &RuleReplica,
     key: &PrivateKey,

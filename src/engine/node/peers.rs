@@ -46,10 +46,10 @@ pub(super) struct PeerLink {
     /// Whether the peer's stream delivers every change in time. `None` if its release does not
     /// report this.
     pub(super) is_live: Option<bool>,
-    /// Whether the peer's release forwards sightings, the status reports of nodes without a live
-    /// stream.
+    /// Whether the peer's release forwards indirect reports, the status reports of nodes without a
+    /// live stream.
     pub(super) takes_sightings: bool,
-    /// The sequence number of the newest sighting that was sent to the peer.
+    /// The sequence number of the newest indirect report that was sent to the peer.
     pub(super) last_sighting: u64,
     pub(super) comparison: OverrideComparison,
     /// When the unanswered digest was sent.

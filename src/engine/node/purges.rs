@@ -244,12 +244,12 @@ impl Engine {
     /// missed some, and empties its cache.
     fn leave_previous_fleet(&mut self) {
         let Some(held) = self.purges.logs.cluster() else { return };
-        let is_former = match self.replica.cluster() {
+        let is_previous = match self.replica.cluster() {
             Some(own) => own != held,
             None => held == NO_CLUSTER && !self.replica.open_mode(),
         };
 
-        if is_former {
+        if is_previous {
             self.purges.logs = PurgeLogs::default();
             self.purges.peers = PurgePeers::default();
             self.positions_moved(true, Vec::new());

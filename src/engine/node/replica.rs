@@ -77,7 +77,7 @@ pub(super) enum HeadNews {
 /// The outcome of receiving an override from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OverrideOutcome {
-    /// The override is now in force.
+    /// The override is now active.
     Won,
     /// The override waits for its prerequisites.
     Waiting,
@@ -91,7 +91,7 @@ pub(super) enum OverrideOutcome {
 pub(super) struct AppliedDelta {
     pub(super) changed: Changed,
     pub(super) rules: usize,
-    /// Overrides that are not in force any more.
+    /// Overrides that are no longer active.
     pub(super) void: Vec<(RuleId, Version)>,
     /// How many entries at the end of `void` were dropped because their author has no certificate
     /// of this cluster.
@@ -102,11 +102,11 @@ impl RuleReplica {
     /// Restores the stored state, and verifies it against the keys that are trusted now.
     pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> RuleReplica {
         // Add the configured keys to the stored ones. A key that is already known, for example from
-        // a rotation, is no change of trust.
+        // a rotation, does not change the trust.
         let is_new_trust = !trusted.iter().all(|key| keep.trust.knows(key));
         let trust = keep.trust.with_configured(trusted);
 
-        // Treat a ledger that is no longer trusted as that of a former cluster.
+        // Treat a ledger that is no longer trusted as that of a previous fleet.
         let is_trusted = |ledger: &Ledger| trust.accepts_head(ledger.signed());
         let (ledger, former) = match keep.ledger {
             Some(ledger) if !is_trusted(&ledger) => (None, Some(ledger)),
@@ -157,7 +157,7 @@ impl RuleReplica {
 
     pub(super) fn stored_state(&self) -> StoredState {
         StoredState {
-            // Store the former cluster's ledger for as long as requests use it, which is until the
+            // Store the previous fleet's ledger for as long as requests use it, which is until the
             // new ledger has rules.
             ledger: self.set.former.clone().or_else(|| self.set.ledger.clone()),
             set_aside: self.set_aside.clone(),
@@ -393,7 +393,7 @@ impl RuleReplica {
             self.unmerged = None;
         }
 
-        // Stop using a former cluster's rules once the new ledger has any.
+        // Stop using a previous fleet's rules once the new ledger has any.
         let former = if self.has_rules() { self.set.former.take() } else { None };
         let replaced = delta.is_replace() || former.is_some();
         let mut ids: Vec<RuleId> = delta.records.iter().map(|record| record.id.clone()).collect();
@@ -444,18 +444,18 @@ impl RuleReplica {
         Ok(next)
     }
 
-    /// Drops the local ledger if it is damaged, and returns whether it was. Requests continue to
+    /// Drops the local ledger if it is corrupt, and returns whether it was. Requests continue to
     /// use the active rules.
     ///
     /// Called when a delta or a head contradicts the ledger. Even if the ledger is intact, this
     /// sets `resync` to request the whole ledger.
     pub(super) fn drop_corrupt_ledger(&mut self) -> bool {
-        let damaged = self.set.ledger.as_ref().is_some_and(|ledger| !ledger.is_intact());
-        if damaged {
+        let is_corrupt = self.set.ledger.as_ref().is_some_and(|ledger| !ledger.is_intact());
+        if is_corrupt {
             self.set.ledger = None;
         }
         self.resync = true;
-        damaged
+        is_corrupt
     }
 
     fn drop_void(&mut self, ids: &[RuleId]) -> Vec<(RuleId, Version)> {
@@ -480,7 +480,7 @@ impl RuleReplica {
     /// rules.
     ///
     /// This node's own overrides are exempt if it has received a certificate since writing them.
-    /// They stay in force until the orchestrator adopts or rejects them. If the node has no
+    /// They stay active until the orchestrator adopts or rejects them. If the node has no
     /// certificate, they only remain on disk.
     fn drop_uncertified(&mut self) -> Vec<(RuleId, Version)> {
         if !self.has_rules() {
@@ -521,8 +521,8 @@ impl RuleReplica {
             None => {}
         }
 
-        // Ignore an override that is already in force or waiting. A second copy could otherwise
-        // skip the wait, because nodes of earlier releases strip `requires`.
+        // Ignore an override that is already active or waiting. A second copy could otherwise skip
+        // the wait, because nodes of earlier releases strip `requires`.
         let held = self.set.overrides.of(&offered.id);
         if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
         {
@@ -536,7 +536,7 @@ impl RuleReplica {
             return OverrideOutcome::Refused(fault.as_str());
         }
 
-        // Put the override in force, or let it wait for its prerequisites.
+        // Activate the override, or let it wait for its prerequisites.
         let (merged, taken) = if offered.requires.iter().all(|mark| self.set.has(mark)) {
             (self.set.overrides.merge(Arc::new(offered)), OverrideOutcome::Won)
         } else {
@@ -577,7 +577,7 @@ impl RuleReplica {
         }
     }
 
-    /// Puts an override of this node in force, and keeps it until an orchestrator has adopted or
+    /// Activates an override of this node, and keeps it until an orchestrator has adopted or
     /// rejected it.
     pub(super) fn add_own_override(&mut self, own: Override) {
         if own.certificate.is_none() {
@@ -606,8 +606,8 @@ impl RuleReplica {
         });
         let all = held.chain(own.map(|own| (**own).clone()));
 
-        // Leave out the overrides of a former cluster. The orchestrator would refuse them, and the
-        // node would then withdraw them while it still uses that cluster's rules.
+        // Omit the overrides of a previous fleet. The orchestrator would refuse them, and the node
+        // would then withdraw them while it still uses that cluster's rules.
         all.filter(|held| held.certificate.is_none() || Some(held.cluster) == self.cluster())
             .collect()
     }
@@ -620,8 +620,7 @@ impl RuleReplica {
         own && self.authored.remove(&key).is_some()
     }
 
-    /// Takes an override that the orchestrator has refused out of force. Returns whether it was in
-    /// force.
+    /// Deactivates an override that the orchestrator has refused. Returns whether it was active.
     pub(super) fn withdraw(&mut self, id: &RuleId, version: Version, node: &NodeId) -> bool {
         let held = self
             .set

@@ -57,7 +57,7 @@ impl Engine {
             replaced: delta.is_replace(),
         });
 
-        // Report the overrides that are no longer in force.
+        // Report the overrides that are no longer active.
         if applied.uncertified > 0 {
             let ids = applied.void.iter().rev().take(applied.uncertified.min(MAX_RULES_IN_ALARM));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
@@ -121,7 +121,7 @@ impl Engine {
         from: Option<PeerAddr>,
         now: Moment,
     ) {
-        // Verify each override, and collect those that are now in force.
+        // Verify each override, and collect those that are now active.
         let mut won = Vec::new();
         let mut has_news = false;
         for incoming in offered {
@@ -148,14 +148,13 @@ impl Engine {
 
         if let Some(from) = from {
             // Pull missing prerequisites from the sender. It must have them, because the overrides
-            // are in force there.
+            // are active there.
             let missing = self.replica.waiting.missing(&self.replica.set);
             self.pull_rules(from, &missing, PullWhat::Overrides, now);
         }
     }
 
-    /// Puts in force the waiting overrides whose prerequisites have arrived. Returns their rule
-    /// ids.
+    /// Activates the waiting overrides whose prerequisites have arrived. Returns their rule ids.
     fn release_overrides(&mut self) -> Vec<RuleId> {
         let mut won = Vec::new();
         for mark in self.replica.waiting.release(&mut self.replica.set) {
@@ -303,7 +302,7 @@ impl Engine {
         self.active = position;
         self.rejected = rejected;
         self.report_due |= news;
-        self.sightings.has_news |= news;
+        self.indirect_reports.has_news |= news;
     }
 
     /// Starts storing the next batch of overrides, unless a batch is still being stored.
@@ -362,28 +361,28 @@ impl Engine {
     }
 
     /// Handles a signed head with different content at the local position. Either the local ledger
-    /// is damaged, or the history has forked.
+    /// is corrupt, or the history has forked.
     pub(super) fn contradicted(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
         if self.replica.set.ledger.is_none() {
             return;
         }
 
-        let was_damaged = self.drop_corrupt_ledger();
-        if !was_damaged {
+        let was_corrupt = self.drop_corrupt_ledger();
+        if !was_corrupt {
             self.replica.resync = false;
             self.raise_fork_alarm(other, from, now);
         }
     }
 
-    /// Drops the local ledger if it is damaged, so that it is fetched again. Returns whether it was
-    /// damaged.
+    /// Drops the local ledger if it is corrupt, so that it is fetched again. Returns whether it was
+    /// corrupt.
     pub(super) fn drop_corrupt_ledger(&mut self) -> bool {
-        let damaged = self.replica.drop_corrupt_ledger();
-        if damaged {
+        let is_corrupt = self.replica.drop_corrupt_ledger();
+        if is_corrupt {
             let alarm = "the ledger held here was damaged; asking for it anew".to_string();
             self.emit(Event::Alarm(alarm));
         }
-        damaged
+        is_corrupt
     }
 
     /// Raises the alarm that two signed histories contradict each other. The node keeps its ledger

@@ -47,7 +47,7 @@ impl WaitingOverrides {
     }
 
     /// Moves the overrides whose prerequisites are met into `set`. Returns the marks of those that
-    /// are now in force.
+    /// are now active.
     pub(super) fn release(&mut self, set: &mut RuleSet) -> Vec<OverrideMark> {
         let candidates: Vec<&Override> = self.waiting.iter().map(Arc::as_ref).collect();
         let ready = ready(&candidates, |mark| set.has(mark));

@@ -5,7 +5,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// Returns a notice that names the holders of credentials which a former cluster key has certified.
+/// Returns a notice that names the holders of credentials which a previous cluster key has
+/// certified.
 pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(

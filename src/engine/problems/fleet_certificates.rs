@@ -142,7 +142,7 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
         return Some(problem(text, renewal_advice(state, now)));
     }
 
-    // Report a due order that nobody has started. Any orchestrator that orders certificates would
+    // Report a due order that has not been started. Any orchestrator that orders certificates would
     // start it within a second.
     let is_left = !orders && state.order.is_none() && state.retry <= now;
     is_left.then(|| {

@@ -22,8 +22,8 @@ use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, spa
 use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
-/// orchestrator, takes less.
+/// How long a group may be without nodes before that is an error. A hot restart, or the switch to
+/// another orchestrator, takes less.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of a node group, derived from its nodes.

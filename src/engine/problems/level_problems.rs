@@ -33,7 +33,7 @@ pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> 
     }
 
     // Keep only targets that a region uses although it may use a better priority. If
-    // `balance.regions` excludes all targets of priority 0 for a region, the next priority is no
+    // `balance.regions` excludes all targets of priority 0 for a region, the next priority is not a
     // standby there.
     let first = |region: &String| allowed(rule, region).map(|target| target.priority).min();
     let firsts: Vec<(&String, u8)> =

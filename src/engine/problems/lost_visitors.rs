@@ -1,4 +1,4 @@
-//! Reports nodes and regions that lose their visitors while other nodes do not, for example because
+//! Reports nodes and regions that lose their clients while other nodes do not, for example because
 //! a firewall has closed a port.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,29 +18,28 @@ use crate::traffic::window::STEP;
 /// The share of its requests that a node must lose to be reported. It is below 1, because health
 /// checks and open connections remain.
 const LOST_SHARE: f64 = 0.75;
-/// Visitors are considered to have moved to other nodes if the fleet's traffic falls by less than
+/// Clients are considered to have moved to other nodes if the fleet's traffic falls by less than
 /// this share of their requests.
 const MISSING_SHARE: f64 = 0.5;
-/// The assumed growth of the fleet's traffic while a node loses its visitors, as a fraction.
-/// Without this allowance, growth would hide the loss at a small node.
+/// The assumed growth of the fleet's traffic while a node loses its clients, as a fraction. Without
+/// this allowance, growth would hide the loss at a small node.
 const GROWTH_ALLOWANCE: f64 = 0.1;
-/// The number of `STEP` intervals of traffic that are compared before and after a loss of visitors.
+/// The number of `STEP` intervals of traffic that are compared before and after a loss of clients.
 const COMPARED_STEPS: usize = 6;
 /// The fraction by which the fleet's traffic may have grown when a node dies. It is small, because
 /// the time of death is known exactly.
 const DEATH_GROWTH_ALLOWANCE: f64 = 0.02;
-/// The largest gain in the fleet's traffic that still suggests that a dead node's visitors have
+/// The largest gain in the fleet's traffic that still suggests that a dead node's clients have
 /// moved, as a share of that node's requests.
 const SURPLUS_SHARE: f64 = 0.75;
 /// The number of `STEP` intervals without a request after which a node is considered to have no
-/// visitors.
+/// clients.
 const VISITED_STEPS: u32 = 90;
-/// The visitors of a node that has been dead for this long are assumed to have moved. The fleet's
-/// figures from before the death have expired, and operators have been paged by then.
+/// The clients of a node that has been dead for this long are assumed to have moved. The fleet's
+/// stats from before the death have expired, and operators have been paged by then.
 const MOVED_SECONDS: u64 = 3_000;
 
-/// Returns the nodes that are meant to get no visitors. `is_drained` receives a node and its
-/// region.
+/// Returns the nodes that are meant to get no clients. `is_drained` receives a node and its region.
 pub fn drained_nodes(
     traffic: &FleetTraffic,
     is_drained: impl Fn(&NodeId, &str) -> bool,
@@ -52,7 +51,7 @@ pub fn drained_nodes(
     drained.map(|(node, _)| node.clone()).collect()
 }
 
-/// Returns a problem for each region in which nodes have lost their visitors. Ignores the `drained`
+/// Returns a problem for each region in which nodes have lost their clients. Ignores the `drained`
 /// nodes.
 pub fn lost_visitors(
     traffic: &FleetTraffic,
@@ -61,7 +60,7 @@ pub fn lost_visitors(
 ) -> Vec<Finding> {
     let second = second(now);
 
-    // Sort the nodes into those that have lost visitors for no known reason and those that keep
+    // Sort the nodes into those that have lost clients for no known reason and those that keep
     // them.
     let mut regions: BTreeMap<&str, Vec<(&NodeId, Incident)>> = BTreeMap::new();
     let mut visited = Vec::new();
@@ -73,7 +72,7 @@ pub fn lost_visitors(
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
         let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
         match watch.visitors.incident(second) {
-            // Wait briefly before reporting. If all nodes lose their visitors, some detect it a
+            // Wait briefly before reporting. If all nodes lose their clients, some detect it a
             // little later than others.
             Some(loss)
                 if loss.lost >= LOST_SHARE
@@ -87,7 +86,7 @@ pub fn lost_visitors(
         }
     }
 
-    // Report a loss only if other nodes have had visitors since.
+    // Report a loss only if other nodes have had clients since.
     regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
 
@@ -106,7 +105,7 @@ pub fn lost_visitors(
         .collect()
 }
 
-/// Describes the loss at some nodes of one region. `has_moved` says whether the visitors seem to
+/// Describes the loss at some nodes of one region. `has_moved` says whether the clients seem to
 /// have moved to other nodes, and is `None` if that is unknown.
 fn loss_finding(
     region: &str,
@@ -133,7 +132,7 @@ fn loss_finding(
         "tradewind top",
     );
 
-    // Warn only if the visitors are certainly missing from the whole fleet.
+    // Warn only if the clients are certainly missing from the whole fleet.
     let is_certain = loss.is_certain && has_moved == Some(false);
     let severity = if is_certain { Severity::Warning } else { Severity::Notice };
     let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
@@ -143,9 +142,9 @@ fn loss_finding(
     found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
 }
 
-/// Whether a node that died in the second `died` had visitors who do not seem to have moved to
-/// other nodes.
-pub(super) fn may_have_stranded_visitors(
+/// Whether a node that died in the second `died` had clients who do not seem to have moved to other
+/// nodes.
+pub(super) fn may_have_stranded_clients(
     traffic: &FleetTraffic,
     node: &NodeId,
     died: u64,
@@ -164,8 +163,8 @@ pub(super) fn may_have_stranded_visitors(
 
     let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
 
-    // Assume that the visitors have moved only if the fleet's traffic stayed about the same. A
-    // large gain has another cause, such as a crawler, and may hide the loss.
+    // Assume that the clients have moved only if the fleet's traffic stayed about the same. A large
+    // gain has another cause, such as a crawler, and may hide the loss.
     fleet_decrease(traffic, died, DEATH_GROWTH_ALLOWANCE, now)
         .is_none_or(|decrease| !(-rate * SURPLUS_SHARE..rate * MISSING_SHARE).contains(&decrease))
 }

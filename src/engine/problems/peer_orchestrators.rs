@@ -24,7 +24,7 @@ struct PeerOrchestrator {
     /// When the orchestrator stopped responding.
     silent: Option<Moment>,
     /// The problem that the orchestrator reports about itself. Empty if it is healthy.
-    trouble: String,
+    error: String,
 }
 
 impl PeerOrchestrators {
@@ -38,17 +38,17 @@ impl PeerOrchestrators {
         });
 
         for url in urls {
-            let first = || PeerOrchestrator { silent: Some(now), trouble: String::new() };
+            let first = || PeerOrchestrator { silent: Some(now), error: String::new() };
             self.known.entry(url.clone()).or_insert_with(first);
         }
     }
 
     /// Records a response from the orchestrator at `url`, and the problem that it reports.
-    pub fn heard(&mut self, url: &str, trouble: &str) {
+    pub fn heard(&mut self, url: &str, error: &str) {
         if let Some(held) = self.known.get_mut(url) {
             held.silent = None;
-            if held.trouble != trouble {
-                trouble.clone_into(&mut held.trouble);
+            if held.error != error {
+                error.clone_into(&mut held.error);
             }
         }
     }
@@ -68,7 +68,7 @@ impl PeerOrchestrators {
     /// Returns an error for each orchestrator that does not respond or reports a problem.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
-        self.known.iter().filter_map(|(url, colleague)| colleague.finding(url, now)).collect()
+        self.known.iter().filter_map(|(url, peer)| peer.finding(url, now)).collect()
     }
 }
 
@@ -80,11 +80,11 @@ impl PeerOrchestrator {
             let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
             return Some(gone.about(url).with_since(since));
         }
-        if self.trouble.is_empty() {
+        if self.error.is_empty() {
             return None;
         }
 
-        let text = format!("the orchestrator {url}: {}", self.trouble);
+        let text = format!("the orchestrator {url}: {}", self.error);
         let next = NextStep::run(format!("tradewind check --orchestrator {url}"));
         Some(Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next).about(url))
     }
@@ -111,29 +111,29 @@ mod tests {
     fn reports_peer_orchestrator_after_crash_but_not_after_shutdown() {
         let urls = ["http://a:1", "http://b:1"].map(str::to_owned);
         let at = |seconds| Moment::START + Duration::from_secs(seconds);
-        let mut colleagues = PeerOrchestrators::default();
-        colleagues.named(urls.iter(), at(10));
-        urls.iter().for_each(|url| colleagues.heard(url, ""));
-        assert!(colleagues.findings(at(60)).is_empty());
+        let mut peers = PeerOrchestrators::default();
+        peers.named(urls.iter(), at(10));
+        urls.iter().for_each(|url| peers.heard(url, ""));
+        assert!(peers.findings(at(60)).is_empty());
 
         // The first peer is killed and stops responding before its lease expires.
         // The second one shuts down cleanly.
-        colleagues.lost(&urls[0], at(60));
-        assert!(colleagues.findings(at(61)).is_empty(), "it may be restarted");
+        peers.lost(&urls[0], at(60));
+        assert!(peers.findings(at(61)).is_empty(), "it may be restarted");
 
-        colleagues.lost(&urls[1], at(69));
-        colleagues.named([].into_iter(), at(70));
-        let problems = colleagues.findings(at(3_600));
+        peers.lost(&urls[1], at(69));
+        peers.named([].into_iter(), at(70));
+        let problems = peers.findings(at(3_600));
         assert_eq!(problems.len(), 1, "{problems:?}");
         assert_eq!(problems[0].text(), "the orchestrator http://a:1 does not answer");
-        assert_eq!((problems[0].since, colleagues.silent(at(3_600))), (Some(at(60)), 1));
+        assert_eq!((problems[0].since, peers.silent(at(3_600))), (Some(at(60)), 1));
 
-        colleagues.named(urls[..1].iter(), at(4_000));
-        colleagues.heard(&urls[0], "its disk is full");
-        let problems = colleagues.findings(at(4_001));
+        peers.named(urls[..1].iter(), at(4_000));
+        peers.heard(&urls[0], "its disk is full");
+        let problems = peers.findings(at(4_001));
         assert_eq!(problems[0].text(), "the orchestrator http://a:1: its disk is full");
 
-        colleagues.heard(&urls[0], "");
-        assert!(colleagues.findings(at(4_002)).is_empty());
+        peers.heard(&urls[0], "");
+        assert!(peers.findings(at(4_002)).is_empty());
     }
 }

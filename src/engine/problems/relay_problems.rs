@@ -160,7 +160,8 @@ fn problem(
 ) -> Option<Finding> {
     let fault = reported.problem.fault;
     if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
-        // Relays that were shut down on purpose are no problem while the region has other relays.
+        // Relays that were shut down on purpose are not a problem while the region has other
+        // relays.
         reported.problem.unreachable.retain(|relay| !regions.is_shut_down(&relay.node));
         if reported.problem.unreachable.is_empty() {
             return None;

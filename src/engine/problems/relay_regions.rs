@@ -125,7 +125,7 @@ impl RelayRegions<'_> {
             Some(relay) => {
                 relay.shut_down || relay.stream.is_none() && relay.hello.group().is_some()
             }
-            None => self.followers.former_relays().any(|former| former.as_str() == node),
+            None => self.followers.former_relays().any(|previous| previous.as_str() == node),
         }
     }
 

@@ -30,13 +30,14 @@ pub(super) fn of_rule(
         return None;
     }
 
-    let is_at_place = |node: &NodeId| {
+    let is_at_location = |node: &NodeId| {
         location.value(Dimension::Node).is_none_or(|it| it == node.as_str())
             && location
                 .value(Dimension::Region)
                 .is_none_or(|it| traffic.nodes.get(node).is_some_and(|row| row.last.region == it))
     };
-    let origins = traffic.recent_origins(id, now).into_iter().filter(|(node, _)| is_at_place(node));
+    let origins =
+        traffic.recent_origins(id, now).into_iter().filter(|(node, _)| is_at_location(node));
     let starved = if_prevailing(traffic, origins.map(|(node, it)| (node, it.requests)), now);
     (!starved.is_empty()).then(|| text(&starved))
 }

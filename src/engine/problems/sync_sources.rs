@@ -133,7 +133,7 @@ impl SyncSources {
     /// lists of a source need that flag.
     ///
     /// Such a node mistakes the load balancer for the client. A list that allows the balancer's
-    /// address then admits everybody.
+    /// address then allows all clients.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn missing_node_flags(&self, statuses: &[SourceStatus], nodes: &Followers) -> Vec<Finding> {
         let mut findings = Vec::new();

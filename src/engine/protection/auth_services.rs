@@ -1,7 +1,7 @@
 //! Finds sites whose `forwardAuth` also protects the sign-in page of its own auth service.
 //!
-//! A visitor of such a site is redirected to that page, which redirects to itself, so nobody can
-//! sign in. This happens easily with a wildcard such as `*.example.com` and `auth.example.com`.
+//! A client of such a site is redirected to that page, which redirects to itself, so sign-in is
+//! impossible. This happens easily with a wildcard such as `*.example.com` and `auth.example.com`.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
@@ -48,7 +48,7 @@ pub fn auth_service_warning(
 }
 
 /// Whether the host is under `.invalid` (RFC 6761). `import`, for example, gives such a host to an
-/// auth service that has no pages for visitors.
+/// auth service that has no pages for clients.
 fn is_never_requested(host: Option<&HostPattern>) -> bool {
     matches!(host, Some(HostPattern::Exact(name)) if name.ends_with(".invalid"))
 }

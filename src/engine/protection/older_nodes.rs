@@ -208,7 +208,7 @@ fn classes<'f>(followers: impl Iterator<Item = &'f Follower>) -> Vec<Vec<&'f Fol
     classes.into_values().collect()
 }
 
-/// The protection that is not in force at one node.
+/// The protection that is not enforced at one node.
 fn gaps<'a>(rules: &[&'a Held], follower: &Follower) -> Vec<Gap<'a>> {
     gaps_at(rules, &follower.hello, &rejected(follower))
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::overrides::{Override, OverrideMark};
 
-/// Returns for each candidate whether it is ready, which means that each of its prerequisites is in
-/// force or is a ready candidate.
+/// Returns for each candidate whether it is ready, which means that each of its prerequisites is
+/// active or is a ready candidate.
 pub(crate) fn ready(
     candidates: &[&Override],
     is_active: impl Fn(&OverrideMark) -> bool,

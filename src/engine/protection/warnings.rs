@@ -77,8 +77,8 @@ pub fn lost_protection<'a>(
 
     // Index the protection that remains after the write.
     let written: BTreeSet<&RuleId> = changes.iter().map(|change| &change.id).collect();
-    // Of the unchanged rules, include only sites. An ordinary rule may never receive the requests
-    // that lose their protection.
+    // Include unchanged rules only if they are sites. An ordinary rule may never receive the
+    // requests that lose their protection.
     let sites = others.filter(|(id, other)| other.is_site && !written.contains(id));
     let new = changes.iter().filter_map(|change| change.after.as_ref());
     let mut remaining = HostIndex::default();

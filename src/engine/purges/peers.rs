@@ -95,7 +95,7 @@ impl PurgePeers {
         self.pull = self.peers.get(&from).map(|peer| Pull { from, hash: peer.hash, deadline });
     }
 
-    /// Records the answer to a pull. A peer that sent new batches is asked again, because it may
+    /// Records the response to a pull. A peer that sent new batches is asked again, because it may
     /// have more.
     pub(crate) fn pulled(&mut self, from: PeerAddr, brought_batches: bool, now: Moment) {
         let Some(pull) = self.pull.take_if(|pull| pull.from == from) else { return };

@@ -54,7 +54,7 @@ pub(crate) struct SuspectChange<'v> {
     pub(crate) after: &'v PastVersion,
     /// The previous version, or `None` if the change created the rule.
     before: Option<&'v PastVersion>,
-    /// The version that is in force now.
+    /// The version that is active now.
     current: &'v PastVersion,
     /// The versions that followed `after`.
     later: &'v [PastVersion],
@@ -287,14 +287,14 @@ impl SuspectChange<'_> {
         self.current.version.get() > self.after.version.get() + own
     }
 
-    /// How long the change has been in force at all nodes. `None` while it is being rolled out.
+    /// How long the change has been active at all nodes. `None` while it is being rolled out.
     pub(crate) fn time_active(&self) -> Option<Duration> {
         let mut versions = std::iter::once(self.after).chain(self.later.iter().rev());
         versions.find(|version| !version.is_staged).map(|version| version.age)
     }
 
-    /// The command that restores what was in force before. There is none for a new rule: without
-    /// the rule, its requests would get a 404, or go to another rule that may not protect them.
+    /// The command that restores what was active before. There is none for a new rule: without the
+    /// rule, its requests would get a 404, or go to another rule that may not protect them.
     fn undo_command(&self) -> Option<String> {
         let id = self.id;
         let is_current = self.after.version == self.current.version;

@@ -97,7 +97,7 @@ pub(crate) fn find_rise<'v>(
 }
 
 /// Finds a change without the detector's help: the change since which the rule has refused real
-/// clients and served nobody.
+/// clients and served none.
 fn without_verdict<'v>(
     history: &RuleHistory,
     cause: RefusalCause,
@@ -151,7 +151,7 @@ pub(crate) fn effective_from(
 }
 
 /// Whether refused clients are unlike a scanner: they are many, or they are in a private network,
-/// where one address can be a load balancer with everybody behind it.
+/// where one address can be a load balancer with all clients behind it.
 pub(crate) fn are_real_clients(ongoing: &Ongoing) -> bool {
     ongoing.clients.at_least() >= MANY_CLIENTS || ongoing.clients.has_private()
 }

@@ -152,14 +152,14 @@ impl Detours {
     pub fn update(&mut self, directory: &mut RelayDirectory, now: Moment) {
         let relays_by_region = directory.by_region();
         let mut before = std::mem::take(&mut self.regions);
-        let mut troubled = Vec::new();
+        let mut unhealthy = Vec::new();
 
         // Update the direct path and the detours of each region.
         for (region, relays) in &relays_by_region {
             let mut destination = before.remove(*region).unwrap_or_default();
             let direct = Direct::of(relays, &destination.detours, now);
             if direct.is_late && !destination.direct.is_late {
-                troubled.push((*region).to_owned());
+                unhealthy.push((*region).to_owned());
             }
 
             destination.follow_direct(direct, now);
@@ -181,7 +181,7 @@ impl Detours {
 
         // Probe all relays of a region whose probe is late. If the link is broken, its idle relays
         // are unreachable too.
-        for region in &troubled {
+        for region in &unhealthy {
             directory.watch_region(region, now);
         }
     }

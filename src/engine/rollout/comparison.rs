@@ -16,7 +16,7 @@ use crate::detector::NEARLY_ALL;
 /// The assessment of a new version, ordered from best to worst.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// There is no evidence against the new version.
+    /// There is not evidence against the new version.
     Fine,
     /// The new version may be worse for this reason, but more requests are needed to decide.
     Unclear(String),
@@ -24,11 +24,11 @@ pub enum Verdict {
     Worse(String),
 }
 
-/// The figures of one rule's nodes, split by the version that they use.
+/// The stats of one rule's nodes, split by the version that they use.
 pub(crate) struct VersionComparison<'a> {
     new: Vec<&'a NodeStats>,
     old: Vec<&'a NodeStats>,
-    /// The old version's figures for the whole fleet. They are the baseline for nodes with too few
+    /// The old version's stats for the whole fleet. They are the baseline for nodes with too few
     /// requests of their own.
     fleet: ObservedTraffic,
 }
@@ -219,7 +219,7 @@ impl<'a> VersionComparison<'a> {
 }
 
 impl MeasureCounts {
-    /// Sums a measure over pairs of current figures and their baseline.
+    /// Sums a measure over pairs of current stats and their baseline.
     fn of<'o>(
         measure: &Measure,
         pairs: impl Iterator<Item = (&'o ObservedTraffic, &'o ObservedTraffic)>,
@@ -300,6 +300,5 @@ const MIN_BAD_RESPONSES: u64 = 5;
 const MIN_BASELINE_REQUESTS: u64 = 5;
 /// The minimum number of requests for comparing latencies.
 const MIN_TIMED_REQUESTS: u64 = 50;
-/// The number of requests at which a node's own baseline is preferred to the figures of other
-/// nodes.
+/// The number of requests at which a node's own baseline is preferred to the stats of other nodes.
 const RELIABLE_BASELINE_REQUESTS: u64 = 200;

@@ -20,7 +20,7 @@ pub struct Situation {
     pub elapsed: Duration,
     /// The time since the rollout began.
     pub age: Duration,
-    /// The figures of each rule in this stage.
+    /// The stats of each rule in this stage.
     pub rules: Vec<(RuleId, Groups)>,
     /// The connected nodes that the rules select and that support rollouts.
     pub members: Vec<Member>,
@@ -51,7 +51,7 @@ pub fn lockout(nodes: &[NodeStats]) -> Option<String> {
     VersionComparison::of(nodes).locks_out()
 }
 
-/// Decides on one rollout. `nodes` has the figures of each node, for each rule of the situation.
+/// Decides on one rollout. `nodes` has the stats of each node, for each rule of the situation.
 pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeStats>]) -> Decision {
     let Situation { elapsed, rules, members, rejected, .. } = situation;
 
@@ -155,8 +155,9 @@ fn misses_requests(
 
         // Require that the rate has also fallen at these nodes, because traffic may have risen only
         // at the others.
-        let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE_PERIOD);
-        let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * MIN_ARRIVED_SHARE;
+        let at_previous_rate = before * situation.elapsed.div_duration_f64(BASELINE_PERIOD);
+        let has_fallen =
+            at_previous_rate >= FEW as f64 && came < at_previous_rate * MIN_ARRIVED_SHARE;
         let misses =
             has_fallen && expected >= MIN_EXPECTED_REQUESTS && came < expected * MIN_ARRIVED_SHARE;
 
@@ -205,7 +206,7 @@ fn unfinished(
         return Some(Decision::Wait("no node has reported on this stage".to_owned()));
     }
 
-    // Do not finish while requests hang or the verdict is in doubt.
+    // Do not finish while requests hang or the verdict is unclear.
     let mut by_rule = rules.iter().zip(nodes);
     let hanging = by_rule.find_map(|((rule, groups), nodes)| hangs(rule, groups, nodes, elapsed));
     if hanging.is_some() {
@@ -231,7 +232,7 @@ fn is_used(Groups { new, old, .. }: &Groups) -> bool {
 }
 
 /// Delays or reverts a stage in which unanswered requests pile up. Such requests appear in no other
-/// figure until they time out or their clients give up.
+/// measurement until they time out or their clients give up.
 fn hangs(
     rule: &RuleId,
     Groups { new, old, .. }: &Groups,
@@ -268,7 +269,7 @@ pub const LEAST_TIME: Duration = Duration::from_secs(5);
 pub const ABSENCE: Duration = Duration::from_secs(10);
 /// How long the latencies from before a rollout remain a valid baseline.
 const LATENCY_BASELINE_LIFETIME: Duration = Duration::from_secs(600);
-/// The period that the figures from before a rollout are assumed to cover. Nodes report one to two
+/// The period that the stats from before a rollout are assumed to cover. Nodes report one to two
 /// minutes, or less if the node or the rule is new.
 const BASELINE_PERIOD: Duration = Duration::from_secs(60);
 /// The minimum number of expected requests for their absence to be significant.

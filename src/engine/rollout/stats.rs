@@ -38,14 +38,14 @@ struct StageReport {
     /// The `rate` of the node when the rollout began.
     rate_before: f64,
     figures: NodeStats,
-    /// The node's figures in the previous stage, if it used the old version then.
+    /// The node's stats in the previous stage, if it used the old version then.
     as_control: Option<Box<NodeStats>>,
 }
 
 /// The requests of one rule at one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeStats {
-    /// The reporting node. `None` if the figures are the sum of several nodes.
+    /// The reporting node. `None` if the stats are the sum of several nodes.
     pub(crate) node: Option<NodeId>,
     pub(crate) uses_new: bool,
     /// The requests since the stage began.
@@ -59,7 +59,7 @@ pub struct NodeStats {
     pub(crate) unmatched: u64,
 }
 
-/// The figures of one rule in the current stage.
+/// The stats of one rule in the current stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
     /// The nodes that use the new version.
@@ -80,9 +80,9 @@ pub struct Groups {
 pub struct Group {
     /// The number of nodes that have reported.
     pub nodes: usize,
-    /// The nodes' figures since the stage began.
+    /// The nodes' stats since the stage began.
     pub now: Figures,
-    /// The nodes' figures before the rollout.
+    /// The nodes' stats before the rollout.
     pub before: Figures,
     /// The part of `now` from nodes that had no requests before the rollout, for example because they
     /// have joined or restarted since.
@@ -91,29 +91,29 @@ pub struct Group {
     pub waiting: u64,
 }
 
-/// The figures of one node.
+/// The stats of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Single {
     /// The node's name.
     pub node: NodeId,
-    /// The node's figures since the stage began.
+    /// The node's stats since the stage began.
     pub now: Figures,
-    /// The node's figures before the rollout.
+    /// The node's stats before the rollout.
     pub before: Figures,
-    /// Whether the other nodes of the region confirm this node's figures.
+    /// Whether the other nodes of the region confirm this node's stats.
     pub others: Others,
 }
 
-/// Whether a node's bad figures are confirmed by the other nodes of its region that use the new
+/// Whether a node's bad stats are confirmed by the other nodes of its region that use the new
 /// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Others {
-    /// The other nodes have bad figures too, or there are fewer than two of them.
+    /// The other nodes have bad stats too, or there are fewer than two of them.
     Agree,
     /// The other nodes have had too few requests so far.
     Silent,
     /// The version works at the other nodes, so this node has a problem of its own or reports wrong
-    /// figures.
+    /// stats.
     Disagree,
 }
 
@@ -147,7 +147,7 @@ impl RolloutTraffic {
             reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
         }
 
-        // Record the figures of each rule that is being rolled out.
+        // Record the stats of each rule that is being rolled out.
         for figures in &summary.rollouts {
             if reported.rules.len() >= RULES && !reported.rules.contains_key(&figures.rule) {
                 continue;
@@ -176,7 +176,7 @@ impl RolloutTraffic {
         self.nodes.get(node).map(|reported| reported.requests)
     }
 
-    /// Returns the reported figures for this version of a rule, both summed by group and for each
+    /// Returns the reported stats for this version of a rule, both summed by group and for each
     /// node.
     ///
     /// `region` receives a node and whether the node claims to use the new version. It returns the
@@ -192,9 +192,9 @@ impl RolloutTraffic {
         let mut nodes = Vec::new();
         let mut new = Vec::new();
         let mut asked = Vec::new();
-        let mut former_control = Vec::new();
+        let mut previous_control = Vec::new();
 
-        // Add each node's figures to the group of the version that it uses.
+        // Add each node's stats to the group of the version that it uses.
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
             let Some(StageReport { figures, as_control, .. }) = stage else { continue };
@@ -202,7 +202,7 @@ impl RolloutTraffic {
 
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
             nodes.push(figures.clone());
-            former_control.extend(as_control.as_deref());
+            previous_control.extend(as_control.as_deref());
             group.add(&figures.now.figures, &figures.before.figures);
             group.waiting += u64::from(figures.waiting);
 
@@ -216,11 +216,11 @@ impl RolloutTraffic {
         if groups.old.nodes == 0 {
             // No node uses the old version any more, so compare with those that did in the previous
             // stage. An unrelated cause that they saw, such as a scanner, is still present.
-            nodes.extend(former_control.into_iter().cloned());
+            nodes.extend(previous_control.into_iter().cloned());
         }
 
-        // Of the old version's nodes that receive requests, pick the median one for widening the
-        // stage.
+        // To widen the stage, pick the median node among those that run the old version and receive
+        // requests.
         asked.sort_unstable();
         groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
 
@@ -269,7 +269,7 @@ impl NodeRollouts {
             unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
         };
 
-        // Keep the previous stage's figures for comparison, if the node used the old version then.
+        // Keep the previous stage's stats for comparison, if the node used the old version then.
         let as_control = match same_stage {
             Some(stage) => stage.as_control.clone(),
             None => {
@@ -325,7 +325,7 @@ impl Group {
         self.now.since(&self.without_baseline)
     }
 
-    /// Adds the figures of one node.
+    /// Adds the stats of one node.
     fn add(&mut self, now: &Figures, before: &Figures) {
         self.nodes += 1;
         self.now.add(now);
@@ -336,7 +336,7 @@ impl Group {
     }
 }
 
-/// The maximum number of rules whose figures are kept per node, enough for two rollouts of the
+/// The maximum number of rules whose stats are kept per node, enough for two rollouts of the
 /// largest size.
 const RULES: usize = 2 * limits::ROLLOUT_RULES;
 /// The minimum number of requests for assessing a version.

@@ -84,7 +84,7 @@ fn colocated_node_is_advertised_at_orchestrator_address() {
         |followers: &Followers, here: [u8; 4]| followers.peers_for(&other, Some(here.into()));
     assert_eq!(named(&followers, [10, 0, 0, 1]), [PeerAddr(([10, 0, 0, 1], 7500).into())]);
     assert_eq!(named(&followers, [127, 0, 0, 1]), [guess], "from the same machine");
-    // To another orchestrator it says nothing.
+    // The guessed address stays unchanged if the node is connected via another orchestrator.
     followers.hello_via(node, "http://10.0.0.9:7400".into(), Duration::ZERO, s(1)).unwrap();
     assert_eq!(named(&followers, [10, 0, 0, 1]), [guess]);
 }

@@ -15,7 +15,7 @@ use crate::fleet::node_problems::node_problems;
 const NODES: usize = sized(150, 1_000);
 /// The group has between half as many running nodes and this many.
 const MAX_RUNNING: usize = 20;
-/// Seconds after which the orchestrator ends the stream of a silent node.
+/// Seconds after which the orchestrator closes the stream of a silent node.
 const SILENCE: u64 = 10;
 
 struct ChurnSimulation {

@@ -1,4 +1,4 @@
-//! What `check` says about `ready` rules and drains, and when it says nothing.
+//! Tests which problems `check` reports for `ready` rules and drains.
 
 use tradewind_model::reports::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
 use tradewind_model::reports::traffic::{Requests, TrafficSummary};

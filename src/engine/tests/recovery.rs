@@ -186,7 +186,7 @@ fn split_brain_orchestrators_do_not_merge_forever() {
     merge_into(&mut one, &other);
     let fence = Fence::Twin { node: Some(node("n1")), position };
     assert_eq!(one.fence(), Some(&fence));
-    // One was stopped: the other goes on with what both wrote.
+    // After one is stopped, the other continues with the writes of both.
     let recovered = one.recover(vec![offer(&other)], Consent::default(), &key(), NOW);
     assert!(recovered.is_ok() && one.fence().is_none());
     assert!(one.ledger().position() > position);

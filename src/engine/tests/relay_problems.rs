@@ -1,4 +1,4 @@
-//! What `check` and `apply` say about relays, and when they say nothing.
+//! Tests which relay problems `check` and `apply` report.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Whole rollouts in virtual time, with random requests: good versions complete, bad ones are taken
-//! back. A failure names its seed.
+//! Whole rollouts in virtual time, with random requests: good versions complete, bad ones are
+//! rolled back. A failure names its seed.
 //!
-//! What the tests state with their numbers: of 10,000 good versions at most 10 are taken back; a
-//! version of which every request fails is found after five to eight requests, however rare they are.
+//! The tests check that at most 10 of 10,000 good versions are rolled back, and that a version
+//! whose requests all fail is detected after five to eight requests, however rare they are.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ struct RolloutSimulation {
     misses: bool,
     /// Nor does any other rule match those requests.
     is_unmatched: bool,
-    /// This node reports wrong figures of the new version, these.
+    /// This node reports wrong stats of the new version, these.
     liar: Option<(usize, Figures)>,
     traffic: RolloutTraffic,
 }
@@ -192,7 +192,7 @@ impl RolloutSimulation {
         (situation, [nodes])
     }
 
-    /// Runs to the end: how many nodes had the new version then, and why it was taken back, if so.
+    /// Runs to the end: how many nodes had the new version then, and why it was rolled back, if so.
     fn run(&mut self) -> (usize, Option<String>) {
         for _ in 0..100_000 {
             let used = included(&self.rollout.id, &self.rollout.scope, &self.members);
@@ -212,8 +212,8 @@ impl RolloutSimulation {
     }
 }
 
-/// Good versions that are taken back, with their seeds: at nodes with many requests and with few, and
-/// with targets that never, seldom, often or mostly fail.
+/// Good versions that are rolled back, with their seeds: at nodes with many requests and with few,
+/// and with targets that never, seldom, often or mostly fail.
 fn wrongly_reverted(seeds: std::ops::Range<u64>) -> Vec<(u64, String)> {
     let reverted = seeds.filter_map(|seed| {
         let rate = [0.2, 1.0, 5.0, 20.0][seed as usize % 4];
@@ -412,7 +412,7 @@ fn rollout_detects_missing_traffic_with_short_baseline() {
 
 #[test]
 fn rollout_verdict_is_unaffected_by_new_nodes() {
-    // Only the first nodes have figures from before the rollout. The very first gets the new version.
+    // Only the first nodes have stats from before the rollout. The very first gets the new version.
     let run = |with_baseline: usize, new: Quality, misses: bool| {
         let mut sim = RolloutSimulation::new(7, 24, 50.0, new);
         sim.misses = misses;
@@ -434,7 +434,7 @@ fn fleet_wide_incident_does_not_revert_rollout() {
         let bad = Quality { failed: 0.3, millis: GOOD.millis * 4.0, ..GOOD };
         let mut sim = RolloutSimulation::new(seed, 12, 50.0, bad);
         sim.old = bad;
-        // As long as some nodes have the old version, they show that it is no better.
+        // As long as some nodes have the old version, they show that it performs just as badly.
         sim.rollout.stages = vec![Stage::Node, Stage::Share(10), Stage::Region("fra".to_owned())];
         assert_eq!(sim.run().1, None, "seed {seed}");
     }

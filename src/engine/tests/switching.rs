@@ -15,7 +15,7 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 /// Between beacons of orchestrators that share a store.
 const SHARED_BEACON: Duration = Duration::from_millis(500);
-/// Of an orchestrator's fleet; every third of them is simulated.
+/// The size of an orchestrator's fleet. Every third node is simulated.
 const NODES: usize = 1_000;
 /// In a run with random failures.
 const FAILURES: usize = 8;
@@ -28,7 +28,7 @@ enum Health {
     Dead,
     /// Nothing from it arrives any more.
     Cut,
-    /// Its machine accepts connections, and nobody answers.
+    /// Its machine accepts connections, but the process does not respond.
     Hung,
 }
 

@@ -49,8 +49,8 @@ impl<'a> Disputes<'a> {
         since: Moment,
     ) -> bool {
         let Some(evidence) = self.traffic.rule_target(key) else { return false };
-        let Some(witnesses) = evidence.reporters() else { return false };
-        if witnesses.iter().all(|node| self.cut_off.contains(node)) {
+        let Some(reporters) = evidence.reporters() else { return false };
+        if reporters.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }
 
@@ -62,7 +62,7 @@ impl<'a> Disputes<'a> {
         }
 
         let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);
-        let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
+        let confirms: Vec<bool> = local.map(|(node, _)| reporters.contains(node)).collect();
         confirms.contains(&false)
             && (!confirms.contains(&true)
                 || evidence.last_failure < Some(since + CONTRADICTION_TIME))

@@ -34,7 +34,7 @@ use crate::refusals::history::RuleHistory;
 use crate::rollout::stats::RolloutTraffic;
 
 pub(super) const STEPS_PER_HOUR: u64 = 360;
-/// The maximum number of rule rows. Rules in trouble get a row up to twice this limit. The row of a
+/// The maximum number of rule rows. Unhealthy rules get a row up to twice this limit. The row of a
 /// busy rule takes 5 to 10 kB.
 pub(super) const MAX_RULES: usize = 50_000;
 const MAX_TARGETS: usize = 100_000;
@@ -140,7 +140,7 @@ impl FleetTraffic {
     }
 
     /// Resets the baseline of a node's request rate, so that the slow return of traffic after a
-    /// drain does not look like lost visitors.
+    /// drain does not look like lost clients.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_visitors(&mut self, node: &NodeId) {
         if let Some(row) = self.nodes.get_mut(node) {
@@ -149,7 +149,7 @@ impl FleetTraffic {
     }
 
     /// Resets the baselines of all request rates, so that dropped summaries do not look like lost
-    /// visitors.
+    /// clients.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_usual_visitors(&mut self) {
         for row in self.nodes.rows_mut() {
@@ -241,7 +241,7 @@ impl FleetTraffic {
     /// The attributes that a rule's bad requests have in common, as reported by nodes.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &FaultLocation> {
-        self.watch(rule).into_iter().flat_map(move |it| it.locator.places(second(now)))
+        self.watch(rule).into_iter().flat_map(move |it| it.locator.locations(second(now)))
     }
 
     pub(crate) fn rule_target(&self, key: &TargetPlace) -> Option<&RuleTarget> {

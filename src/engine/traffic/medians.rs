@@ -62,7 +62,7 @@ impl Median {
             && now.since(self.timely) < BLAME_PERIOD
     }
 
-    /// The latency above which visitors notice that a response is slow.
+    /// The latency above which clients notice that a response is slow.
     pub(crate) fn noticed_from_ms(&self) -> f64 {
         self.usual_ms * SLOW_FACTOR + RULE_MARGIN_MS
     }

@@ -1,4 +1,4 @@
-//! Watches the visitors and connections of one node.
+//! Watches the clients and connections of one node.
 
 use std::time::Duration;
 
@@ -82,11 +82,11 @@ impl NodeWatch {
         let of_rules: u64 = arrival.rule_lists().refusals().map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
 
-        // Feed the detectors for lost visitors, overload and unrouted requests.
+        // Feed the detectors for lost clients, overload and unrouted requests.
         let routed = outcomes.map(|all| {
             all.accepted.unwrap_or_else(|| all.rules.iter().map(|it| it.outcomes.accepted()).sum())
         });
-        self.count_visitors(routed.unwrap_or(total.requests), summary.window, second);
+        self.count_clients(routed.unwrap_or(total.requests), summary.window, second);
         if malformed != unknown {
             self.are_malformed = malformed > unknown;
         }
@@ -122,9 +122,9 @@ impl NodeWatch {
         self.starved.is_some_and(|at| second <= at + (WINDOW + STEP).as_secs())
     }
 
-    fn count_visitors(&mut self, requests: u64, window: Duration, second: u64) {
+    fn count_clients(&mut self, requests: u64, window: Duration, second: u64) {
         if !self.is_reporting(window, second) {
-            // The baseline restarts, so that lost summaries do not look like lost visitors.
+            // The baseline restarts, so that lost summaries do not look like lost clients.
             self.visitors = Detector::new(Norm::Steady);
         }
         self.visitors.count(second, requests, 0);

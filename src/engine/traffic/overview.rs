@@ -31,7 +31,7 @@ pub type Rules = BTreeMap<RuleId, (Version, Arc<Rule>)>;
 /// The traffic of the last seconds.
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
-    /// The time that all figures cover.
+    /// The time that all stats cover.
     pub covered: Duration,
     /// All requests.
     pub requests: Requests,
@@ -356,7 +356,7 @@ pub(crate) fn avoiding_nodes<'r, 't>(
     by
 }
 
-/// For each target, the rules that get no answers from it, or for which a node does not use it.
+/// For each target, the rules that get no responses from it, or for which a node does not use it.
 pub fn troubled_rules<'a>(
     traffic: &FleetTraffic,
     rules: &'a Rules,

@@ -37,7 +37,7 @@ pub(crate) struct RuleReport<'a> {
 }
 
 impl<'a> RuleLists<'a> {
-    /// The traffic of all listed rules. A rule with many targets in trouble has several entries.
+    /// The traffic of all listed rules. A rule with many unhealthy targets has several entries.
     pub fn traffic(self) -> impl Iterator<Item = &'a RuleTraffic> {
         self.summary.rules.iter().chain(self.outcomes.into_iter().flat_map(|it| &it.more_rules))
     }

@@ -37,7 +37,7 @@ pub(crate) struct RuleRow {
     pub(crate) seconds: Recent<RuleSecond>,
     pub(super) site: Recent<SiteRequests>,
     pub(super) cache: Recent<RuleCacheSums>,
-    /// The cookie figures of the last minute, which is long enough to try a page in a browser and
+    /// The cookie stats of the last minute, which is long enough to try a page in a browser and
     /// then run `check`.
     pub(super) cookies: SlidingWindow<CookieSums, 5>,
     /// The event counts for each second of the last minute.
@@ -114,7 +114,7 @@ impl RuleRow {
         }
     }
 
-    /// Updates the usual latencies, drops expired figures, and returns whether the row is still
+    /// Updates the usual latencies, drops expired stats, and returns whether the row is still
     /// needed.
     pub(super) fn end_step(&mut self, now: Moment) -> bool {
         self.learn_medians(now);

@@ -15,7 +15,7 @@ use crate::times::TIMES;
 
 /// A target that answered a node within this time is in use.
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(1_250);
-/// Once this many nodes fail to reach a target, their reports are no longer doubted.
+/// Once this many nodes fail to reach a target, their reports are treated as confirmed.
 const MAX_REPORTERS: usize = 16;
 /// How long the history of a target's 4xx responses is kept after its last response.
 const REJECTION_SECONDS: u64 = 90;
@@ -64,7 +64,7 @@ struct TargetFailures {
     /// The number of seconds with a failed attempt.
     active_seconds: u32,
     /// The nodes that have reported failures, at most `MAX_REPORTERS`.
-    witnesses: BTreeSet<NodeId>,
+    reporters: BTreeSet<NodeId>,
 }
 
 impl TargetPlace {
@@ -90,8 +90,8 @@ impl RuleTarget {
         let TargetTraffic { attempts, state, .. } = *traffic;
         self.heard = now;
 
-        // Clear the failures only if the target has answered and is still in use. An answer alone
-        // is not enough, because a target may answer in the second in which it dies.
+        // Clear the failures only if the target has responded and is still in use. A response alone
+        // is not enough, because a target may respond in the second in which it dies.
         if state == TargetCondition::Used && attempts.succeeded > 0 {
             self.last_answer = Some(now);
             self.failures = None;
@@ -108,15 +108,15 @@ impl RuleTarget {
                 refused,
                 heard: now,
                 active_seconds: 0,
-                witnesses: BTreeSet::new(),
+                reporters: BTreeSet::new(),
             })
         });
 
         failures.refused.attempts.add(attempts);
         failures.refused.state = state;
         failures.heard = now;
-        if failures.witnesses.len() < MAX_REPORTERS {
-            failures.witnesses.insert(node.clone());
+        if failures.reporters.len() < MAX_REPORTERS {
+            failures.reporters.insert(node.clone());
         }
 
         // Note the time only for a new failed attempt or health check, not for a continuing
@@ -127,7 +127,7 @@ impl RuleTarget {
         }
     }
 
-    /// Drops expired figures, and returns whether the target is still worth keeping.
+    /// Drops expired stats, and returns whether the target is still worth keeping.
     pub(super) fn prune(&mut self, now: Moment) -> bool {
         self.medians.prune(now);
         self.rejections.take_if(|it| it.last_second() + REJECTION_SECONDS < second(now));
@@ -161,6 +161,6 @@ impl RuleTarget {
     /// The nodes that have reported failures since the target's last answer. `None` without
     /// failures, or once there are `MAX_REPORTERS` such nodes.
     pub(super) fn reporters(&self) -> Option<&BTreeSet<NodeId>> {
-        Some(&self.failures.as_ref()?.witnesses).filter(|all| all.len() < MAX_REPORTERS)
+        Some(&self.failures.as_ref()?.reporters).filter(|all| all.len() < MAX_REPORTERS)
     }
 }

@@ -1,5 +1,5 @@
-//! Adds up the stored traffic of the fleet for display and for finding problems. Recent figures
-//! cover the whole seconds of `WINDOW`.
+//! Adds up the stored traffic of the fleet for display and for finding problems. Recent stats cover
+//! the whole seconds of `WINDOW`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,14 +34,14 @@ pub struct UnansweredRequests {
 }
 
 impl FleetTraffic {
-    /// The time that recent figures cover, which is shorter after a start.
+    /// The time that recent stats cover, which is shorter after a start.
     pub(crate) fn covered(&self, now: Moment) -> Duration {
         let first = self.seconds.first_of(recent_seconds(now));
         Duration::from_secs(first.map_or(1, |first| second(now) - first))
     }
 
     /// Whether nodes have recently left rules out of their summaries for lack of room. A rule
-    /// without figures may then still have traffic.
+    /// without stats may then still have traffic.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_waiting_rules(&self, now: Moment) -> bool {
         self.seconds.within(recent_seconds(now)).any(|it| it.has_waiting_rules)
@@ -157,7 +157,8 @@ impl FleetTraffic {
         sums
     }
 
-    /// The rules whose caches have had trouble with cookies in the last minute, the warnings first.
+    /// The rules whose caches have had problems with cookies in the last minute, the warnings
+    /// first.
     pub(crate) fn cookie_findings(&self, now: Moment) -> Vec<Finding> {
         let mut found = Vec::new();
         for (id, row) in self.rules.iter() {
@@ -228,7 +229,7 @@ impl FleetTraffic {
 
     fn region_seconds(&self, now: Moment) -> impl Iterator<Item = (String, &RegionSecond)> {
         let all = self.seconds.within(recent_seconds(now)).flat_map(|it| &it.regions);
-        all.map(|(region, figures)| (self.regions.name(*region).to_owned(), figures))
+        all.map(|(region, stats)| (self.regions.name(*region).to_owned(), stats))
     }
 }
 

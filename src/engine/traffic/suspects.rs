@@ -1,4 +1,4 @@
-//! Selects the rules whose figures are needed to find problems. Summing the figures of 10,000 rules
+//! Selects the rules whose stats are needed to find problems. Summing the stats of 10,000 rules
 //! would take a second.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use super::medians::is_slow;
 use super::overview::Rules;
 use crate::detector::MIN_BASELINE;
 
-/// The rules with any sign of trouble, and those that share a target with them.
+/// The rules with any sign of a problem, and those that share a target with them.
 pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Rules {
     // Collect the rules with unused, failing or slow targets, or with unanswered requests.
     let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
@@ -26,9 +26,9 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
     let ids: BTreeSet<&RuleId> = targets.map(|key| &key.rule).chain(unanswered.keys()).collect();
 
     // Also suspect rules with region preferences, reported target faults or standbys in use.
-    let troubled = traffic.targets.iter().filter(|(_, row)| row.has_errors());
+    let unhealthy = traffic.targets.iter().filter(|(_, row)| row.has_errors());
     let urls: BTreeSet<&str> =
-        troubled.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
+        unhealthy.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
     let is_reported =
         |target: &Target| !urls.is_empty() && urls.contains(&*target.address.to_string());
     let is_suspect = |id: &RuleId, rule: &Rule| {

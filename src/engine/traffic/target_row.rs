@@ -8,7 +8,7 @@ use super::flows::Flows;
 use super::replicas::Replicas;
 use super::window::Recent;
 
-/// An error that nobody reports any more is forgotten after this time.
+/// An error that is no longer reported is forgotten after this time.
 const RETENTION_SECONDS: u64 = 90;
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +45,7 @@ impl TargetRow {
         }
     }
 
-    /// Drops expired figures, and returns whether the row is still needed.
+    /// Drops expired stats, and returns whether the row is still needed.
     pub(super) fn prune(&mut self, second: u64) -> bool {
         self.other_attempts.prune(second);
         self.error.take_if(|(_, heard)| *heard + RETENTION_SECONDS < second);

@@ -54,7 +54,7 @@ words! {
     }
 }
 
-/// The figures of some consecutive steps.
+/// The stats of some consecutive steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Interval {
     from: u32,
@@ -140,8 +140,8 @@ impl Timeline {
         self.closed.last().map_or(0, |last| last.to)
     }
 
-    /// Returns the figures of the steps `from..to`, if any. `open_step` is the step that has not
-    /// been closed yet.
+    /// Returns the stats of the steps `from..to`, if any. `open_step` is the step that has not been
+    /// closed yet.
     pub(super) fn between(&self, from: u32, to: u32, open_step: Option<u32>) -> Option<Interval> {
         let open = self
             .open

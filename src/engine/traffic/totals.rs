@@ -38,7 +38,7 @@ pub(super) struct FleetStep {
     pub(super) refusals: Option<RefusalStep>,
 }
 
-/// The figures of all requests in one ten-second step.
+/// The stats of all requests in one ten-second step.
 pub type Step = Figures;
 
 /// The cache results and the number of nodes in one ten-second step.

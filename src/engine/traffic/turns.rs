@@ -1,6 +1,6 @@
 //! Chooses the rules and targets that the summary of a node lists.
 //!
-//! Rules in trouble come first, and the other rules take turns. A rule's request counts accumulate
+//! Unhealthy rules come first, and the other rules take turns. A rule's request counts accumulate
 //! until its turn, so good requests are reported as completely as bad ones. Meanwhile, its attempts
 //! are reported by target.
 
@@ -24,12 +24,12 @@ use tradewind_model::rule::target::TargetAddress;
 use super::medians::Median;
 use crate::times::TIMES;
 
-/// For how many summaries a rule keeps its precedence after trouble, so that its recovery is
+/// For how many summaries a rule keeps its precedence after an incident, so that its recovery is
 /// reported too.
 const PRIORITY_SUMMARIES: u64 = 10;
-/// The head start, in summaries, that failing rules get over other rules in trouble.
+/// The head start, in summaries, that failing rules get over other unhealthy rules.
 const FAILURE_LEAD: u64 = 5;
-/// A rule is in trouble once this many requests are slow or have another symptom, and they are at
+/// A rule is unhealthy once this many requests are slow or have another symptom, and they are at
 /// least one in `ORDINARY_RATIO` requests. Fewer symptoms also occur in healthy traffic.
 const MIN_SYMPTOMS: u64 = 3;
 const ORDINARY_RATIO: u64 = 20;
@@ -61,7 +61,7 @@ pub struct RuleUpdate {
     pub version: Option<Version>,
     /// The status of the last failure; 0 if there was none.
     pub failed_with: u16,
-    /// The targets that the rule has used, or that are in trouble.
+    /// The targets that the rule has used, or that are unhealthy.
     pub targets: Vec<(Arc<TargetAddress>, TargetTraffic)>,
 }
 
@@ -75,7 +75,7 @@ struct PendingRule {
     /// to report.
     since: Option<u64>,
     /// The number of the first summary in which the rule no longer has precedence.
-    troubled_until: u64,
+    unhealthy_until: u64,
     heard: Moment,
 }
 
@@ -165,7 +165,7 @@ impl Turns {
             slow: 0,
             median: None,
             since: None,
-            troubled_until: 0,
+            unhealthy_until: 0,
             heard: now,
         });
 
@@ -256,8 +256,8 @@ impl PendingRule {
         self.fails() || self.symptoms() >= MIN_SYMPTOMS.max(self.requests() / ORDINARY_RATIO)
     }
 
-    /// Moves the rule's pending traffic into a summary. Returns further entries if the targets in
-    /// trouble do not fit into one.
+    /// Moves the rule's pending traffic into a summary. Returns further entries if the unhealthy
+    /// targets do not fit into one.
     fn list(
         &mut self,
         summary: &mut TrafficSummary,
@@ -279,13 +279,13 @@ impl PendingRule {
             summary.refusals.get_or_insert_default().rules.push(*refusals);
         }
 
-        // List all troubled targets first, then the busiest.
+        // List all unhealthy targets first, then the busiest.
         let pending = &mut self.news.targets;
         pending.sort_by_key(|(_, it)| {
             (it.state == TargetCondition::Used, Reverse(it.attempts.total()))
         });
-        let troubled = pending.partition_point(|(_, it)| it.state != TargetCondition::Used);
-        let listed = troubled.max(MAX_LISTED_TARGETS).min(pending.len());
+        let unhealthy = pending.partition_point(|(_, it)| it.state != TargetCondition::Used);
+        let listed = unhealthy.max(MAX_LISTED_TARGETS).min(pending.len());
         let targets: Vec<_> = pending.drain(..listed).map(|(_, traffic)| traffic).collect();
         if requests.answered == 0 && targets.is_empty() {
             return Vec::new();
@@ -310,7 +310,7 @@ impl PendingRule {
     }
 }
 
-/// Removes the rules for the next summary from `waiting`, and returns them. Rules in trouble get up
+/// Removes the rules for the next summary from `waiting`, and returns them. Unhealthy rules get up
 /// to three quarters of `room`, the longest-waiting rules get an eighth, and the busiest rules get
 /// the rest.
 fn choose<'a>(
@@ -320,19 +320,19 @@ fn choose<'a>(
     needs_rules: bool,
 ) -> Vec<&'a mut PendingRule> {
     for rule in waiting.iter_mut().filter(|it| it.has_errors()) {
-        rule.troubled_until = number + PRIORITY_SUMMARIES;
+        rule.unhealthy_until = number + PRIORITY_SUMMARIES;
     }
 
-    // Take the troubled rules that have waited longest, with a head start for failing ones.
-    let mut troubled: Vec<_> = waiting.extract_if(.., |it| number < it.troubled_until).collect();
-    let mut chosen = take_first(&mut troubled, room * 3 / 4, |it| {
+    // Take the unhealthy rules that have waited longest, with a head start for failing ones.
+    let mut unhealthy: Vec<_> = waiting.extract_if(.., |it| number < it.unhealthy_until).collect();
+    let mut chosen = take_first(&mut unhealthy, room * 3 / 4, |it| {
         let delay = if it.fails() { 0 } else { FAILURE_LEAD };
         (
             it.since.map(|since| since + delay),
             Reverse((it.news.outcomes.outcomes[Symptom::Failed], it.symptoms())),
         )
     });
-    waiting.append(&mut troubled);
+    waiting.append(&mut unhealthy);
 
     // Add the busiest rules.
     let for_busiest = room - room / 8 - chosen.len();

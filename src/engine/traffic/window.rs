@@ -1,4 +1,4 @@
-//! A sliding window that keeps the figures of the latest seconds or steps.
+//! A sliding window that keeps the stats of the latest seconds or steps.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeBounds};
@@ -13,7 +13,8 @@ pub const WINDOW: Duration = Duration::from_secs(10);
 /// The shortest interval of a chart.
 pub const STEP: Duration = Duration::from_secs(10);
 
-/// The figures of the present second or step, and of `KEPT` earlier ones. An empty slot takes no memory.
+/// The stats of the present second or step, and of `KEPT` earlier ones. An empty slot takes no
+/// memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlidingWindow<T, const KEPT: u64>(VecDeque<(u64, T)>);
 
@@ -21,8 +22,7 @@ pub(crate) struct SlidingWindow<T, const KEPT: u64>(VecDeque<(u64, T)>);
 pub(crate) type Recent<T> = SlidingWindow<T, { WINDOW.as_secs() }>;
 
 impl<T: Default, const KEPT: u64> SlidingWindow<T, KEPT> {
-    /// Returns the figures of `slot` for updating. A late report is added to the newest slot
-    /// instead.
+    /// Returns the stats of `slot` for updating. A late report is added to the newest slot instead.
     pub(crate) fn at(&mut self, slot: u64) -> &mut T {
         if self.newest() < Some(slot) {
             self.drop_expired(slot);
@@ -38,7 +38,7 @@ impl<T: Default, const KEPT: u64> SlidingWindow<T, KEPT> {
         self.0.back().map(|(slot, _)| *slot)
     }
 
-    /// The first slot in this range that has figures.
+    /// The first slot in this range that has stats.
     pub(crate) fn first_of(&self, slots: Range<u64>) -> Option<u64> {
         self.0.iter().map(|(slot, _)| *slot).find(|slot| slots.contains(slot))
     }
@@ -48,17 +48,17 @@ impl<T: Default, const KEPT: u64> SlidingWindow<T, KEPT> {
         Some(&self.0[index].1)
     }
 
-    /// The figures of these slots, the oldest first.
+    /// The stats of these slots, the oldest first.
     pub(crate) fn within(&self, slots: impl RangeBounds<u64>) -> impl Iterator<Item = &T> {
-        self.0.iter().filter(move |(slot, _)| slots.contains(slot)).map(|(_, figures)| figures)
+        self.0.iter().filter(move |(slot, _)| slots.contains(slot)).map(|(_, stats)| stats)
     }
 
-    /// The figures that are still within the window at the time `slot`, oldest first.
+    /// The stats that are still within the window at the time `slot`, oldest first.
     pub(crate) fn current(&self, slot: u64) -> impl Iterator<Item = &T> {
         self.within(slot.saturating_sub(KEPT)..)
     }
 
-    /// Frees the figures that have left the window by the time `slot`.
+    /// Frees the stats that have left the window by the time `slot`.
     pub(crate) fn prune(&mut self, slot: u64) {
         self.drop_expired(slot);
         if self.0.is_empty() {

@@ -28,7 +28,7 @@ enum Harmless {
     DeadPod,
     /// All pods are stopped during maintenance.
     Maintenance,
-    /// A node dies, and a load balancer sends its visitors to another.
+    /// A node dies, and a load balancer sends its clients to another.
     Failover,
     Other(Event),
 }
@@ -159,7 +159,8 @@ fn draw_harmless(seed: u64) -> Harmless {
     HARMLESS[seed as usize % HARMLESS.len()]
 }
 
-/// Chance hides whether the few visitors of a quiet node have moved, and its death is urgent in doubt.
+/// Random variation hides whether the few clients of a quiet node have moved, so its failure is
+/// treated as urgent.
 fn is_decidable(event: Harmless) -> bool {
     !matches!(event, Harmless::Failover)
 }

@@ -1,7 +1,7 @@
 //! Tracks nodes that receive their rules from neighbours. The orchestrator learns their state from
-//! sightings, which are the neighbours' reports about them.
+//! indirect reports, which those neighbours forward.
 //!
-//! A sighting applies only while it is fresh, and newer than the node's own reports.
+//! An indirect report applies only while it is fresh, and newer than the node's own reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +21,18 @@ use crate::times::TIMES;
 /// The newest report by a neighbour about a node's state.
 #[derive(Clone, Debug)]
 pub struct Fed {
-    /// The node that reported the sighting.
+    /// The node that forwarded the indirect report.
     pub by: NodeId,
-    /// The sighting as it was reported.
+    /// The indirect report as it was received.
     pub sighting: IndirectReport,
-    /// When the sighted node announced this state.
+    /// When the reported node announced this state.
     pub at: Moment,
-    /// When the node was first sighted at this position while a newer position existed.
+    /// When the node was first reported at this position while a newer position existed.
     behind_since: Option<Moment>,
 }
 
 impl Fed {
-    /// Whether the sighting includes the list of rules that the node rejects.
+    /// Whether the indirect report includes the list of rules that the node rejects.
     pub fn is_confirmed(&self) -> bool {
         self.sighting.rejected.is_some()
     }
@@ -44,7 +44,7 @@ impl Fed {
 }
 
 impl Followers {
-    /// Records the details of a node's report, including its sightings of other nodes.
+    /// Records the details of a node's report, including its indirect reports about other nodes.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn report_details(
         &mut self,
@@ -62,14 +62,14 @@ impl Followers {
             reporter.links = Some((now, links));
         }
 
-        // Keep the newest sighting of each node.
+        // Keep the newest indirect report about each node.
         for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
             let at = now - sighting.age;
             let position = sighting.position;
 
-            // Ignore a sighting that is older than the stored one. Reports from neighbours can be
-            // delayed.
+            // Ignore an indirect report that is older than the stored one. Reports from neighbours
+            // can be delayed.
             let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
             if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {
                 continue;
@@ -90,8 +90,8 @@ impl Followers {
 }
 
 impl Follower {
-    /// Returns a fresh sighting of the node by a neighbour, if that is newer than the node's own
-    /// reports.
+    /// Returns a neighbour's fresh indirect report about the node, if that is newer than the node's
+    /// own reports.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
         self.newer_indirect_report().filter(|fed| now.since(fed.at) < SIGHTING_TTL)

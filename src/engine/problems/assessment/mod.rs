@@ -31,21 +31,21 @@ pub struct UrgencyContext<'a> {
 }
 
 /// Links findings to their causes, decides their urgency, and sorts the worst first.
-pub fn assess(found: &mut [Finding], circumstances: &UrgencyContext<'_>) {
-    for finding in found.iter_mut().filter(|it| is_under_maintenance(it, circumstances)) {
+pub fn assess(found: &mut [Finding], context: &UrgencyContext<'_>) {
+    for finding in found.iter_mut().filter(|it| is_under_maintenance(it, context)) {
         finding.severity = Severity::Warning;
         finding.clauses.push((ClauseRole::Evidence, "its hosts are in maintenance".to_owned()));
     }
 
     link_effects(found);
-    urgency::decide(found, circumstances.traffic, circumstances.rules, circumstances.now);
+    urgency::decide(found, context.traffic, context.rules, context.now);
     worst_first(found);
 }
 
 /// Whether maintenance explains a finding: the finding reports missing targets or hanging requests,
 /// and all hosts of its rules are in maintenance.
-fn is_under_maintenance(finding: &Finding, circumstances: &UrgencyContext<'_>) -> bool {
-    let UrgencyContext { rules, maintenance, .. } = *circumstances;
+fn is_under_maintenance(finding: &Finding, context: &UrgencyContext<'_>) -> bool {
+    let UrgencyContext { rules, maintenance, .. } = *context;
     if maintenance.is_empty()
         || !matches!(
             finding.kind,

@@ -12,8 +12,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{ClauseRole, Finding, Urgency};
 use crate::fleet::problem_kind::{KindFacts, ProblemKind, Topic};
 
-/// The share at which a problem is described as affecting all visitors. It is below 1 because the
-/// figures still include some requests from before the problem.
+/// The share at which a problem is described as affecting all clients. It is below 1 because the
+/// stats still include some requests from before the problem.
 const ALL_SHARE: f64 = 0.97;
 /// A warning that affects this many requests per second ranks above an error that affects none.
 const HARMFUL_RATE: f64 = 1.0;
@@ -101,8 +101,8 @@ pub fn rank(finding: &Finding, is_silenced: bool) -> impl Ord + use<> {
     )
 }
 
-/// Summarises a problem as its subject and its effect on visitors. Returns `None` if the kind has
-/// no title.
+/// Summarises a problem as its subject and its effect on clients. Returns `None` if the kind has no
+/// title.
 pub fn headline(finding: &Finding) -> Option<(String, String)> {
     let KindFacts { topic, titles } = finding.kind.facts()?;
     let names: Vec<&str> = match topic {
@@ -138,7 +138,7 @@ fn victims(finding: &Finding) -> String {
         _ => ("some requests".to_owned(), "at"),
     };
     match finding.node.as_ref().map(NodeId::as_str).or(finding.region.as_deref()) {
-        Some(place) => format!("{who} {preposition} {place}"),
+        Some(location) => format!("{who} {preposition} {location}"),
         None => who,
     }
 }

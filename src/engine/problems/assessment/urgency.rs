@@ -11,12 +11,12 @@ use crate::detector::second;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Urgency};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::problems::lost_visitors::may_have_stranded_visitors;
+use crate::problems::lost_visitors::may_have_stranded_clients;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 
 /// How long harm must last to be urgent. A shorter outage, such as a server restart, is over before
-/// anybody could act.
+/// an operator could act.
 const MIN_DURATION: Duration = Duration::from_secs(20);
 /// The minimum number of bad requests of an urgent problem.
 const MIN_REQUESTS: f64 = 7.0;
@@ -30,7 +30,7 @@ const MISSED_GAPS: u32 = 4;
 pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rules, now: Moment) {
     let is_dead = |it: &Finding| matches!(it.kind, ProblemKind::NodeGone | ProblemKind::NodeSilent);
     for finding in found.iter_mut() {
-        // Decide whether the finding is an error that harms visitors.
+        // Decide whether the finding is an error that harms clients.
         let is_urgent = match (finding.harm, &finding.node, finding.since) {
             _ if finding.severity != Severity::Error => false,
             (Some(harm), ..) => {
@@ -43,7 +43,7 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
                 // repeated silences of an overloaded node.
                 finding.has_lasted = now.since(since) >= MIN_DURATION;
                 (finding.has_lasted || finding.kind == ProblemKind::NodeSilent)
-                    && may_have_stranded_visitors(traffic, node, second(since), now)
+                    && may_have_stranded_clients(traffic, node, second(since), now)
             }
             // A dead target is only urgent if it is the rule's last. Any requests that it costs are
             // reported in the rule's own problem.

@@ -1,4 +1,4 @@
-//! Turns the troubles of rules into findings, with their text and next step.
+//! Turns the incidents of rules into findings, with their text and next step.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub(super) fn finding(group: &[RuleIncident<'_>]) -> Finding {
     let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
 
     let text = group_text(group, &part);
-    let place = common_location(group, has_one_origin);
+    let location_clauses = common_location(group, has_one_origin);
     let next = group_next_step(group);
 
     // Take the commit and the causes from the first rule, which is the worst.
@@ -30,7 +30,7 @@ pub(super) fn finding(group: &[RuleIncident<'_>]) -> Finding {
             ClauseRole::Evidence,
             first.taken_from.map(|from| format!("{from} served them before")),
         )
-        .with(ClauseRole::Place, place)
+        .with(ClauseRole::Place, location_clauses)
         .with(ClauseRole::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
 
     found.affected = affected;
@@ -58,7 +58,7 @@ pub(super) fn finding(group: &[RuleIncident<'_>]) -> Finding {
 
 /// Names the rules and their symptoms. `part` is a phrase such as `40 % of the`.
 fn group_text(group: &[RuleIncident<'_>], part: &str) -> String {
-    let mut ids: Vec<&str> = group.iter().map(|trouble| trouble.id.as_str()).collect();
+    let mut ids: Vec<&str> = group.iter().map(|incident| incident.id.as_str()).collect();
     ids.sort_unstable();
 
     let whats: BTreeSet<String> = group.iter().map(RuleIncident::what).collect();
@@ -70,18 +70,18 @@ fn group_text(group: &[RuleIncident<'_>], part: &str) -> String {
 /// Describes where the bad requests occur, as far as that is the same for all rules.
 fn common_location(group: &[RuleIncident<'_>], has_one_origin: bool) -> Vec<String> {
     let first = &group[0];
-    let place_of = |RuleIncident { location, causes, .. }: &RuleIncident<'_>| {
+    let clauses_of = |RuleIncident { location, causes, .. }: &RuleIncident<'_>| {
         location.clauses(if causes.clauses.is_empty() { &[] } else { &causes.targets })
     };
 
-    let mut place = place_of(first);
-    if group.iter().any(|trouble| place_of(trouble) != place) {
-        place.clear();
+    let mut location_clauses = clauses_of(first);
+    if group.iter().any(|incident| clauses_of(incident) != location_clauses) {
+        location_clauses.clear();
         if has_one_origin {
-            place.extend(first.location.origin().map(|it| format!("only at {it}")));
+            location_clauses.extend(first.location.origin().map(|it| format!("only at {it}")));
         }
     }
-    place
+    location_clauses
 }
 
 /// Returns the first rule's next step, or advises undoing the whole commit if several of its
@@ -134,7 +134,7 @@ impl RuleIncident<'_> {
         match (self.change, self.causes.targets.first(), &self.causes.next) {
             (_, None, Some(next)) => next.clone(),
             // Deleting a new rule without protection is safe: its requests just return to the
-            // former rule.
+            // previous rule.
             (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
                 let command = format!("tradewind rule delete {}", change.id);
                 NextStep::advise("if that is not intended, delete the new rule", command)

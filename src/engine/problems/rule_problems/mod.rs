@@ -86,7 +86,7 @@ impl<'a> RuleFacts<'a> {
     /// Returns the problems of rules, and a map from each blamed target to the id of one problem
     /// that blames it.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
-        // Find the worst trouble of each rule.
+        // Find the worst incident of each rule.
         let mut groups: BTreeMap<_, Vec<RuleIncident<'a>>> = BTreeMap::new();
         let recoveries = LazyCell::new(|| recoveries(self.traffic, self.rules));
         for (id, watch) in self.traffic.watches() {
@@ -110,25 +110,26 @@ impl<'a> RuleFacts<'a> {
         }
 
         // Assign each faulty target to one problem, preferably that of a rule which is not muted.
-        let troubles = || groups.values().flatten();
+        let incidents = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
-        let is_muted = |trouble: &RuleIncident<'_>| {
-            self.rules.get(trouble.id).is_some_and(|(_, rule)| rule.is_muted)
+        let is_muted = |rule_incident: &RuleIncident<'_>| {
+            self.rules.get(rule_incident.id).is_some_and(|(_, rule)| rule.is_muted)
         };
-        for trouble in troubles().filter(|it| !is_muted(it)).chain(troubles()) {
-            for address in trouble.causes.targets.iter().chain(&trouble.causes.partial) {
-                blamed
-                    .entry(*address)
-                    .or_insert_with(|| problem_id(trouble.kind().as_str(), trouble.id.as_str()));
+        for rule_incident in incidents().filter(|it| !is_muted(it)).chain(incidents()) {
+            for address in rule_incident.causes.targets.iter().chain(&rule_incident.causes.partial)
+            {
+                blamed.entry(*address).or_insert_with(|| {
+                    problem_id(rule_incident.kind().as_str(), rule_incident.id.as_str())
+                });
             }
         }
 
         // Report traffic that has stopped without moving to another rule, and then each group.
-        let explained: Vec<_> = troubles().filter_map(|it| it.taken_from).collect();
+        let explained: Vec<_> = incidents().filter_map(|it| it.taken_from).collect();
         let mut found = moved_traffic::ended(self, &explained);
         for mut group in groups.into_values() {
             // Break ties by id and not by rate, so that rules with similar traffic do not keep
-            // swapping places in the text.
+            // changing order in the text.
             group.sort_by_key(|it| (it.severity, is_muted(it), it.id));
             found.extend(Finding::each(&group, finding));
         }
@@ -144,25 +145,26 @@ impl<'a> RuleFacts<'a> {
         watch: &'a RuleWatch,
         has_recovered: impl Fn(&Incident) -> bool,
     ) -> Option<RuleIncident<'a>> {
-        let troubles = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
+        let incidents = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
             let is_untried = symptom == Symptom::Failed && watch.last_served < Some(incident.last);
             if is_untried && has_recovered(&incident) {
                 return None;
             }
 
             let change = self.edit_before(id, watch, symptom, &incident);
-            self.trouble((id, watch), symptom, incident, change)
+            self.rule_incident((id, watch), symptom, incident, change)
         });
 
         let taken_over = moved_traffic::takeover(self, id).and_then(|moved| {
-            // Failures are certain even if the former rule's traffic has not visibly dropped.
+            // Failures are certain even if the previous rule's traffic has not visibly dropped.
             let is_certain = moved.incident.is_certain || moved.symptom == Symptom::Failed;
             let incident = Incident { is_certain, ..moved.incident };
-            let trouble = self.trouble((id, watch), moved.symptom, incident, Some(moved.change))?;
-            Some(RuleIncident { taken_from: Some(moved.from), ..trouble })
+            let rule_incident =
+                self.rule_incident((id, watch), moved.symptom, incident, Some(moved.change))?;
+            Some(RuleIncident { taken_from: Some(moved.from), ..rule_incident })
         });
 
-        taken_over.into_iter().chain(troubles).min_by(RuleIncident::order)
+        taken_over.into_iter().chain(incidents).min_by(RuleIncident::order)
     }
 
     /// Whether a target of the rule has recovered since the incident, as the requests of other
@@ -200,7 +202,7 @@ impl<'a> RuleFacts<'a> {
         blamed(&edits, (incident, delay), watch.last_served, self.now)
     }
 
-    fn trouble(
+    fn rule_incident(
         &self,
         (id, watch): (&'a RuleId, &'a RuleWatch),
         symptom: Symptom,
@@ -223,7 +225,7 @@ impl<'a> RuleFacts<'a> {
                     && broken_path
                         .is_some_and(|path| is_rejected_write(path, watch.rejected_with)));
 
-        // Many senders rule out a scanner. A 401 is no evidence, because each sign-in begins with
+        // Many senders rule out a scanner. A 401 is not evidence, because each sign-in begins with
         // one.
         let hits_many = location.senders() == Some(Senders::Many)
             && location.value(Dimension::Status) != Some("401");
@@ -428,7 +430,7 @@ fn slowest(watch: &RuleWatch) -> (f64, f64) {
 }
 
 impl RuleIncident<'_> {
-    /// Sorts the worst trouble first. Slow responses come after wrong responses.
+    /// Sorts the worst incident first. Slow responses come after wrong responses.
     fn order(&self, other: &Self) -> std::cmp::Ordering {
         let rank = |it: &Self| (it.severity, it.taken_from.is_none(), it.symptom == Symptom::Slow);
         rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))

@@ -17,7 +17,7 @@ use crate::protection::host_index::HostIndex;
 use crate::refusals::changes::{SuspectChange, reroutings};
 
 /// The share of a rule's missing requests that must appear at another rule to show that they have
-/// moved. It is low because visitors leave after an error.
+/// moved. It is low because clients leave after an error.
 const MIN_MOVED_SHARE: f64 = 0.25;
 
 /// A commit that has moved requests from a rule that served them to a rule that answers them badly.
@@ -45,26 +45,26 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
             return None;
         }
 
-        let former = traffic.watch(from)?;
+        let previous = traffic.watch(from)?;
         let changed = change.second(now)?;
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
         let before = if change.id == from { change.outline_before() } else { None };
         let before = before.map(|outline| &outline.hosts);
 
-        // The move is certain if the former rule lost a matching amount of traffic at that time.
-        let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
+        // The move is certain if the previous rule lost a matching amount of traffic at that time.
+        let is_certain = previous.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
             change.is_within(&traffic_drop.cause_period(0), now)
                 && incident.rate >= traffic_drop.rate * MIN_MOVED_SHARE
         });
 
         // Without such a drop, still suspect a new rule, because one path may be too small to show
-        // at the former rule. Ignore symptoms that are normal for sign-ins or streams.
+        // at the previous rule. Ignore symptoms that are normal for sign-ins or streams.
         let is_suspected = change.creates_rule()
             && matches!(symptom, Symptom::Rejected | Symptom::Failed | Symptom::Abandoned)
             && incident.share >= NEARLY_ALL
-            && former.last_served >= Some(changed.saturating_sub(second(now) - changed));
+            && previous.last_served >= Some(changed.saturating_sub(second(now) - changed));
 
-        // Require that the trouble began with the commit. A rule that served its visitors
+        // Require that the incident began with the commit. A rule that served its clients
         // afterwards fails for another reason.
         let has_begun_with_it = incident.since <= watch.first.max(changed) + MIN_SILENCE
             || watch.last_served <= Some(changed);
@@ -81,7 +81,7 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
         // own scanners or long polls.
         let is_unused = watch.first >= changed
             || symptom == Symptom::Rejected && watch.last_served <= Some(changed);
-        let has_moved = former.first < changed && is_unused && (is_certain || is_suspected);
+        let has_moved = previous.first < changed && is_unused && (is_certain || is_suspected);
         (has_moved && has_begun_with_it && shares_port && overlap(before.or(current)?, hosts))
             .then_some(Takeover { from, change, symptom, incident })
     };
