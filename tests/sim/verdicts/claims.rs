@@ -197,7 +197,7 @@ fn scanner_on_idle_service_raises_no_error() {
     assert!(is_noticed);
 }
 
-/// The worst severity while the clients are gone, and two clients get 404s.
+/// The worst severity while the usual clients are gone, and two others get 404s.
 fn severity_of_rejected(clients: [Ipv4Addr; 2]) -> Option<Severity> {
     let mut sim = FaultSimulation::new(1);
     sim.events = vec![(202, Event::Stop)];
