@@ -1,7 +1,7 @@
 //! Shell completion: the registration script, and completers for the names of rules and nodes.
 //!
 //! The script calls this program for each completion. Names come from the orchestrator that the
-//! environment selects. If it does not answer in time, no names are offered and no error is
+//! environment selects. If it does not respond in time, no names are offered and no error is
 //! printed.
 
 use std::ffi::OsStr;

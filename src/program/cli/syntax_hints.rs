@@ -90,9 +90,9 @@ fn command_hint(words: &[OsString]) -> Option<(String, String)> {
         return Some((format!("token {verb}"), next));
     }
 
-    let is_typed = |habit: &&&str| words.starts_with(&Vec::from_iter(habit.split(' ')));
-    COMMAND_HINTS.iter().find_map(|(habits, next)| {
-        Some(((*habits.iter().find(is_typed)?).to_owned(), (*next).to_owned()))
+    let is_typed = |guess: &&&str| words.starts_with(&Vec::from_iter(guess.split(' ')));
+    COMMAND_HINTS.iter().find_map(|(guesses, next)| {
+        Some(((*guesses.iter().find(is_typed)?).to_owned(), (*next).to_owned()))
     })
 }
 

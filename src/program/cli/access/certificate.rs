@@ -66,22 +66,22 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), CommandFailur
         CertificateCommand::Add(arguments) => {
             let challenge = arguments.challenge();
             let AddArguments { names, waiting, .. } = arguments;
-            let patience = waiting.parse_timeout()?;
+            let timeout = waiting.parse_timeout()?;
             let client = waiting.client.connect_to_write().await?;
             client.add_certificates(&names, challenge).await?;
 
             let names = names.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase());
-            wait(&client, names.collect(), challenge, patience, waiting.client.output).await
+            wait(&client, names.collect(), challenge, timeout, waiting.client.output).await
         }
         CertificateCommand::List(client) => list(&client).await,
         CertificateCommand::Renew(NameArguments { name, waiting }) => {
-            let patience = waiting.parse_timeout()?;
+            let timeout = waiting.parse_timeout()?;
             let client = waiting.client.connect_to_write().await?;
 
             let name = name.trim_end_matches('.').to_ascii_lowercase();
             uploads::check_renewable(&client.certificates().await?, &name)?;
             client.renew_certificate(&name).await?;
-            wait(&client, vec![name], None, patience, waiting.client.output).await
+            wait(&client, vec![name], None, timeout, waiting.client.output).await
         }
         CertificateCommand::Put(arguments) => uploads::put(&arguments).await,
         CertificateCommand::Remove(arguments) => uploads::remove(&arguments).await,
@@ -107,12 +107,12 @@ async fn wait(
     client: &OrchestratorClient,
     mut names: Vec<String>,
     chosen: Option<Challenge>,
-    patience: Duration,
+    timeout: Duration,
     format: Format,
 ) -> Result<(), CommandFailure> {
     let begun = Instant::now();
     let mut ready = Vec::new();
-    while begun.elapsed() < patience && !names.is_empty() {
+    while begun.elapsed() < timeout && !names.is_empty() {
         let rows = client.certificates().await?.certificates;
         let state = |name: &String| rows.iter().find(|row| row.name == *name);
         for row in names.iter().filter_map(state) {

@@ -109,8 +109,8 @@ fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), CommandFailure> 
 async fn check_shared(token: &str, urls: &[String]) -> Result<(), CommandFailure> {
     // A truncated personal token looks like a shared one. Refuse it here, so that it is not sent
     // without encryption.
-    let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
-    if is_damaged || token.len() < token::MIN_TOKEN_LENGTH {
+    let is_corrupt = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
+    if is_corrupt || token.len() < token::MIN_TOKEN_LENGTH {
         let cause = "invalid token; copy the complete output of `tradewind token`";
         return Err(CommandFailure::usage(cause));
     }

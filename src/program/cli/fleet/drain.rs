@@ -1,7 +1,7 @@
 //! `drain` and `undrain`: a region is drained by writing a rule. The module `nodes` drains single
 //! nodes.
 //!
-//! The rule makes the `ready` rules of the region answer 503. It also applies to nodes that restart
+//! The rule makes the `ready` rules of the region return 503. It also applies to nodes that restart
 //! or join later, and can be written at a node while no orchestrator is reachable.
 
 use std::time::Duration;

@@ -36,7 +36,8 @@ pub(crate) async fn latency(
             }
         }
 
-        let of_rules = by_rule.iter().map(|(rule, places)| (Some(rule.as_str()), &places[..]));
+        let of_rules =
+            by_rule.iter().map(|(rule, localities)| (Some(rule.as_str()), &localities[..]));
         text + &places::table(of_rules)
     })
 }
@@ -107,12 +108,12 @@ pub(crate) async fn healthcheck(
     let mut last = CommandFailure::failed("no URL specified");
     for url in asked {
         match Http::new(url, None).call(Method::GET, "/readyz", None).await {
-            Ok(answer) if answer.status == StatusCode::OK => {
+            Ok(response) if response.status == StatusCode::OK => {
                 say!("ready");
                 return Ok(());
             }
-            Ok(answer) => {
-                let why = String::from_utf8_lossy(&answer.body).trim_end().to_string();
+            Ok(response) => {
+                let why = String::from_utf8_lossy(&response.body).trim_end().to_string();
                 return Err(CommandFailure::failed(format!("{url} is not ready")).evidence(why));
             }
             Err(failure) => last = failure,

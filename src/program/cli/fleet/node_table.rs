@@ -76,9 +76,9 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
     if !node.group.is_empty() {
         row["group"] = json!(node.group);
     }
-    if let Some(sighting) = &node.sighting {
+    if let Some(indirect) = &node.sighting {
         row["fedBy"] = json!(node.fed_by);
-        row["confirmed"] = json!(sighting.confirmed);
+        row["confirmed"] = json!(indirect.confirmed);
     }
 
     row
@@ -90,8 +90,7 @@ pub(super) fn is_lost(node: &NodeStatus) -> bool {
     !node.group.is_empty() && node.fed_by.is_empty() && matches!(&*node.state, "gone" | "silent")
 }
 
-/// Whether `status` leaves the node out of the table of nodes, because the row of its group covers
-/// it.
+/// Whether `status` omits the node from the table of nodes, because the row of its group covers it.
 pub(super) fn is_summarised(node: &NodeStatus) -> bool {
     let is_well = matches!(node.state.as_str(), "live" | "draining" | "shut_down");
     !node.group.is_empty() && is_well || is_lost(node)
@@ -100,7 +99,7 @@ pub(super) fn is_summarised(node: &NodeStatus) -> bool {
 fn state(node: &NodeStatus) -> String {
     match &node.sighting {
         None => node.state.clone(),
-        Some(sighting) if sighting.confirmed => format!("fed by {}", node.fed_by),
+        Some(indirect) if indirect.confirmed => format!("fed by {}", node.fed_by),
         Some(_) => format!("fed by {}, unconfirmed", node.fed_by),
     }
 }

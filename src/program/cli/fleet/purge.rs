@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
     })?;
 
     // Send the purge to the node given by `--node`, or else to the orchestrator.
-    let answer = match client.node_to_write().await? {
+    let response = match client.node_to_write().await? {
         Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
         None => {
             let orchestrator = client.fleet.connect_to_write().await.map_err(suggest_node)?;
@@ -83,16 +83,16 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
         }
     };
 
-    output::print(client.fleet.output, &answer, || summary(request.purges.len(), &answer))?;
+    output::print(client.fleet.output, &response, || summary(request.purges.len(), &response))?;
     for tag in arguments.tag.iter().filter(|tag| tag.contains([',', ' '])) {
         eprintln!("warning: {tag:?} was purged as one tag; repeat --tag to purge several");
     }
-    for warning in texts(&answer["warnings"]) {
+    for warning in texts(&response["warnings"]) {
         eprintln!("warning: {warning}");
     }
 
     // Fail if `--wait` has timed out.
-    let progress = &answer["progress"];
+    let progress = &response["progress"];
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
         return Err(CommandFailure::not_met(cause).next(
@@ -106,8 +106,8 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
 impl PurgeArguments {
     fn fields(&self) -> Result<PurgeFields, CommandFailure> {
         let timeout = self.timeout.as_deref().map(parse_duration).transpose();
-        let timeout =
-            timeout.map_err(|flaw| CommandFailure::usage(format!("--timeout: {}", flaw.detail)))?;
+        let timeout = timeout
+            .map_err(|invalid| CommandFailure::usage(format!("--timeout: {}", invalid.detail)))?;
         // Send an explicit timeout as at least 1 ms, because the server takes 0 to mean its
         // default.
         let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
@@ -142,9 +142,9 @@ fn suggest_node(failure: CommandFailure) -> CommandFailure {
     failure.next(PURGE_AT_NODE_ADVICE)
 }
 
-fn summary(purges: usize, answer: &Value) -> String {
+fn summary(purges: usize, response: &Value) -> String {
     let issued = format!("issued {}", plural(purges, "purge"));
-    let progress = &answer["progress"];
+    let progress = &response["progress"];
     let Some(applied) = progress["applied"].as_u64() else { return issued };
 
     let mut lines = vec![format!("{issued}; applied on {}", plural(applied, "node"))];

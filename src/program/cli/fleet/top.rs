@@ -56,7 +56,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Narrows the fleet document to the rule `id`. `list` supplies that rule's figures, targets and
+/// Narrows the fleet document to the rule `id`. `list` supplies that rule's stats, targets and
 /// flows.
 fn narrow_to_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
     let FleetDocument { at, window_ms, detached, mut problems, mut refusals, mut cache, .. } =
@@ -94,7 +94,7 @@ fn narrow_to_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocum
     }
 }
 
-/// Crops a text to the size of the terminal, so that its first lines do not scroll away.
+/// Crops the output to the size of the terminal, so that its first lines do not scroll away.
 fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
     let cut = |line: &str| line.chars().take(usize::from(columns)).collect::<String>();
     let lines = text.lines().take(usize::from(rows).saturating_sub(1).max(1));
@@ -149,25 +149,25 @@ fn traffic_summary(traffic: &Figures) -> String {
     )
 }
 
-fn figure_cells(figures: &Figures) -> Vec<String> {
-    if figures.traffic_unknown {
+fn stats_cells(stats: &Figures) -> Vec<String> {
+    if stats.traffic_unknown {
         return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
     }
 
     vec![
-        number(figures.requests_per_second),
-        percent(figures.failed_share),
-        percent(figures.refused_share),
-        millis(figures.p50_ms),
-        millis(figures.p99_ms),
-        percent(figures.abandoned_share),
+        number(stats.requests_per_second),
+        percent(stats.failed_share),
+        percent(stats.refused_share),
+        millis(stats.p50_ms),
+        millis(stats.p99_ms),
+        percent(stats.abandoned_share),
     ]
 }
 
 fn region_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let rows = document.regions.iter().map(|region| {
         let nodes = [region.name.clone(), region.nodes.to_string()];
-        [nodes.to_vec(), figure_cells(&region.figures)].concat()
+        [nodes.to_vec(), stats_cells(&region.figures)].concat()
     });
     rows.collect()
 }
@@ -190,7 +190,7 @@ fn target_rows(document: &FleetDocument) -> Vec<Vec<String>> {
 fn rule_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let rows = document.rules.iter().take(MAX_ROWS).map(|rule| {
         let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
-            figure_cells(&rule.figures).try_into().unwrap_or_default();
+            stats_cells(&rule.figures).try_into().unwrap_or_default();
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
     rows.collect()

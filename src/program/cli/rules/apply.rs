@@ -167,7 +167,7 @@ async fn apply_at(
     }
 
     // Send the request. After a dry run, show what would change.
-    let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
+    let response = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));
         let differences = HeldRules::of_node(node).await?.changed_by(rules);
@@ -176,26 +176,26 @@ async fn apply_at(
         }
         return Ok(());
     }
-    print_written(&answer, format)
+    print_written(&response, format)
 }
 
 /// Prints a node's response to a write, and its warnings.
-pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), CommandFailure> {
-    for (id, one) in answer["results"].as_object().into_iter().flatten() {
+pub(crate) fn print_written(response: &Value, format: Format) -> Result<(), CommandFailure> {
+    for (id, one) in response["results"].as_object().into_iter().flatten() {
         let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
         for warning in warnings {
             eprintln!("warning: {id}: {warning}");
         }
     }
 
-    output::print(format, answer, || written_text(answer))
+    output::print(format, response, || written_text(response))
 }
 
 /// Formats a node's response to a write, with one line per rule.
-fn written_text(answer: &Value) -> String {
-    let through = answer["through"].as_str().unwrap_or("?");
+fn written_text(response: &Value) -> String {
+    let through = response["through"].as_str().unwrap_or("?");
     let mut lines = Vec::new();
-    for (id, one) in answer["results"].as_object().into_iter().flatten() {
+    for (id, one) in response["results"].as_object().into_iter().flatten() {
         let state = one["state"].as_str().unwrap_or("?");
         let mut why = one["why"].as_str().map_or(String::new(), |why| format!(": {why}"));
         if one["endedRollout"] == true {

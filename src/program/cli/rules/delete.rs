@@ -65,22 +65,22 @@ async fn delete_at(
     }
 
     let mut results = Map::new();
-    let mut answer = Value::Null;
+    let mut response = Value::Null;
     let deleting = async {
         for id in ids {
             let path = format!("/v1/configuration/{id}");
             let condition = arguments.if_version.map(condition).into_iter();
             let headers = condition.chain(arguments.note.headers()).collect();
-            answer = node.json_with(Method::DELETE, &path, None, headers).await?;
-            results.extend(answer["results"].as_object().cloned().unwrap_or_default());
+            response = node.json_with(Method::DELETE, &path, None, headers).await?;
+            results.extend(response["results"].as_object().cloned().unwrap_or_default());
         }
         Ok(())
     };
     let outcome = deleting.await;
 
-    if answer.is_object() {
-        answer["results"] = results.into();
-        print_written(&answer, arguments.client.fleet.output)?;
+    if response.is_object() {
+        response["results"] = results.into();
+        print_written(&response, arguments.client.fleet.output)?;
     }
     outcome
 }

@@ -169,10 +169,10 @@ impl HeldRules {
     }
 
     pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, CommandFailure> {
-        let answer = node.get("/v1/configuration").await?;
+        let response = node.get("/v1/configuration").await?;
 
         let mut held = BTreeMap::new();
-        for (id, entry) in answer.as_object().into_iter().flatten() {
+        for (id, entry) in response.as_object().into_iter().flatten() {
             let parsed = rule_data_from_json(id, &entry["data"]);
             if let Ok(parsed) = parsed {
                 let version = entry["version"].as_u64().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! `tradewind explain`: asks a node about a request, and prints its answer.
+//! `tradewind explain`: asks a node about a request, and prints its response.
 //!
 //! The node writes the text of the verdict and the steps, so that the dashboard shows the same
 //! text.
@@ -208,8 +208,8 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
 /// Returns the table row of a target, followed by the rows of its relays and addresses.
 fn target_rows(target: &TargetEntry, has_levels: bool) -> Vec<Vec<String>> {
     let share = target.share.map_or("-".into(), |share| format!("{:.1} %", share * 1e2));
-    // Show "no relay" instead of the state if no relay is available, because the state then says
-    // nothing about the target's health.
+    // Show "no relay" instead of the state if no relay is available, because the state then does
+    // not reflect the target's health.
     let is_blocked = target.blocked_by_relays == Some(true);
     let mut rows = vec![vec![
         target.url.clone(),
@@ -324,16 +324,16 @@ mod tests {
         let target = json!({ "url": "http://a:80", "share": 1.0, "state": "ready", "unknown": 1 });
         let filter =
             json!({ "setting": "filters", "value": { "basicAuth": {} }, "from": "office" });
-        let mut answer = json!({
+        let mut response = json!({
             "rule": "shop", "version": 3, "targets": [target], "sites": ["office"], "settings": [filter],
         });
-        let shown = text(&read(&answer).unwrap(), &StatusDocument::default());
+        let shown = text(&read(&response).unwrap(), &StatusDocument::default());
         for part in ["rule shop v3", "site office", "ignores authentication", "100.0 %"] {
             assert!(shown.contains(part), "{part}: {shown}");
         }
         assert!(!shown.contains('{'), "{shown}");
-        (answer["action"], answer["status"]) = (json!("access"), json!(403));
-        let refused = text(&read(&answer).unwrap(), &StatusDocument::default());
+        (response["action"], response["status"]) = (json!("access"), json!(403));
+        let refused = text(&read(&response).unwrap(), &StatusDocument::default());
         assert!(refused.contains("403") && !refused.contains("100.0 %"), "{refused}");
     }
 }

@@ -307,13 +307,13 @@ pub(super) fn settled(version: &FetchedRule) -> Option<&Bytes> {
     version.data.as_ref().filter(|data| !is_new(data))
 }
 
-/// Whether a version was ever in force. This excludes overrides that lost a conflict, and versions
+/// Whether a version was ever active. This excludes overrides that lost a conflict, and versions
 /// that a recovery discarded.
 fn was_active(version: &FetchedRule) -> bool {
     !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
 }
 
-/// Returns the newest matching version, preferring versions that were in force.
+/// Returns the newest matching version, preferring versions that were active.
 fn find(
     versions: Vec<FetchedRule>,
     id: &str,
@@ -449,7 +449,7 @@ mod tests {
         assert_eq!(written(versions, None), Some(("a".to_string(), 0)));
     }
 
-    /// What a rollback writes: `None` where it fails, an empty text where it deletes the rule.
+    /// What a rollback writes: `None` where it fails, an empty string where it deletes the rule.
     fn restored(versions: Vec<FetchedRule>) -> Option<String> {
         let write = rollback(RuleId::parse("one").unwrap(), versions, None).ok()?;
         Some(String::from_utf8(write.data.unwrap_or_default().to_vec()).unwrap())
@@ -484,7 +484,7 @@ mod tests {
         let followed_by = |last| std::iter::once(last).chain(during()).collect();
         assert_eq!(restored(followed_by(written(4, "c"))).as_deref(), Some("b"), "completed");
         assert_eq!(restored(followed_by(written(4, "b"))).as_deref(), Some("a"), "aborted");
-        // Of a new rule.
+        // The rollout of a new rule.
         assert_eq!(restored(vec![staged(1, None, "c")]).as_deref(), Some(""));
         assert_eq!(restored(vec![written(2, "c"), staged(1, None, "c")]).as_deref(), Some(""));
         assert_eq!(restored(vec![retired(2), staged(1, None, "c")]), None, "aborted");

@@ -72,8 +72,8 @@ pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = H
         shadowing.insert(&rule.id, &rule.rule, age(rule).unwrap_or_default());
     }
 
-    // Skip rules of unknown age. Of two equal rules the older one matches, so the outcome for these
-    // is unknown.
+    // Skip rules of unknown age. The older of two equal rules takes precedence, so the outcome for
+    // these is unknown.
     for rule in rules.iter().filter(|rule| age(rule).is_some()) {
         if let Some(by) = shadowing.shadowed_by(&rule.id) {
             warn(rule.id.as_str(), by.as_str());

@@ -76,7 +76,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
     };
     let mut changed = client.changed_since(before, prefix, next_only).await?;
 
-    // `--to` leaves drain rules alone, so that it neither ends a drain nor revives a former one.
+    // `--to` leaves drain rules alone, so that it neither ends a drain nor revives an earlier one.
     changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
 
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));

@@ -111,7 +111,7 @@ impl Retries {
 
 /// How often the state of the rollout is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long failed polls are retried without `--timeout`, measured from the last answer.
+/// How long failed polls are retried without `--timeout`, measured from the last response.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

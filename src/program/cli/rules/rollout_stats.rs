@@ -1,4 +1,4 @@
-//! A rollout and the figures of its two versions, as JSON and as rows of a table.
+//! A rollout and the stats of its two versions, as JSON and as rows of a table.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -46,14 +46,14 @@ pub(super) fn rollout_json(rollout: &RolloutStatus) -> Value {
     })
 }
 
-/// Returns two table rows for each version: the current figures of its nodes, and the earlier
-/// figures of the same nodes.
+/// Returns two table rows for each version: the current stats of its nodes, and the earlier stats
+/// of the same nodes.
 pub(super) fn stats_rows(one: &RolloutComparison) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (version, group) in [("new", one.new), ("old", one.old)] {
         let group = group.unwrap_or_default();
-        for (time, figures) in ["", ", before"].iter().zip(now_and_before(&group)) {
-            let cell = |value: f64, unit: &str| match figures.requests {
+        for (time, stats) in ["", ", before"].iter().zip(now_and_before(&group)) {
+            let cell = |value: f64, unit: &str| match stats.requests {
                 0 => "-".to_owned(),
                 _ => format!("{value:.1} {unit}"),
             };
@@ -61,10 +61,10 @@ pub(super) fn stats_rows(one: &RolloutComparison) -> Vec<Vec<String>> {
                 one.rule.clone(),
                 format!("{version}{time}"),
                 group.nodes.to_string(),
-                figures.requests.to_string(),
-                cell(share(figures.failed, figures.requests) * 100.0, "%"),
-                cell(figures.p50_ms, "ms"),
-                cell(figures.p99_ms, "ms"),
+                stats.requests.to_string(),
+                cell(share(stats.failed, stats.requests) * 100.0, "%"),
+                cell(stats.p50_ms, "ms"),
+                cell(stats.p99_ms, "ms"),
             ]);
         }
     }
@@ -72,12 +72,12 @@ pub(super) fn stats_rows(one: &RolloutComparison) -> Vec<Vec<String>> {
 }
 
 fn now_and_before(group: &RolloutGroup) -> [VersionStats; 2] {
-    let figures = |counts: Option<RequestCounts>, p50_ms, p99_ms| {
+    let stats = |counts: Option<RequestCounts>, p50_ms, p99_ms| {
         let RequestCounts { answered: requests, failed } = counts.unwrap_or_default();
         VersionStats { requests, failed, p50_ms, p99_ms }
     };
     [
-        figures(group.requests, group.p50_ms, group.p99_ms),
-        figures(group.requests_before, group.p50_ms_before, group.p99_ms_before),
+        stats(group.requests, group.p50_ms, group.p99_ms),
+        stats(group.requests_before, group.p50_ms_before, group.p99_ms_before),
     ]
 }

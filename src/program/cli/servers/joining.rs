@@ -35,7 +35,11 @@ pub(super) fn admission(
         let region = &flags.region;
         let certified = &admission.joined().identity.region;
         if !region.is_empty() && region != certified {
-            tracing::warn!(region, %certified, "ignoring --region because the node's certificate specifies a different region");
+            tracing::warn!(
+                region,
+                %certified,
+                "ignoring --region because the node's certificate specifies a different region"
+            );
         }
     }
     Ok(decided)

@@ -57,9 +57,9 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
         // Start the node.
         let mut signals = Signals::new()?;
         let joined = options.joined.clone();
-        let (running, before, handover) = tokio::select! {
+        let (running, before, restart_socket) = tokio::select! {
             biased;
-            // Exit on a signal during startup. In a hand-over, the old process keeps serving.
+            // Exit on a signal during startup. During a hot restart, the old process keeps serving.
             () = signals.ended() => return Ok(()),
             started = start(options, admission, passed, arguments.hot_restart) => started?,
         };
@@ -68,14 +68,14 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
             ports = running.named_ports(), "the node is up"
         );
 
-        // Complete a hand-over from an old process, and report readiness.
+        // Complete a hot restart from an old process, and report readiness.
         if let Some(before) = before
             && let Err(error) = before.replaced()
         {
             running.shutdown(Duration::ZERO, pace.shutdown, CancellationToken::new()).await;
             return Err(hot_restart_failure("the old process did not exit", &error));
         }
-        let handover = handover.and_then(HotRestartSocket::open);
+        let restart_socket = restart_socket.and_then(HotRestartSocket::open);
         service::notify(&service::ready());
 
         // Serve until the node is stopped or replaced, or until the fleet refuses it.
@@ -86,7 +86,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
                 None => std::future::pending().await,
             }
         };
-        serve(running, handover, signals, pace, refused).await;
+        serve(running, restart_socket, signals, pace, refused).await;
         refusal.map_or(Ok(()), |why| Err(joining::failure(JoinError::Refused(why))))
     })
 }
@@ -114,13 +114,14 @@ async fn start(
     let mut inherited = inherited.unwrap_or_default();
     inherited.extend(passed);
 
-    // Create the socket for the next hand-over now, so that a wrong path is reported before the
+    // Create the socket for the next hot restart now, so that a wrong path is reported before the
     // node serves anything.
-    let handover = path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
-        CommandFailure::configuration(format!(
-            "failed to listen on the --hot-restart socket: {error}"
-        ))
-    })?;
+    let restart_socket =
+        path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
+            CommandFailure::configuration(format!(
+                "failed to listen on the --hot-restart socket: {error}"
+            ))
+        })?;
 
     let data = options.data.clone();
     let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
@@ -133,7 +134,7 @@ async fn start(
         }
         other => CommandFailure::failed(format!("failed to start the node: {other}")),
     })?;
-    Ok((running, before, handover))
+    Ok((running, before, restart_socket))
 }
 
 /// Takes over the sockets of the process that listens at `path`. Returns `None` if there is no such
@@ -165,11 +166,11 @@ fn hot_restart_failure(what: &str, error: &std::io::Error) -> CommandFailure {
         .next("check the process that is already running")
 }
 
-/// Serves until a signal arrives, `stop` resolves, or a new process takes over through `handover`; then
-/// drains.
+/// Serves until a signal arrives, `stop` resolves, or a new process takes over through
+/// `restart_socket`; then drains.
 pub(super) async fn serve(
     running: Node,
-    handover: Option<UnixListener>,
+    restart_socket: Option<UnixListener>,
     mut signals: Signals,
     pace: DrainPace,
     stop: impl Future<Output = ()>,
@@ -200,14 +201,14 @@ pub(super) async fn serve(
     };
 
     tokio::select! {
-        () = running.serve(handover.as_ref(), pace, &leaving, &hurry) => {}
+        () = running.serve(restart_socket.as_ref(), pace, &leaving, &hurry) => {}
         () = signalled => {}
     }
 }
 
 /// Runs `work` on a control runtime with `threads` threads, and then flushes the access log.
 ///
-/// Tasks that remain at the end are dropped, such as a name lookup or a hand-over that another
+/// Tasks that remain at the end are dropped, such as a name lookup or a hot restart that another
 /// process has abandoned.
 pub(super) fn run_to_end(
     threads: usize,
@@ -252,7 +253,7 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
 }
 
 /// Parses `--drain-delay` and `--drain-timeout`. The timeout has different defaults for a shutdown
-/// and for a hand-over.
+/// and for a hot restart.
 pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, CommandFailure> {
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {

@@ -23,7 +23,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
 
     // Validate the flags.
     let token = token::read(arguments.token_file.as_deref())?;
-    let token_keeper = token_reconciler(&arguments)?;
+    let token_reconciler = token_reconciler(&arguments)?;
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
     let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
     let acme = arguments.acme.settings()?;
@@ -83,10 +83,10 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
 
         // Run until a signal arrives, and renew the tokens of `--token-secret` meanwhile.
         service::notify(&service::ready());
-        match token_keeper {
-            Some(keeper) => tokio::select! {
+        match token_reconciler {
+            Some(reconciler) => tokio::select! {
                 () = signals.ended() => {}
-                never = keeper.run(&arguments.token_secrets, &running) => match never {},
+                never = reconciler.run(&arguments.token_secrets, &running) => match never {},
             },
             None => signals.ended().await,
         }
@@ -101,7 +101,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
     })
 }
 
-/// Creates the keeper that renews the tokens in Kubernetes Secrets. Returns `None` without
+/// Creates the reconciler that renews the tokens in Kubernetes Secrets. Returns `None` without
 /// `--token-secret`.
 fn token_reconciler(
     arguments: &OrchestratorArguments,

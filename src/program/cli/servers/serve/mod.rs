@@ -8,7 +8,7 @@
 //! - `process` starts and stops the servers.
 //! - `source` builds the rules that the command line asks for.
 //! - `writer` writes the rules to the orchestrator.
-//! - `keeper` writes the rules again when they change.
+//! - `reconciler` writes the rules again when they change.
 
 mod arguments;
 mod process;

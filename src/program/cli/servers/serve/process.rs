@@ -4,8 +4,8 @@
 //!
 //! - The orchestrator starts first. After a restart, it accepts writes only once the node follows
 //!   it.
-//! - The node starts next. It holds its clients back until the rules of the command line are in
-//!   force.
+//! - The node starts next. It holds its clients back until the rules of the command line are
+//!   active.
 //! - Certificates are ordered last, when the node can answer ACME challenges.
 
 use std::path::Path;
@@ -73,11 +73,12 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             announce(&node, &orchestrator, &data);
 
             // Serve until a signal arrives, and apply changes of the rules file meanwhile.
-            let keeper = RuleReconciler { source, writer, orchestrator: &orchestrator, identity };
-            let keeping = keeper.run(rules, is_written, node.alarm());
+            let reconciler =
+                RuleReconciler { source, writer, orchestrator: &orchestrator, identity };
+            let reconciling = reconciler.run(rules, is_written, node.alarm());
             tokio::select! {
                 () = serve(node, None, signals, drain, std::future::pending()) => {}
-                () = keeping => {}
+                () = reconciling => {}
             }
             Ok(())
         };
@@ -110,7 +111,7 @@ fn with_membership(
     data: &Path,
 ) -> Result<(NodeOptions, Identity), CommandFailure> {
     // Keep the name and the region of the previous start. Nothing else of the stored membership is
-    // needed, so a damaged one is simply replaced.
+    // needed, so a corrupt one is simply replaced.
     let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());

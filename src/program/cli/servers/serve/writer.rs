@@ -181,7 +181,7 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
         }
     }
 
-    // A rule that is no longer configured is deleted only if nobody has edited it.
+    // A rule that is no longer configured is deleted only if it has not been edited since.
     for (id, (version, current)) in held {
         if !wanted.contains_key(id) && is_as_written(id, current) {
             writes.push(write(id, None, *version));

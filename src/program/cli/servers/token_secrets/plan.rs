@@ -1,7 +1,7 @@
 //! Decides from the content of a Secret whether it needs a new token. Does no IO.
 //!
 //! The Helm chart gives each combination of settings its own key, so that a new pod waits for the
-//! token of its settings. A Secret can therefore also hold the tokens of former settings.
+//! token of its settings. A Secret can therefore also hold the tokens of previous settings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,13 +20,13 @@ pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// A token is renewed when its remaining lifetime falls below this. It therefore stays valid during
 /// an outage of the orchestrator of up to this length.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60 * 86_400);
-/// A token of former settings is removed when its remaining lifetime falls below this. That is a
+/// A token of previous settings is removed when its remaining lifetime falls below this. That is a
 /// day after its renewal was due, so no orchestrator uses those settings any more.
 const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
 
 /// The parsed contents of a token in a Secret.
 pub(super) struct StoredToken {
-    pub(super) rights: TokenPermissions,
+    pub(super) permissions: TokenPermissions,
     pub(super) cluster: ClusterId,
     signed_by: PublicKey,
     expires: WallTime,
@@ -34,8 +34,8 @@ pub(super) struct StoredToken {
 
 /// An update of a Secret: the token to issue, and the keys to remove.
 pub(super) struct SecretUpdate {
-    /// The rights of the new token.
-    pub(super) rights: TokenPermissions,
+    /// The permissions of the new token.
+    pub(super) permissions: TokenPermissions,
     pub(super) removed_keys: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl StoredToken {
             let spelt = |prefix: String| if prefix.is_empty() { "*".to_owned() } else { prefix };
             let prefixes = writes.into_iter().map(spelt).collect();
             return Some(StoredToken {
-                rights: TokenPermissions { holder, prefixes, pools: Vec::new() },
+                permissions: TokenPermissions { holder, prefixes, pools: Vec::new() },
                 cluster,
                 signed_by: group.token_key,
                 expires: group.token_expires,
@@ -60,8 +60,8 @@ impl StoredToken {
         let pools = identity.pools().map(str::to_owned).collect();
         let ports = identity.ports().map(str::to_owned).collect();
         let holder = TokenHolder::Writer { name: identity.name, ports };
-        let rights = TokenPermissions { holder, prefixes: identity.writes, pools };
-        Some(StoredToken { rights, cluster: identity.cluster, signed_by: key, expires })
+        let permissions = TokenPermissions { holder, prefixes: identity.writes, pools };
+        Some(StoredToken { permissions, cluster: identity.cluster, signed_by: key, expires })
     }
 
     fn lasts(&self, margin: Duration, now: WallTime) -> bool {
@@ -77,40 +77,41 @@ pub(super) fn plan(
     now: WallTime,
 ) -> Option<SecretUpdate> {
     let current = stored.remove(&setting.key);
-    let mut plan = SecretUpdate { rights: setting.rights.clone(), removed_keys: Vec::new() };
+    let mut plan =
+        SecretUpdate { permissions: setting.permissions.clone(), removed_keys: Vec::new() };
 
-    // Go through the holder's tokens of former settings. Remove those that nobody renews. A
-    // writer's new token inherits the rights of the others.
-    let is_writer = matches!(setting.rights.holder, TokenHolder::Writer { .. });
-    for (key, former) in stored {
-        if former.rights.holder.name() != setting.rights.holder.name() {
+    // Go through the holder's tokens of previous settings. Remove those that are no longer renewed.
+    // A writer's new token inherits the permissions of the others.
+    let is_writer = matches!(setting.permissions.holder, TokenHolder::Writer { .. });
+    for (key, previous) in stored {
+        if previous.permissions.holder.name() != setting.permissions.holder.name() {
             continue;
         }
-        if !former.lasts(REMOVAL_MARGIN, now) {
+        if !previous.lasts(REMOVAL_MARGIN, now) {
             plan.removed_keys.push(key);
-        } else if former.signed_by == cluster_key && is_writer {
-            inherit(&mut plan.rights.prefixes, &former.rights.prefixes);
-            inherit(&mut plan.rights.pools, &former.rights.pools);
+        } else if previous.signed_by == cluster_key && is_writer {
+            inherit(&mut plan.permissions.prefixes, &previous.permissions.prefixes);
+            inherit(&mut plan.permissions.pools, &previous.permissions.pools);
         }
     }
 
     let is_current = current.is_some_and(|token| {
-        token.rights == plan.rights
+        token.permissions == plan.permissions
             && token.signed_by == cluster_key
             && token.lasts(RENEWAL_MARGIN, now)
     });
     (!is_current).then_some(plan)
 }
 
-/// Adds the prefix or pool that a former token was configured with to `rights`, so that `sync` can
-/// still remove the rules that it wrote there.
+/// Adds the prefix or pool that a previous token was configured with to `permissions`, so that
+/// `sync` can still remove the rules that it wrote there.
 ///
-/// Only the first entry of `former` was configured. The others were inherited in turn.
-fn inherit(rights: &mut Vec<String>, former: &[String]) {
-    if let Some(configured) = former.first()
-        && !rights.contains(configured)
-        && rights.len() < WRITE_PREFIXES
+/// Only the first entry of `previous` was configured. The others were inherited in turn.
+fn inherit(permissions: &mut Vec<String>, previous: &[String]) {
+    if let Some(configured) = previous.first()
+        && !permissions.contains(configured)
+        && permissions.len() < WRITE_PREFIXES
     {
-        rights.push(configured.clone());
+        permissions.push(configured.clone());
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct TokenReconciler {
 }
 
 impl TokenReconciler {
-    /// Creates a keeper for the orchestrator with this data directory. Without a kubeconfig, it
+    /// Creates a reconciler for the orchestrator with this data directory. Without a kubeconfig, it
     /// uses the pod's service account.
     pub(crate) fn new(
         data: &Path,
@@ -86,8 +86,8 @@ impl TokenReconciler {
         orchestrator: &Orchestrator,
         now: WallTime,
     ) -> Result<(), CommandFailure> {
-        let TokenSecret { namespace, name, key, rights } = setting;
-        check_not_revoked(&rights.holder, orchestrator)?;
+        let TokenSecret { namespace, name, key, permissions } = setting;
+        check_not_revoked(&permissions.holder, orchestrator)?;
 
         // Read the tokens that the Secret holds.
         let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
@@ -112,10 +112,10 @@ impl TokenReconciler {
             return Ok(());
         };
 
-        let token = self.issue(plan.rights).await?;
+        let token = self.issue(plan.permissions).await?;
         // Check again, because the name may have been revoked since the first check. A revocation
         // does not cover a token that is issued after it.
-        check_not_revoked(&rights.holder, orchestrator)?;
+        check_not_revoked(&permissions.holder, orchestrator)?;
 
         // Write the token, on condition that the Secret has not changed since it was read.
         let mut change = json!({
@@ -144,15 +144,15 @@ impl TokenReconciler {
         OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
     }
 
-    async fn issue(&self, rights: TokenPermissions) -> Result<String, CommandFailure> {
+    async fn issue(&self, permissions: TokenPermissions) -> Result<String, CommandFailure> {
         let client = self.client().await?;
-        let (token, _) = match rights.holder {
+        let (token, _) = match permissions.holder {
             TokenHolder::Group { name, region } => {
                 let request = GroupTokenRequest {
                     group: name.to_string(),
                     region,
                     from: Vec::new(),
-                    write: rights.prefixes,
+                    write: permissions.prefixes,
                     valid_ms: millis(TOKEN_LIFETIME),
                 };
                 client.create_group_token(request).await?
@@ -162,9 +162,9 @@ impl TokenReconciler {
                     name,
                     role: Role::Writer.as_str().to_owned(),
                     region: String::new(),
-                    write: rights.prefixes,
+                    write: permissions.prefixes,
                     hosts: vec!["*".to_owned()],
-                    pools: rights.pools,
+                    pools: permissions.pools,
                     ports: Vec::from_iter(ports),
                     valid_ms: millis(TOKEN_LIFETIME),
                     replace: false,

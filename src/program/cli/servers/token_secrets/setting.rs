@@ -18,7 +18,7 @@ pub(crate) struct TokenSecret {
     pub(super) name: String,
     /// The key in the data of the Secret.
     pub(super) key: String,
-    pub(super) rights: TokenPermissions,
+    pub(super) permissions: TokenPermissions,
 }
 
 /// The holder of a token, and the rules and pools that the token may write.
@@ -78,7 +78,7 @@ impl FromStr for TokenSecret {
             namespace: kubernetes_name(namespace)?,
             name: kubernetes_name(name)?,
             key: kubernetes_name(fields.remove("key").unwrap_or("token"))?,
-            rights: take_permissions(&mut fields, ports)?,
+            permissions: take_permissions(&mut fields, ports)?,
         };
 
         match fields.keys().next() {

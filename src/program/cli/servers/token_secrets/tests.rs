@@ -1,4 +1,4 @@
-//! The keeper with a real orchestrator, and an API server that has one Secret.
+//! Tests the reconciler with a real orchestrator, and an API server that has one Secret.
 
 use std::sync::{Arc, Mutex};
 
@@ -23,7 +23,7 @@ type Secret = Arc<Mutex<Value>>;
 
 struct Fixture {
     orchestrator: Orchestrator,
-    keeper: TokenReconciler,
+    reconciler: TokenReconciler,
     secret: Secret,
     _directory: tempfile::TempDir,
 }
@@ -54,15 +54,15 @@ impl Fixture {
         let advertise = Some("127.0.0.1".to_owned());
         let options = OrchestratorOptions { advertise, ..OrchestratorOptions::local(&data) };
         let orchestrator = Orchestrator::start(options).await.unwrap();
-        let keeper = TokenReconciler::new(&data, Some(&kubeconfig)).unwrap();
-        Fixture { orchestrator, keeper, secret, _directory: directory }
+        let reconciler = TokenReconciler::new(&data, Some(&kubeconfig)).unwrap();
+        Fixture { orchestrator, reconciler, secret, _directory: directory }
     }
 
     /// Updates the Secret so many days from now, and returns whether it has changed.
     async fn update(&self, fields: &str, days: u64) -> Result<bool, String> {
         let before = self.secret();
         let now = WallTime(Clock::new().wall().0 + days * 86_400_000);
-        let updated = self.keeper.update(&setting(fields), &self.orchestrator, now).await;
+        let updated = self.reconciler.update(&setting(fields), &self.orchestrator, now).await;
         updated.map(|()| self.secret() != before).map_err(|failure| failure.summary())
     }
 
@@ -75,7 +75,7 @@ impl Fixture {
     }
 
     fn permissions(&self, key: &str) -> Option<TokenPermissions> {
-        stored_tokens(&self.data()).remove(key).map(|token| token.rights)
+        stored_tokens(&self.data()).remove(key).map(|token| token.permissions)
     }
 }
 
@@ -108,7 +108,7 @@ async fn token_secret_is_renewed_after_thirty_days() {
         [GROUP, other_region, "group=edge,prefix=*", WRITER, with_ports, "writer=sync,prefix=b-"]
     {
         assert_eq!(fixture.update(fields, 0).await, Ok(true), "{fields}");
-        assert_eq!(fixture.permissions("token"), Some(setting(fields).rights));
+        assert_eq!(fixture.permissions("token"), Some(setting(fields).permissions));
         assert_eq!(fixture.update(fields, 29).await, Ok(false), "{fields}");
         assert_eq!(fixture.update(fields, 31).await, Ok(true), "{fields}");
     }
@@ -121,17 +121,17 @@ async fn writer_keeps_previous_permissions_until_old_token_is_removed() {
     for fields in [WRITER, "key=other,writer=other,prefix=c-", changed] {
         fixture.update(fields, 0).await.unwrap();
     }
-    let rights = fixture.permissions("new").unwrap();
-    assert_eq!(rights.prefixes, ["b-", "a-"]);
-    assert_eq!(rights.pools, ["test/*", "prod/*"]);
+    let permissions = fixture.permissions("new").unwrap();
+    assert_eq!(permissions.prefixes, ["b-", "a-"]);
+    assert_eq!(permissions.pools, ["test/*", "prod/*"]);
 
-    // An orchestrator with the former settings still runs, or the change is rolled back.
+    // An orchestrator with the previous settings still runs, or the change is rolled back.
     fixture.update(WRITER, 0).await.unwrap();
     assert_eq!(fixture.permissions("token").unwrap().prefixes, ["a-", "b-"]);
     assert_eq!(fixture.update(changed, 0).await, Ok(false));
 
     fixture.update(changed, 32).await.unwrap();
-    assert_eq!(fixture.permissions("new"), Some(setting(changed).rights));
+    assert_eq!(fixture.permissions("new"), Some(setting(changed).permissions));
     assert!(fixture.permissions("token").is_none() && fixture.permissions("other").is_some());
 }
 
@@ -142,14 +142,14 @@ async fn token_signed_by_other_key_is_replaced_without_inheriting_permissions() 
     let key = PrivateKey::from_seed([1; 32]).public();
     for wanted in [WRITER, "key=new,writer=sync,prefix=b-"].map(setting) {
         let planned = plan(&wanted, stored_tokens(&fixture.data()), key, Clock::new().wall());
-        assert_eq!(planned.unwrap().rights, wanted.rights);
+        assert_eq!(planned.unwrap().permissions, wanted.permissions);
     }
 }
 
 #[tokio::test]
 async fn no_token_is_issued_for_revoked_name() {
     let fixture = Fixture::start().await;
-    let client = fixture.keeper.client().await.unwrap();
+    let client = fixture.reconciler.client().await.unwrap();
     client.revoke("sync", false).await.unwrap();
     client.revoke_group("edge", false, false).await.unwrap();
     client.revoke_group("retired", true, false).await.unwrap();
