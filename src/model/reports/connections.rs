@@ -37,14 +37,14 @@ pub struct TlsHost {
 }
 
 words! {
-    /// Why an accepted connection carries no request.
+    /// Why an accepted connection carries no request. The strings are part of the wire format.
     pub enum ConnectionFault {
         /// The load balancer sent no PROXY protocol header.
-        NoProxyHeader = "are missing the PROXY protocol header",
+        NoProxyHeader = "lack the header of the PROXY protocol",
         /// The client sent plain HTTP to the HTTPS port.
-        PlainHttp = "send plain HTTP to the HTTPS port",
+        PlainHttp = "send plain HTTP to the port for HTTPS",
         /// The node has no certificate for the host, or the client rejected the certificate.
-        Certificate = "fail the TLS handshake with a certificate error",
+        Certificate = "fail the TLS handshake because of the certificate",
         /// The TLS handshake failed for a reason other than the certificate.
         Handshake = "fail the TLS handshake",
     }

@@ -20,3 +20,37 @@ pub mod rule_counts;
 pub mod span;
 pub mod traffic;
 pub mod tunnels;
+
+#[cfg(test)]
+mod tests {
+    use super::connections::ConnectionFault;
+    use super::outcome_counts::TargetError;
+
+    /// These strings read like messages, but a node of another release would drop a reworded one.
+    #[test]
+    fn error_descriptions_of_earlier_releases_still_parse() {
+        for text in [
+            "has a name that no longer resolves in DNS",
+            "has a name that does not resolve in DNS",
+            "has an address that nodes may not connect to",
+            "refuses connections",
+            "does not accept connections in time",
+            "fails the TLS handshake",
+            "has a certificate that is expired, untrusted or for another name",
+            "closes connections without a response",
+            "breaks off its responses",
+            "sends responses that are not valid HTTP, or too large a head",
+            "has answered no request for much longer than usual",
+        ] {
+            assert!(TargetError::parse(text).is_some(), "{text}");
+        }
+        for text in [
+            "lack the header of the PROXY protocol",
+            "send plain HTTP to the port for HTTPS",
+            "fail the TLS handshake because of the certificate",
+            "fail the TLS handshake",
+        ] {
+            assert!(ConnectionFault::parse(text).is_some(), "{text}");
+        }
+    }
+}

@@ -47,30 +47,30 @@ words! {
         Slow = "slow",
     }
 
-    /// Why a node gets no response from a target.
+    /// Why a node gets no response from a target. The strings are part of the wire format.
     pub enum TargetError {
         /// The target's name no longer resolves, so the node uses its last known addresses.
-        NameGone = "has a hostname that no longer resolves in DNS",
+        NameGone = "has a name that no longer resolves in DNS",
         /// The target's name does not resolve, and no earlier address is known.
-        NameUnknown = "has a hostname that does not resolve in DNS",
+        NameUnknown = "has a name that does not resolve in DNS",
         /// The address policy forbids the target's address.
-        AddressRefused = "has an address that nodes are not allowed to connect to",
+        AddressRefused = "has an address that nodes may not connect to",
         /// Nothing listens at the target's address, or there is no route to it.
         Refused = "refuses connections",
         /// Connecting times out, because packets are lost or dropped.
-        ConnectTimeout = "times out on connection attempts",
+        ConnectTimeout = "does not accept connections in time",
         /// The TLS handshake fails for a reason other than the certificate.
         Handshake = "fails the TLS handshake",
         /// The node does not accept the target's certificate.
-        Certificate = "has an expired, untrusted or mismatched certificate",
+        Certificate = "has a certificate that is expired, untrusted or for another name",
         /// The target closes the connection before the response head.
         Closed = "closes connections without a response",
         /// The response breaks off after its head.
-        Broken = "sends truncated responses",
+        Broken = "breaks off its responses",
         /// The response cannot be parsed. The target may speak another protocol.
-        Malformed = "sends invalid HTTP responses or oversized response headers",
+        Malformed = "sends responses that are not valid HTTP, or too large a head",
         /// The target has stopped responding. It stays in service, because slow requests look the same.
-        Stalled = "has not responded to any request for much longer than usual",
+        Stalled = "has answered no request for much longer than usual",
     }
 }
 
