@@ -35,10 +35,10 @@ pub(crate) fn local_orchestrator(data: impl Into<PathBuf>) -> OrchestratorOption
 /// `compose`. Returns `None` in other builds.
 pub(crate) fn unoptimised_warning() -> Option<&'static str> {
     let warning = if env!("TRADEWIND_BASE_PROFILE") == "debug" {
-        "this build is not optimised, and is many times slower than a release: for production \
+        "this build is not optimised and is many times slower than a release build; for production \
          and benchmarks, run `cargo install --locked --profile dist --path .`"
     } else {
-        "this build is not optimised outside the request path: for production and benchmarks, \
+        "this build is not optimised outside the request path; for production and benchmarks, \
          build the image with `docker build .`"
     };
 

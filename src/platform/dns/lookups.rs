@@ -107,7 +107,7 @@ impl Lookups {
         if names.len() >= MAX_NAMES && !names.contains_key(name) {
             names.retain(|_, known| known.pending.is_some());
             if names.len() >= MAX_NAMES {
-                return Err(io::Error::other("too many DNS lookups are waiting for an answer"));
+                return Err(io::Error::other("too many DNS lookups are pending"));
             }
         }
 

@@ -38,9 +38,9 @@ pub struct HttpClientOptions {
 /// Why an HTTP call failed. The server may still have processed the request.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    #[error("no answer came in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
-    #[error("it redirects more than {MAX_REDIRECTS} times")]
+    #[error("too many redirects (more than {MAX_REDIRECTS})")]
     TooManyRedirects,
     /// The connection failed, or the response is malformed or too large.
     #[error("{}", root_cause(.0.as_ref()))]

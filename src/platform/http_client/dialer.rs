@@ -97,7 +97,7 @@ impl HttpDialer {
         let (tls, default_port) = match (url.scheme_str(), &self.tls) {
             (Some("http"), _) => (None, 80),
             (Some("https"), Some(tls)) => (Some(TlsConnector::from(tls.clone())), 443),
-            _ => return Err("the scheme of this URL is not supported here".into()),
+            _ => return Err("unsupported URL scheme".into()),
         };
         let port = url.port_u16().unwrap_or(default_port);
 
@@ -143,7 +143,7 @@ impl HttpDialer {
         }
 
         if found.is_empty() {
-            Err("no address of this host may be asked".into())
+            Err("the host does not resolve to any allowed address".into())
         } else {
             Ok(found)
         }
@@ -185,7 +185,7 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
     if authority.parse::<http::uri::Authority>().is_err() {
         // The value is not logged, because it may contain a password.
         tracing::warn!(
-            "HTTPS_PROXY is ignored: write it as http://HOST:PORT or \
+            "ignoring invalid HTTPS_PROXY; expected http://HOST:PORT or \
              http://USER:PASSWORD@HOST:PORT, with special characters percent-encoded"
         );
         return None;

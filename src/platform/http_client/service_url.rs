@@ -33,7 +33,8 @@ impl ServiceUrl {
         // they have no port.
         if user.is_none() && url.contains('@') && authority.contains(':') {
             return Err(
-                "has a password with `/`, `?` or `#`: write %2F, %3F or %23, and %40 for `@` in a path",
+                "must be percent-encoded: use %2F, %3F and %23 for `/`, `?` and `#` in the \
+                 password, and %40 for `@` in the path",
             );
         }
 

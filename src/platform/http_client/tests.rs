@@ -184,7 +184,7 @@ async fn https_client_verifies_server_ca_and_hostname() {
         (HttpDialer::external(None).unwrap(), &url[..], "UnknownIssuer"),
         (PrivateCa::new().dialer(server), &url, "invalid peer certificate"),
         (ca.dialer(server), "https://blog.test/", "not valid for name"),
-        (HttpDialer::default(), &url, "scheme of this URL is not supported"),
+        (HttpDialer::default(), &url, "unsupported URL scheme"),
     ] {
         let why = get(dialer, url).await.unwrap_err();
         assert!(why.contains(cause), "{why}");
@@ -247,7 +247,7 @@ async fn client_follows_same_origin_redirects_when_enabled() {
     }
 
     let why = follow(HttpDialer::default(), &format!("http://{server}/loop")).await.unwrap_err();
-    assert_eq!(why, "it redirects more than 5 times");
+    assert_eq!(why, "too many redirects (more than 5)");
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn redirect_cannot_downgrade_tls_or_bypass_address_filter() {
     let dialer = HttpDialer { destination, ..HttpDialer::external(Some(&ca.file)).unwrap() };
     get(dialer.clone(), &format!("http://{plain}/")).await.unwrap();
     let why = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await.unwrap_err();
-    assert_eq!(why, "no address of this host may be asked");
+    assert_eq!(why, "the host does not resolve to any allowed address");
 }
 
 #[tokio::test]

@@ -262,16 +262,21 @@ impl GrantMessage {
 impl BadToken {
     pub fn as_str(self) -> &'static str {
         match self {
-            BadToken::Malformed => "the token is malformed: copy it as a whole",
+            BadToken::Malformed => "the token is malformed; make sure that you copied all of it",
             BadToken::OtherCluster => {
-                "the token is of another fleet, or of a key that was replaced"
+                "the token belongs to another fleet, or was issued with a cluster key that has \
+                 been replaced"
             }
             BadToken::Expired => "the token has expired",
             BadToken::Revoked => "the token was revoked",
-            BadToken::ForJoining => "this is a join token, for `tradewind node --join`",
-            BadToken::NotForJoining => "this is no join token: use `tradewind join-token`",
+            BadToken::ForJoining => {
+                "this is a join token, which can only be used with `tradewind node --join`"
+            }
+            BadToken::NotForJoining => {
+                "this is not a join token; create one with `tradewind join-token`"
+            }
             BadToken::Exposed => {
-                "the token was sent in clear text: use https://, and replace the token"
+                "the token was sent in clear text; use https:// and replace the token"
             }
         }
     }

@@ -206,12 +206,13 @@ impl std::fmt::Display for GroupRefusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             GroupRefusal::Token(bad @ (BadToken::Expired | BadToken::Revoked)) => {
-                write!(f, "{}: make another one with `tradewind join-token --group`", bad.as_str())
+                write!(f, "{}; create a new one with `tradewind join-token --group`", bad.as_str())
             }
             GroupRefusal::Token(bad) => f.write_str(bad.as_str()),
             GroupRefusal::Address(caller) => write!(
                 f,
-                "the token may not be used from {caller}: make one whose --from includes this address"
+                "the token is not allowed from {caller}; create a token whose --from includes this \
+                 address"
             ),
         }
     }

@@ -22,7 +22,7 @@ pub struct SealingKey([u8; 32]);
 /// A secret cannot be encrypted because the system has no randomness, or cannot be decrypted
 /// because it was altered.
 #[derive(Debug, thiserror::Error)]
-#[error("the secret cannot be opened with this key")]
+#[error("failed to decrypt the secret with this key")]
 pub struct SealError;
 
 impl SealingKey {

@@ -227,8 +227,8 @@ impl std::fmt::Display for ListenError {
         write!(f, "cannot listen on {}: {}", self.address, self.reason)?;
         if self.reason.kind() == io::ErrorKind::AddrInUse {
             f.write_str(
-                ". Another process serves clients there: choose another --listen or --port, or give \
-                 both processes --hot-restart for an upgrade",
+                ". Another process is listening on this address; choose a different --listen or \
+                 --port, or start both processes with --hot-restart to upgrade",
             )?;
         }
         Ok(())

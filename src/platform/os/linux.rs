@@ -101,7 +101,10 @@ pub(crate) fn watch_directories(directories: &BTreeSet<PathBuf>) -> Option<Owned
 
     for directory in directories {
         if let Err(error) = inotify::add_watch(&instance, directory, events) {
-            tracing::debug!(directory = %directory.display(), %error, "inotify is not used");
+            tracing::debug!(
+                directory = %directory.display(), %error,
+                "failed to watch the directory with inotify"
+            );
         }
     }
     Some(instance)

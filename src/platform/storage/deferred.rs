@@ -98,12 +98,15 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
             PendingChange { content: content.map(<[u8]>::to_vec), why: error.to_string() };
         let is_first_failure = WAITING.locked().insert(path.to_owned(), waiting).is_none();
         if is_first_failure {
-            tracing::warn!(%file, %error, "cannot store a file: using it from memory, and retrying");
+            tracing::warn!(
+                %file, %error,
+                "failed to write a file; keeping its contents in memory and retrying"
+            );
         }
     } else {
         let was_waiting = WAITING.locked().remove(path).is_some();
         if was_waiting {
-            tracing::info!(%file, "the file is stored again");
+            tracing::info!(%file, "wrote the file successfully after earlier failures");
         }
     }
 }

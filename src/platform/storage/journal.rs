@@ -32,7 +32,7 @@ impl JournalFile {
             Ok(is_intact) => !is_intact,
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a journal cannot be read");
+                tracing::warn!(path = %path.display(), %error, "failed to read a journal file");
                 true
             }
         };

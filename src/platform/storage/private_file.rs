@@ -66,7 +66,7 @@ pub(crate) fn correct(path: &Path) {
     if let Err(error) = fs::set_permissions(path, Permissions::from_mode(OWNER)) {
         tracing::warn!(
             path = %path.display(), %error,
-            "other users can read the rules or keys in this file, and its mode cannot be changed to 0600"
+            "failed to set the file's mode to 0600; other users can read the rules or keys in it"
         );
     }
 }

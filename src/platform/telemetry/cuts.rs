@@ -42,37 +42,55 @@ pub struct Cuts([(AtomicU64, Mutex<Option<Instant>>); Cut::ALL.len()]);
 impl Cut {
     fn text(self) -> &'static str {
         match self {
-            Cut::KeepAlive => "closed a connection that was idle for --keep-alive",
+            Cut::KeepAlive => "closed an idle connection after the --keep-alive timeout",
             Cut::Handshake => "closed a connection without a valid TLS handshake or PROXY header",
-            Cut::HeadTimeout => "gave up on a request head that did not arrive in time",
+            Cut::HeadTimeout => "timed out waiting for the request headers",
             Cut::ProtocolError => {
-                "closed a connection whose peer violates the protocol or its limits"
+                "closed a connection because the peer violated the protocol or exceeded its limits"
             }
-            Cut::ResetFlood => "closing a connection whose client cancels requests too quickly",
-            Cut::Unresponsive => "closed a connection whose peer acknowledges nothing",
+            Cut::ResetFlood => {
+                "closing a connection because the client is cancelling requests too quickly"
+            }
+            Cut::Unresponsive => {
+                "closed a connection because the peer stopped acknowledging packets"
+            }
             Cut::ClientStalled => {
-                "ended a response whose client has read nothing for timeouts.idle"
+                "aborted a response because the client stopped reading for longer than \
+                 timeouts.idle"
             }
-            Cut::IdleTimeout => "ended a body or tunnel whose sender was silent for timeouts.idle",
-            Cut::TotalTimeout => "ended a body or tunnel at timeouts.total",
-            Cut::Revoked => "ended a connection or stream whose certificate is no longer accepted",
+            Cut::IdleTimeout => {
+                "aborted a body or tunnel because no data arrived within timeouts.idle"
+            }
+            Cut::TotalTimeout => "aborted a body or tunnel that exceeded timeouts.total",
+            Cut::Revoked => {
+                "closed a connection or stream because its certificate is no longer accepted"
+            }
             Cut::MaxConnections => {
-                "refused a connection at --max-connections or the limit of open files"
+                "refused a connection because --max-connections or the open file limit was reached"
             }
             Cut::HandshakeQueue => {
-                "refused a connection, because the CPU cannot keep up with TLS handshakes"
+                "refused a connection because the CPU cannot keep up with TLS handshakes"
             }
-            Cut::Overloaded => "refused a request at --max-requests or --max-memory",
-            Cut::Memory => "ended the longest-stalled transfer to stay within --max-memory",
+            Cut::Overloaded => {
+                "refused a request because --max-requests or --max-memory was reached"
+            }
+            Cut::Memory => "aborted the longest-stalled transfer to stay within --max-memory",
             Cut::TargetGone => {
-                "ended a connection whose target has failed its check or left its rule"
+                "closed a connection because its target failed a health check or was removed from \
+                 the rule"
             }
-            Cut::HalfClosed => "ended a silent, half-closed connection to make room for a new one",
+            Cut::HalfClosed => "closed an idle, half-closed connection to make room for a new one",
             Cut::Displaced => {
-                "ended a request that was waiting for an unreachable target, because the node is full"
+                "aborted a request that was waiting for an unreachable target, because the node is \
+                 at capacity"
             }
-            Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
-            Cut::DrainTimeout => "ended a connection that was still in use at --drain-timeout",
+            Cut::Buffering => {
+                "stopped buffering a request body because buffered bodies reached an \
+                eighth of --max-memory"
+            }
+            Cut::DrainTimeout => {
+                "closed a connection that was still in use when --drain-timeout expired"
+            }
         }
     }
 }
@@ -110,7 +128,7 @@ impl Cuts {
 
     pub(super) fn write(&self, out: &mut String) {
         let samples = Cut::ALL.map(|cut| (format!("reason=\"{}\"", cut.as_str()), self.count(cut)));
-        let help = "Connections and transfers that the node has ended on its own.";
+        let help = "Connections and transfers terminated by the node, by reason.";
         metric_text::samples("tradewind_terminations_total", "counter", help, samples, out);
     }
 }

@@ -16,14 +16,16 @@ pub fn value(name: &str, kind: &str, help: &str, value: impl Display, out: &mut 
 /// Writes the number of requests under shared rate limits whose usage this process could not report
 /// to the nodes.
 pub fn usage_dropped(requests: u64, out: &mut String) {
-    let help = "Admitted requests of shared rate limits that did not fit into a report.";
+    let help = "Requests admitted by shared rate limits but dropped from usage reports because the \
+        report was full.";
     value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);
 }
 
 /// Writes the metric for the expiry of this program's own certificate, if it has one.
 pub fn own_expiry(expires: Option<u64>, out: &mut String) {
     if let Some(expires) = expires {
-        let help = "When the certificate for control connections expires, since 1970.";
+        let help = "Expiry time of the certificate for control connections, in seconds since the \
+            Unix epoch.";
         value("tradewind_own_certificate_expiry_timestamp_seconds", "gauge", help, expires, out);
     }
 }

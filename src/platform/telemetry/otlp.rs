@@ -59,7 +59,7 @@ impl Collector {
     /// or a full path.
     pub fn parse(url: &str) -> Result<Collector, &'static str> {
         let ServiceUrl { origin, path, authorization } =
-            ServiceUrl::parse(url, "is not a URL such as http://127.0.0.1:4318")?;
+            ServiceUrl::parse(url, "must be a URL such as http://127.0.0.1:4318")?;
         let path = if path.path() == "/" { "/v1/traces" } else { path.path() };
         Ok(Collector { url: format!("{origin}{path}"), authorization })
     }
@@ -114,9 +114,9 @@ impl Exporter {
             tracing::warn!(
                 collector = self.transport.url,
                 why = *self.transport.outcome.locked(),
-                "the collector does not take traces: --otlp needs its port for OTLP over HTTP \
-                 (usually 4318), a path has to be whole (…/v1/traces), a key needs \
-                 OTEL_EXPORTER_OTLP_HEADERS, and a private CA --otlp-ca"
+                "failed to export traces; check that --otlp uses the collector's OTLP/HTTP port \
+                 (usually 4318) and that any path is complete (…/v1/traces). Set \
+                 OTEL_EXPORTER_OTLP_HEADERS for an API key, and --otlp-ca for a private CA"
             );
         }
         is_taken
@@ -128,7 +128,7 @@ impl opentelemetry_http::HttpClient for OtlpTransport {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
         *self.outcome.locked() = match &response {
-            Ok(response) => format!("it responded {}", response.status()),
+            Ok(response) => format!("the collector returned {}", response.status()),
             Err(error) => error.to_string(),
         };
         Ok(response?)

@@ -274,7 +274,7 @@ impl RequestMetrics {
         // Write the metrics by rule. `_other` sums the less busy rules, and `_none` covers requests
         // without a rule.
         let name = "tradewind_requests_total";
-        declare(name, "counter", "Requests answered.", out);
+        declare(name, "counter", "Requests served.", out);
         for (id, rule) in &own {
             write_requests(name, id.as_str(), &rule.counters().sums(), out);
         }
@@ -282,7 +282,12 @@ impl RequestMetrics {
         write_requests(name, "_none", &self.unrouted.sums(), out);
 
         let name = "tradewind_responses_total";
-        declare(name, "counter", "Responses by their status, with --metrics-status-codes.", out);
+        declare(
+            name,
+            "counter",
+            "Responses by status code (requires --metrics-status-codes).",
+            out,
+        );
         for (id, rule) in &own {
             counters::status::write(name, id.as_str(), &rule.counters().sums().statuses, out);
         }
@@ -290,7 +295,12 @@ impl RequestMetrics {
         counters::status::write(name, "_none", &self.unrouted.sums().statuses, out);
 
         let name = "tradewind_unsuccessful_requests_total";
-        declare(name, "counter", "Requests that went wrong for their clients.", out);
+        declare(
+            name,
+            "counter",
+            "Requests that were unsuccessful from the client's point of view.",
+            out,
+        );
         let counted =
             own.iter().map(|(id, rule)| (id.as_str(), rule.counters().outcomes().symptoms));
         for (rule, counts) in counted
@@ -300,7 +310,7 @@ impl RequestMetrics {
         }
 
         let name = "tradewind_upstream_attempts_total";
-        declare(name, "counter", "Attempts at targets.", out);
+        declare(name, "counter", "Request attempts sent to targets.", out);
         for (id, rule) in &own {
             for (address, counts) in rule.counters().attempts() {
                 write_attempts(name, id.as_str(), &address.to_string(), counts, out);
@@ -310,14 +320,14 @@ impl RequestMetrics {
         write_exchanges(&own, self.options, out);
 
         let name = "tradewind_hedged_requests_total";
-        declare(name, "counter", "Late requests, by what became of their copy.", out);
+        declare(name, "counter", "Slow requests eligible for hedging, by result.", out);
         for (id, rule) in &own {
             write_hedges(name, id.as_str(), &rule.counters().sums(), out);
         }
         write_hedges(name, "_other", &other, out);
 
         let name = "tradewind_cache_requests_total";
-        declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
+        declare(name, "counter", "Requests to rules with caching enabled, by cache result.", out);
         for (id, rule) in &own {
             counters::cache::write_results(name, id.as_str(), &rule.counters().sums().cache, out);
         }
@@ -335,9 +345,11 @@ impl RequestMetrics {
         let ThreadMetrics { duration, overhead, sticky, .. } = together;
         write_sticky(&sticky, out);
 
-        let help = "From the request's head to the response's last byte.";
+        let help =
+            "Time from receiving the request headers to sending the last byte of the response.";
         histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
-        let help = "To the response head, without the time spent waiting for the target.";
+        let help = "Time until the response headers are sent, excluding time spent waiting for the \
+            target.";
         histogram::write("tradewind_proxy_overhead_seconds", help, &[("", &overhead)], out);
 
         self.write_totals(out);
@@ -346,9 +358,13 @@ impl RequestMetrics {
     /// Writes the gauges and counters that have no labels.
     fn write_totals(&self, out: &mut String) {
         let gauges = [
-            ("tradewind_requests_in_flight", &self.in_flight, "Requests under way."),
-            ("tradewind_connections", &self.connections, "Open connections of clients."),
-            ("tradewind_connections_resting", &self.resting, "Idle ones without a buffer."),
+            ("tradewind_requests_in_flight", &self.in_flight, "Requests currently in flight."),
+            ("tradewind_connections", &self.connections, "Open client connections."),
+            (
+                "tradewind_connections_resting",
+                &self.resting,
+                "Idle client connections that have released their buffers.",
+            ),
         ];
         for (name, gauge, help) in gauges {
             metric_text::value(name, "gauge", help, gauge.get(), out);
@@ -358,7 +374,7 @@ impl RequestMetrics {
             (
                 "tradewind_requests_shed_total",
                 &self.shed,
-                "Requests refused at the limits on requests and memory.",
+                "Requests refused because the request or memory limit was reached.",
             ),
             (
                 "tradewind_connections_refused_total",
@@ -368,33 +384,37 @@ impl RequestMetrics {
             (
                 "tradewind_proxy_headers_missing_total",
                 &self.missing_proxy_headers,
-                "Connections of load balancers without a PROXY header.",
+                "Connections from load balancers that did not send a PROXY header.",
             ),
-            ("tradewind_spliced_bytes_total", &self.spliced_bytes, "Bytes of spliced bodies."),
+            (
+                "tradewind_spliced_bytes_total",
+                &self.spliced_bytes,
+                "Body bytes forwarded with splice.",
+            ),
             (
                 "tradewind_tls_handshakes_failed_total",
                 &self.failed_handshakes,
-                "TLS handshakes of clients that failed.",
+                "Failed client TLS handshakes.",
             ),
             (
                 "tradewind_detour_bytes_total",
                 &self.detour_bytes,
-                "Bytes that this relay has carried between two other regions.",
+                "Bytes that this relay forwarded between two other regions.",
             ),
             (
                 "tradewind_relayed_requests_total",
                 &self.relayed,
-                "Requests that other nodes have sent here for targets of this region.",
+                "Requests relayed from other nodes to targets in this region.",
             ),
             (
                 "tradewind_compression_memory_shortages_total",
                 &self.compression_shortages,
-                "Responses that were compressed less well, or not at all, for lack of memory.",
+                "Responses sent with reduced or no compression because memory was low.",
             ),
             (
                 "tradewind_trace_spans_dropped_total",
                 &*self.spans_dropped,
-                "Spans that the collector did not take.",
+                "Trace spans dropped because the collector did not accept them.",
             ),
         ];
         for (name, counter, help) in counters {
@@ -416,14 +436,14 @@ fn write_target_connections(sum: &ThreadMetrics, out: &mut String) {
 fn write_sticky(counts: &[SingleWriterCounter; 3], out: &mut String) {
     let labels = StickyResult::ALL.iter().map(|result| format!("result=\"{}\"", result.as_str()));
     let samples = labels.zip(counts.iter().map(SingleWriterCounter::get));
-    let help = "Responses of targets under rules with a sticky cookie.";
+    let help = "Target responses for rules with a sticky cookie.";
     metric_text::samples("tradewind_sticky_requests_total", "counter", help, samples, out);
 }
 
 /// Writes the latencies and bytes of each target of these rules.
 fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut String) {
     let name = "tradewind_target_response_seconds";
-    let help = "From the request's head to the head of the target's response.";
+    let help = "Time from the request headers to the target's response headers.";
     declare(name, "histogram", help, out);
     for (labels, exchanges) in target_series(rules, options.histograms_by_rule) {
         exchanges.write(name, &labels, out);
@@ -431,8 +451,8 @@ fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut Stri
 
     let series = target_series(rules, false);
     let counters = [
-        ("tradewind_request_body_bytes_total", "Bytes of bodies from clients."),
-        ("tradewind_response_body_bytes_total", "Bytes of bodies to clients."),
+        ("tradewind_request_body_bytes_total", "Request body bytes received from clients."),
+        ("tradewind_response_body_bytes_total", "Response body bytes sent to clients."),
     ];
     for (direction, (name, help)) in counters.into_iter().enumerate() {
         let bytes = series.iter().map(|(labels, of)| (labels, of.bytes()[direction]));

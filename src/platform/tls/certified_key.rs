@@ -255,55 +255,56 @@ impl std::fmt::Display for CertificateError {
                 f.write_str("contains no certificate")
             }
             CertificateError::NoCertificate(others) => {
-                write!(f, "contains no certificate, only: {}", others.join(", "))
+                write!(f, "contains no certificate (found only: {})", others.join(", "))
             }
 
             CertificateError::NoKey => f.write_str(
-                "has no private key: put it in the same file, or beside it in a file of the same \
-                 name that ends in .key",
+                "has no private key; add the key to the same file, or to a file with the same name \
+                 and the extension .key",
             ),
             CertificateError::EncryptedKey(path) => {
                 let path = path.display();
                 write!(
                     f,
-                    "has an encrypted private key in {path}: write it without a password, with \
-                     `openssl pkey -in {path} -out FILE`"
+                    "has an encrypted private key in {path}; remove the passphrase with `openssl \
+                     pkey -in {path} -out FILE`"
                 )
             }
             CertificateError::UnsupportedKey(path, curve) => write!(
                 f,
-                "has a private key in {} that TLS here does not support ({}): use RSA of 2048 to \
-                 8192 bits, P-256, P-384, P-521 or Ed25519",
+                "has an unsupported private key in {} ({}); use RSA (2048 to 8192 bits), P-256, \
+                 P-384, P-521 or Ed25519",
                 path.display(),
-                curve.unwrap_or("unknown or damaged")
+                curve.unwrap_or("unknown or corrupt")
             ),
             CertificateError::OtherKey(path) => write!(
                 f,
-                "does not match the private key in {}: use the key that the certificate was \
+                "does not match the private key in {}; use the key that the certificate was \
                  requested with",
                 path.display()
             ),
 
             CertificateError::Version => {
-                f.write_str("has a certificate that is not of X.509 version 3")
+                f.write_str("contains a certificate that is not X.509 version 3")
             }
             CertificateError::UnsupportedAuthority(curve) => write!(
                 f,
-                "has only CAs with keys on the curve {curve}, which TLS here cannot \
-                 verify: use a CA with RSA, P-256, P-384, P-521 or Ed25519"
+                "contains only CAs whose keys use the unsupported curve {curve}; use a CA with an \
+                 RSA, P-256, P-384, P-521 or Ed25519 key"
             ),
             CertificateError::NoNames => f.write_str(
-                "has no DNS name among its subject alternative names, and clients ignore the common \
-                 name: request a certificate that lists the hosts there",
+                "has no DNS name among its subject alternative names, and clients ignore the \
+                 common name; request a certificate that lists the hosts as subject alternative \
+                 names",
             ),
             CertificateError::TooLarge => write!(
                 f,
-                "is larger than {} KiB: keep only the certificate, its issuers and its key",
+                "is larger than {} KiB; keep only the certificate, its issuers and its key",
                 limits::UPLOAD_BYTES >> 10
             ),
             CertificateError::X509(why) => write!(
                 f,
-                "has a CERTIFICATE block that is not an X.509 certificate ({why}): check it with \
+                "has a CERTIFICATE block that is not an X.509 certificate ({why}); check it with \
                  `openssl x509 -text`"
             ),
             CertificateError::Tls(why) => write!(f, "is not usable: {why}"),
@@ -404,8 +405,8 @@ mod tests {
             (format!("{}{encrypted}", all[0]), "openssl pkey -in"),
             (all[0].clone(), "has no private key"),
             (key.clone(), "contains no certificate"),
-            (unsupported.to_string(), "does not support (secp256k1)"),
-            (key.replace("PRIVATE KEY", "PUBLIC KEY"), "contains no certificate, only: PUBLIC KEY"),
+            (unsupported.to_string(), "(secp256k1); use RSA"),
+            (key.replace("PRIVATE KEY", "PUBLIC KEY"), "no certificate (found only: PUBLIC KEY)"),
         ] {
             std::fs::write(&path, text).unwrap();
             let failure = read(&path).unwrap_err();

@@ -60,7 +60,10 @@ impl ServerTrust {
                     None => trusted.push(der),
                     Some(curve) => {
                         let file = path.display();
-                        tracing::warn!(%file, %curve, "skipped a CA: its key is not supported");
+                        tracing::warn!(
+                            %file, %curve,
+                            "skipped a CA certificate with an unsupported key type"
+                        );
                         unsupported = Some(CertificateError::UnsupportedAuthority(curve).at(path));
                     }
                 }

@@ -93,14 +93,17 @@ impl std::fmt::Display for PemError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             PemError::Binary => f.write_str(
-                "it is binary, not PEM; convert it with `openssl x509 -inform der` or, a .p12 or \
-                 .pfx file, with `openssl pkcs12 -nodes`",
+                "the file is binary, not PEM; convert it with `openssl x509 -inform der`, or with \
+                 `openssl pkcs12 -nodes` if it is a .p12 or .pfx file",
             ),
             PemError::Unfinished { line, label } => {
-                write!(f, "the {label} in line {line} has no end: the file may be cut off")
+                write!(
+                    f,
+                    "the {label} block at line {line} has no END line; the file may be truncated"
+                )
             }
             PemError::NotBase64 { line, label } => {
-                write!(f, "the {label} in line {line} is damaged: it is not base64")
+                write!(f, "the {label} block at line {line} is not valid base64")
             }
         }
     }
@@ -147,9 +150,9 @@ mod tests {
         let cut = format!("{ONE}{}", &TWO[..30]);
         let lost = format!("{ONE}{}{ONE}", &TWO[..33]);
         for (text, cause) in [
-            (cut, "the CERTIFICATE in line 4 has no end"),
-            (lost, "the CERTIFICATE in line 4 has no end"),
-            (TWO.replace("BAUG", "BA*G"), "the CERTIFICATE in line 1 is damaged"),
+            (cut, "CERTIFICATE block at line 4 has no END line"),
+            (lost, "CERTIFICATE block at line 4 has no END line"),
+            (TWO.replace("BAUG", "BA*G"), "CERTIFICATE block at line 1 is not valid base64"),
             ("0\u{82}".to_string(), ""),
         ] {
             let read = Pem::read(text.as_bytes()).map_err(|error| error.to_string());

@@ -21,7 +21,7 @@ pub(super) fn of_machine() -> &'static [CertificateDer<'static>] {
 fn read() -> Vec<CertificateDer<'static>> {
     let mut found = rustls_native_certs::load_native_certs();
     if let Some(error) = found.errors.first() {
-        tracing::warn!(%error, "skipped a part of the machine's trust store: see SSL_CERT_FILE");
+        tracing::warn!(%error, "failed to load part of the system trust store; check SSL_CERT_FILE");
     }
 
     // The compiled-in entry of a CA takes precedence, because it may have name constraints that a

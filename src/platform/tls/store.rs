@@ -453,8 +453,8 @@ impl CertificateSet {
 
             let path = certificate.path.display();
             lines.push(match instead {
-                Some(other) => format!("{path} {why}; clients get {}", other.display()),
-                None if is_used => format!("{path} {why}, and clients still get it"),
+                Some(other) => format!("{path} {why}; serving {} instead", other.display()),
+                None if is_used => format!("{path} {why}, but is still being served"),
                 None => format!("{path} {why}; it has no DNS name"),
             });
         }

@@ -122,8 +122,8 @@ impl ServerCertVerifier for PrivateCaVerifier {
 /// Describes why a certificate is refused, for error messages.
 pub fn reason(why: &CertificateError) -> String {
     match why {
-        CertificateError::UnknownIssuer => "its CA is not trusted".to_string(),
-        why if is_authority(why) => "it is self-signed, and not trusted itself".to_string(),
+        CertificateError::UnknownIssuer => "the issuing CA is not trusted".to_string(),
+        why if is_authority(why) => "it is self-signed and not in the trust store".to_string(),
         why => why.to_string(),
     }
 }

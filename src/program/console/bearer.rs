@@ -49,7 +49,10 @@ impl Bearer {
                 }
                 Err(_) if state.has_warned => {}
                 Err(failure) => {
-                    tracing::warn!(why = failure.summary(), "the previous token stays in use");
+                    tracing::warn!(
+                        why = failure.summary(),
+                        "failed to reload the token file; keeping the previous token"
+                    );
                     state.has_warned = true;
                 }
             }
@@ -68,12 +71,13 @@ fn read_successor(file: &Path, last: &str) -> Result<String, CommandFailure> {
     let cluster = |token: &str| Grant::parse(token).map(|grant| grant.identity.cluster);
     if token.starts_with(PREFIX) != last.starts_with(PREFIX) || cluster(&token) != cluster(last) {
         return Err(CommandFailure::configuration(format!(
-            "the token in {} is damaged, or is for another fleet and needs a restart",
+            "the token in {} is corrupt or belongs to a different fleet; switching fleets requires \
+             a restart",
             file.display()
         )));
     }
 
-    tracing::info!("the token file has a new token");
+    tracing::info!("loaded a new token from the token file");
     Ok(token)
 }
 

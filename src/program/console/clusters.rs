@@ -64,13 +64,13 @@ impl Clusters {
     /// Writes `clusters.toml`, and returns its path.
     pub(crate) fn save(&self) -> Result<PathBuf, CommandFailure> {
         let directory =
-            directory().ok_or_else(|| CommandFailure::failed("there is no home directory"))?;
+            directory().ok_or_else(|| CommandFailure::failed("home directory not found"))?;
         let path = directory.join(FILE);
-        let text = toml::to_string(self).map_err(|error| unusable(&path, "written", &error))?;
+        let text = toml::to_string(self).map_err(|error| unusable(&path, "write", &error))?;
 
         std::fs::create_dir_all(&directory)
             .and_then(|()| private_file::replace(&path, text.as_bytes()))
-            .map_err(|error| unusable(&path, "written", &error))?;
+            .map_err(|error| unusable(&path, "write", &error))?;
 
         // The token file of an earlier release is obsolete: its token is now in the new file, or
         // the user has logged out.
@@ -129,8 +129,8 @@ impl Clusters {
     }
 }
 
-fn unusable(path: &Path, done: &str, error: &dyn std::fmt::Display) -> CommandFailure {
-    CommandFailure::configuration(format!("{} cannot be {done}", path.display()))
+fn unusable(path: &Path, action: &str, error: &dyn std::fmt::Display) -> CommandFailure {
+    CommandFailure::configuration(format!("failed to {action} {}", path.display()))
         .evidence(error.to_string())
 }
 

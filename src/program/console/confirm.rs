@@ -7,8 +7,10 @@ use super::failure::CommandFailure;
 /// Asks for confirmation. Without a terminal, fails with the advice to confirm with `flag`.
 pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), CommandFailure> {
     if !can_ask() {
-        let cause = format!("{question} Nothing was changed: nobody can be asked here");
-        return Err(CommandFailure::usage(cause).next(format!("repeat the command with {flag}")));
+        let cause = format!(
+            "{question} Cannot ask for confirmation without a terminal; nothing was changed"
+        );
+        return Err(CommandFailure::usage(cause).next(format!("run the command again with {flag}")));
     }
     ask(question)
 }
@@ -25,6 +27,6 @@ pub(crate) fn ask(question: &str) -> Result<(), CommandFailure> {
     let read = stderr().flush().and_then(|()| stdin().read_line(&mut answer));
     match (read, answer.trim().to_ascii_lowercase().as_str()) {
         (Ok(_), "y" | "yes") => Ok(()),
-        _ => Err(CommandFailure::failed("not confirmed; nothing was changed")),
+        _ => Err(CommandFailure::failed("aborted; nothing was changed")),
     }
 }

@@ -105,8 +105,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port)));
     let stream = connecting.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
     let stream = stream.map_err(|error| {
-        CommandFailure::failed(format!("no server can be reached at {url}"))
-            .evidence(error.to_string())
+        CommandFailure::failed(format!("failed to connect to {url}")).evidence(error.to_string())
     })?;
 
     // A successful handshake proves to which cluster the server belongs.
@@ -120,9 +119,12 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     // an impostor. On loopback, it may just be another local cluster.
     let address = uri.authority().map_or("", |authority| authority.as_str());
     if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
-        let cause = format!("{url} does not prove that it belongs to the fleet of your login");
-        return Err(CommandFailure::failed(cause)
-            .next("if another fleet runs there now, leave the old one: tradewind logout"));
+        let cause =
+            format!("failed to verify that {url} belongs to the fleet you are logged in to");
+        return Err(CommandFailure::failed(cause).next(
+            "if a different fleet now runs at this address, log out of the old one with \
+                `tradewind logout`",
+        ));
     }
 
     Ok(None)
@@ -148,21 +150,23 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
     match token.map(Grant::parse) {
         None => GET_A_TOKEN,
         Some(Some(_)) => {
-            "give another token: --token-file FILE; operators make one with `tradewind token NAME`"
+            "pass a different token with --token-file FILE; an operator can create one with \
+             `tradewind token NAME`"
         }
         Some(None) => {
-            "this server does not accept the cluster token of your login or of --token-file. Log in \
-             with the right one; or, for another fleet, see `tradewind fleet list` and run \
-             `tradewind logout`"
+            "the server rejected the cluster token from your login or from --token-file. Log in \
+             with the correct token. To use a different fleet, check `tradewind fleet list` and \
+             run `tradewind logout`"
         }
     }
 }
 
 pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
 /// The advice on how to get a first token.
-pub(crate) const GET_A_TOKEN: &str = "give a token: `tradewind login TOKEN`, or --token-file FILE. \
-    The orchestrator has one in its --token-file, or in operator.token of its --data; for the fleet \
-    of docker-compose.yml: docker-compose exec orchestrator tradewind token --show";
+pub(crate) const GET_A_TOKEN: &str = "run `tradewind login TOKEN` or pass --token-file FILE. You \
+    can find a token in the orchestrator's --token-file, or in operator.token in its --data \
+    directory. With docker-compose.yml, run `docker-compose exec orchestrator tradewind token \
+    --show`";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ impl Http {
         if !response.status().is_success() {
             let base = &self.base;
             let status = response.status();
-            let failure = CommandFailure::failed(format!("{base}{path} answered {status}"));
+            let failure = CommandFailure::failed(format!("{base}{path} returned {status}"));
             return Err(self.with_next_step(failure, status));
         }
 
@@ -106,7 +106,9 @@ impl Http {
             }
 
             if text.len() > MAX_LINE_BYTES {
-                return Err(self.unreachable(&io::Error::other("a line is too long")));
+                return Err(
+                    self.unreachable(&io::Error::other("a line in the response is too long"))
+                );
             }
         }
 
@@ -122,11 +124,11 @@ impl Http {
     }
 
     fn unreachable(&self, error: &(dyn Error + 'static)) -> CommandFailure {
-        let cause = format!("no server can be reached at {}", self.base);
+        let cause = format!("failed to connect to {}", self.base);
         let next = if is_other_cluster(error) {
             format!(
-                "check the address and the token; the node may also be provisional, and then has no \
-                 certificate of its fleet yet: curl '{}/readyz?verbose'",
+                "check the address and the token. If the node is still provisional, it does not \
+                 have a fleet certificate yet; to find out, run: curl '{}/readyz?verbose'",
                 self.base
             )
         } else {
@@ -174,7 +176,7 @@ impl Http {
             return Ok(status);
         }
 
-        let cause = format!("{} answered something else than the status of a node", self.base);
+        let cause = format!("the response from {} is not a node status", self.base);
         Err(CommandFailure::failed(cause).next(PEER_PORT_ADVICE))
     }
 
@@ -202,14 +204,14 @@ impl Http {
                 return Ok(Value::Null);
             }
             return serde_json::from_slice(&answer.body).map_err(|_| {
-                let cause = format!("{}{path} answered something else than JSON", self.base);
+                let cause = format!("the response from {}{path} is not valid JSON", self.base);
                 CommandFailure::failed(cause).next(PEER_PORT_ADVICE)
             });
         }
 
         // The request has failed. Take the cause and the evidence from the problem document.
         let said = ProblemDocument::from_json(&answer.body).map_err(|_| {
-            CommandFailure::failed(format!("{}{path} answered {}", self.base, answer.status))
+            CommandFailure::failed(format!("{}{path} returned {}", self.base, answer.status))
                 .next(PEER_PORT_ADVICE)
         })?;
         let mut lines: Vec<String> = said
@@ -226,7 +228,7 @@ impl Http {
         let status = answer.status;
         let code = said.code();
         let failure =
-            CommandFailure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
+            CommandFailure::failed(format!("{base}{path} returned {status} {code}: {detail}"));
 
         // Add advice for a wrong port or a refused token.
         let is_other_port = answer.status == 404 && is_from_orchestrator(&said);
@@ -250,7 +252,7 @@ fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
 /// Deserialises the JSON of a response.
 pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, CommandFailure> {
     T::deserialize(json)
-        .map_err(|error| CommandFailure::failed(format!("the answer is malformed: {error}")))
+        .map_err(|error| CommandFailure::failed(format!("malformed response: {error}")))
 }
 
 /// Rewrites `https://` to `http://` if `token` is a personal token. The connector uses TLS for such
@@ -269,19 +271,20 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> 
     match uri.as_ref().and_then(http::Uri::scheme_str) {
         Some("http") => Ok(()),
         Some("https") => {
-            let cause = format!("{url}: https is not possible without a token of that fleet");
-            let next = "tradewind login TOKEN, or --token-file FILE; nothing was sent";
+            let cause = format!("cannot connect to {url}: HTTPS requires a token for that fleet");
+            let next = "run `tradewind login TOKEN` or pass --token-file FILE; no request was sent";
             Err(CommandFailure::usage(cause).next(next))
         }
-        _ => Err(CommandFailure::usage(format!("{url} is not a URL such as {example}"))),
+        _ => Err(CommandFailure::usage(format!(
+            "invalid URL {url:?}: expected a URL such as {example}"
+        ))),
     }
 }
 
 /// The error detail for an unknown path, from older orchestrators that do not list their endpoints.
 const OLDER_RELEASE_NO_ENDPOINT: &str = "there is no such endpoint";
 /// The advice when the server is not a node's peer port.
-const PEER_PORT_ADVICE: &str =
-    "--node needs the peer port of a node (7500 by default), not another port";
+const PEER_PORT_ADVICE: &str = "--node must point to a node's peer port (7500 by default)";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The maximum length of a line in a server-sent event.

@@ -51,7 +51,7 @@ pub(crate) fn remember(data: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let link = link().ok_or_else(|| io::Error::other("there is no home directory"))?;
+    let link = link().ok_or_else(|| io::Error::other("home directory not found"))?;
     if let Some(directory) = link.parent() {
         fs::create_dir_all(directory)?;
     }

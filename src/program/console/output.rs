@@ -39,7 +39,7 @@ fn write(text: &str) {
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         std::process::exit(BROKEN_PIPE);
     }
-    eprintln!("error: standard output cannot be written: {error}");
+    eprintln!("error: failed to write to standard output: {error}");
     std::process::exit(1);
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
     if !state.unconfirmed.is_empty() {
         let nodes = state.unconfirmed.join(", ");
         text.push(format!(
-            "unconfirmed at {nodes}: delivered by a neighbour, but not known to be in force"
+            "unconfirmed at {nodes}: delivered by a neighbour, but not yet confirmed to be active"
         ));
     }
 
@@ -42,7 +42,7 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
         let count = nodes.len();
         let known = if count == 1 { "node" } else { "nodes" };
         text.push(format!(
-            "{count} {known} known but not reachable: {} - they catch up on return",
+            "{count} known {known} unreachable: {} (will catch up after reconnecting)",
             nodes.join(", ")
         ));
     }
@@ -139,8 +139,8 @@ mod tests {
         let expected = [
             "reached    1000/1000  p50 43 ms  p99 140 ms  last 212 ms (sin4)",
             "   971 from an orchestrator, 29 from a neighbour\n",
-            "2 nodes known but not reachable: gru2 (last seen 41 s ago, revision 47002), ",
-            "syd9 (3 h) - they catch up on return",
+            "2 known nodes unreachable: gru2 (last seen 41 s ago, revision 47002), ",
+            "syd9 (3 h) (will catch up after reconnecting)",
         ];
         assert_eq!(propagation_text(&state), expected.concat());
     }

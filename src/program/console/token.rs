@@ -21,7 +21,7 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, CommandFailure
 
 /// Reads a token without a warning about the permissions of its file.
 pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
-    let next = format!("create one: tradewind token --out {}", path.display());
+    let next = format!("create a token file with `tradewind token --out {}`", path.display());
     let text = read_file("the token file", path).map_err(|failure| failure.next(next))?;
 
     let token = text.trim();
@@ -31,10 +31,14 @@ pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
         return Err(CommandFailure::configuration(cause));
     }
     if !token.chars().all(|char| matches!(char, ' '..='~' | '\t')) {
-        let cause = format!("{} has more than a token", path.display());
+        let cause = format!("{} must contain only a token", path.display());
         return Err(CommandFailure::configuration(cause)
-            .evidence("a token is one line of ASCII characters, as it is sent in a header")
-            .next("remove the rest, or create another one: tradewind token --out FILE"));
+            .evidence(
+                "a token must be a single line of ASCII characters, because it is sent in a header",
+            )
+            .next(
+                "remove the extra content, or create a new token with `tradewind token --out FILE`",
+            ));
     }
 
     Ok(token.to_string())
@@ -46,7 +50,8 @@ pub(crate) fn read_password(path: &Path) -> Result<String, CommandFailure> {
     let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {
         let cause = format!("the first line of {} is empty", path.display());
-        return Err(CommandFailure::configuration(cause).next("write the password there"));
+        return Err(CommandFailure::configuration(cause)
+            .next("put the password on the first line of the file"));
     }
 
     warn_if_open(path, "the password file", "log in to etcd");
@@ -56,7 +61,7 @@ pub(crate) fn read_password(path: &Path) -> Result<String, CommandFailure> {
 fn read_file(what: &str, path: &Path) -> Result<String, CommandFailure> {
     let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
     text.map_err(|error| {
-        let cause = format!("{what} {} cannot be read", path.display());
+        let cause = format!("failed to read {what} {}", path.display());
         CommandFailure::configuration(cause).evidence(error)
     })
 }
@@ -66,8 +71,8 @@ fn warn_if_open(path: &Path, what: &str, power: &str) {
     if mode & READABLE_BY_ALL != 0 {
         let path = path.display();
         eprintln!(
-            "warning: every user of this machine can read {what} {path}, and so {power}; next: \
-             chmod o= {path}"
+            "warning: {what} {path} is world-readable, so any user on this machine can {power}; to \
+             fix this, run: chmod o= {path}"
         );
     }
 }
@@ -76,7 +81,7 @@ fn warn_if_open(path: &Path, what: &str, power: &str) {
 pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
     if out.exists() {
         read(Some(out))?;
-        say!("{} already holds a token; it is unchanged", out.display());
+        say!("{} already contains a token; leaving it unchanged", out.display());
         return Ok(());
     }
 
@@ -85,7 +90,7 @@ pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
     let token = hex(&bytes);
 
     let failed = |error: std::io::Error| {
-        CommandFailure::failed(format!("{} cannot be written", out.display()))
+        CommandFailure::failed(format!("failed to write {}", out.display()))
             .evidence(error.to_string())
     };
     let mut options = std::fs::OpenOptions::new();
@@ -119,6 +124,6 @@ mod tests {
 
         std::fs::write(&path, format!("{token}\n{token}\n")).unwrap();
         let failure = read(Some(&path)).unwrap_err().to_string();
-        assert!(failure.contains("more than a token"), "{failure}");
+        assert!(failure.contains("only a token"), "{failure}");
     }
 }

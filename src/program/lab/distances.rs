@@ -36,7 +36,9 @@ impl SimulatedDistances {
         let mut distances = SimulatedDistances::default();
         for (pair, rtt) in raw.rtt {
             let (Some((a, b)), Some(rtt)) = (pair.split_once('-'), duration(&rtt)) else {
-                let what = format!("[rtt] \"{pair}\" is not \"REGION-REGION\" = \"DURATION\"");
+                let what = format!(
+                    "invalid [rtt] entry \"{pair}\": expected \"REGION-REGION\" = \"DURATION\""
+                );
                 return Err(toml::de::Error::custom(what));
             };
             distances.set(a, b, rtt);

@@ -25,7 +25,7 @@ impl TcpGate {
     /// Starts forwarding connections from `listen` to `to`.
     pub(super) async fn start(listen: SocketAddr, to: String) -> Result<TcpGate, CommandFailure> {
         let fail = |error: std::io::Error| {
-            CommandFailure::failed(format!("the demo cannot listen on {listen}: {error}"))
+            CommandFailure::failed(format!("failed to listen on {listen}: {error}"))
         };
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
 

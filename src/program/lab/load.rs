@@ -329,13 +329,13 @@ impl LoadClientPool {
         // are far apart in time, so that caches do not help.
         let request = &sent[number.wrapping_mul(STRIDE) % sent.len()];
         let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.exchange(request)).await;
-        let answer = answer.map_err(|_| "no answer")??;
+        let answer = answer.map_err(|_| "no response")??;
 
         let length = answer.body.len();
         let result = if !(200..300).contains(&answer.status) {
             Err(format!("{} {}", answer.status, String::from_utf8_lossy(answer.body)).into())
         } else if expected.is_some_and(|expected| expected != length) {
-            Err(format!("an answer of {length} bytes").into())
+            Err(format!("unexpected response length of {length} bytes").into())
         } else {
             Ok(read(answer))
         };

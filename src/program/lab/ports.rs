@@ -25,7 +25,7 @@ pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], CommandFai
     if let Some(last) = free.last() {
         *next = last.port() + 1;
     }
-    free.try_into().map_err(|_| CommandFailure::failed(format!("there are no {N} free ports")))
+    free.try_into().map_err(|_| CommandFailure::failed(format!("failed to find {N} free ports")))
 }
 
 /// Accepts the next connection. Retries after a short pause if `accept` fails.

@@ -25,7 +25,7 @@ pub(super) fn tls(
 ) -> Result<Arc<ClientConfig>, CommandFailure> {
     let wrong = |error: &dyn std::fmt::Display| {
         CommandFailure::configuration(format!(
-            "the certificates for the API server cannot be used: {error}"
+            "invalid TLS certificates for the API server: {error}"
         ))
     };
 

@@ -97,7 +97,7 @@ impl ExecPlugin {
     ) -> Result<ExecPlugin, String> {
         let command = &settings.command;
         if command.is_empty() {
-            return Err("exec has no command".to_owned());
+            return Err("exec.command is required".to_owned());
         }
         if !API_VERSIONS.contains(&settings.api_version.as_str()) {
             return Err(format!("exec.apiVersion must be {}", API_VERSIONS.join(" or ")));
@@ -140,8 +140,7 @@ impl ExecPlugin {
         }
 
         let result = self.run().await.map(Arc::new);
-        let result =
-            result.map_err(|why| format!("the exec plugin {}: {why}", self.command.display()));
+        let result = result.map_err(|why| format!("exec plugin {}: {why}", self.command.display()));
 
         let pause = if refused.is_some() || result.is_err() { RERUN_PAUSE } else { Duration::ZERO };
         *last_run =
@@ -163,14 +162,14 @@ impl ExecPlugin {
             .spawn()
             .map_err(|error| {
                 let hint = &self.settings.install_hint;
-                format!("it cannot be started: {error}. {hint}").trim_end().to_owned()
+                format!("failed to start: {error}. {hint}").trim_end().to_owned()
             })?;
 
         let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
-        let output = output.map_err(|_| "it did not finish in time")?;
+        let output = output.map_err(|_| "timed out")?;
         let output = output.map_err(|error| error.to_string())?;
         if !output.status.success() {
-            return Err(format!("it failed ({})", output.status));
+            return Err(format!("command failed ({})", output.status));
         }
 
         self.parse(&output.stdout)
@@ -180,7 +179,7 @@ impl ExecPlugin {
         let printed: ExecCredential = serde_json::from_slice(output).unwrap_or_default();
         let version = &self.settings.api_version;
         if printed.kind != "ExecCredential" || printed.api_version != *version {
-            return Err(format!("it printed no ExecCredential of the version {version}"));
+            return Err(format!("output is not an ExecCredential with apiVersion {version}"));
         }
 
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
@@ -195,13 +194,17 @@ impl ExecPlugin {
                 let tls = Some(tls.map_err(|failure| failure.summary())?);
                 Some(HttpClient::new(HttpDialer { tls, ..dialer }, connection::OPTIONS))
             }
-            _ => return Err("it printed neither a token nor a certificate with a key".to_owned()),
+            _ => {
+                return Err(
+                    "output must contain either a token or a client certificate and key".to_owned()
+                );
+            }
         };
 
         let expires = given(status.expiration_timestamp).map(|time| {
             let time = time.parse::<prost_types::Timestamp>().ok();
             let time = time.and_then(|time| SystemTime::try_from(time).ok());
-            time.ok_or("its expirationTimestamp is no time")
+            time.ok_or("expirationTimestamp is not a valid timestamp")
         });
         Ok(PluginCredential { token, client, expires: expires.transpose()? })
     }

@@ -90,10 +90,10 @@ impl RuleRefusal {
 impl fmt::Display for RuleRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let effect = match self.fallback {
-            RuleFallback::Narrowed => "it is written for its other hosts only",
-            RuleFallback::Closed => "it responds 403",
-            RuleFallback::Absent => "it is left out",
-            RuleFallback::Unchanged => "its former version stays",
+            RuleFallback::Narrowed => "the rule applies only to its remaining hosts",
+            RuleFallback::Closed => "the rule responds with 403",
+            RuleFallback::Absent => "the rule is skipped",
+            RuleFallback::Unchanged => "the previous version is kept",
         };
         write!(f, "{effect}; {}", self.why)
     }

@@ -53,7 +53,7 @@ impl SyncHealth {
     /// Creates the initial state, in which `Updating` has failed. A process that never completes an
     /// update must not appear healthy.
     pub(super) fn starting() -> SyncHealth {
-        let cause = "it has not finished reading its source since it started".to_owned();
+        let cause = "the initial sync has not completed yet".to_owned();
         let failure = SyncFailure { cause, next: SEE_LOG.to_owned() };
         let failures = BTreeMap::from([(SyncActivity::Updating, failure)]);
         SyncHealth(watch::Sender::new(SyncHealthState {
@@ -103,7 +103,8 @@ impl SyncHealth {
         all.extend(state.warnings.values().flatten().cloned());
 
         if all.len() > MAX_WARNINGS {
-            let cause = format!("it has {} more warnings", all.split_off(MAX_WARNINGS - 1).len());
+            let cause =
+                format!("{} more warnings are not shown", all.split_off(MAX_WARNINGS - 1).len());
             all.push(SyncFailure { cause, next: SEE_LOG.to_owned() });
         }
         all
@@ -116,4 +117,4 @@ impl SyncHealth {
     }
 }
 
-const SEE_LOG: &str = "correct what the log of `sync` reports";
+const SEE_LOG: &str = "fix the errors reported in the `sync` log";

@@ -86,7 +86,8 @@ impl HeartbeatSender {
 
         match acknowledgement {
             Acknowledgement::Unsupported => Err(CommandFailure::failed(
-                "the orchestrator's release has no heartbeats; the rules are updated all the same",
+                "this orchestrator's version does not support heartbeats; rules are still being \
+                 updated",
             )),
             Acknowledgement::NotOwner => Ok(()),
             Acknowledgement::Registered if self.has_registered => Ok(()),
@@ -100,15 +101,14 @@ impl HeartbeatSender {
         let SharedPrefix { client, text, source, .. } = &self.prefix;
         let marker = marker_rule(Marker::Heartbeat, text, source);
         let marker =
-            marker.ok_or_else(|| CommandFailure::failed("the heartbeat marker is not valid"))?;
+            marker.ok_or_else(|| CommandFailure::failed("invalid heartbeat marker rule"))?;
         let writes = [ClientWrite::new(marker.id, Some(marker.data))];
 
         // Limit the wait, so that a hanging store at the orchestrator cannot hold up the
         // heartbeats.
         let written = timeout(REGISTER_TIMEOUT, client.apply(&writes, false)).await;
-        written.map_err(|_| {
-            CommandFailure::failed("the heartbeat marker was not written in time")
-        })??;
+        written
+            .map_err(|_| CommandFailure::failed("timed out writing the heartbeat marker rule"))??;
         self.has_registered = true;
         Ok(())
     }
@@ -123,7 +123,10 @@ impl HeartbeatSender {
     fn log(&mut self, failure: &CommandFailure) {
         let why = failure.summary();
         if why != self.logged {
-            tracing::warn!(why, "`tradewind check` does not know the state of this process");
+            tracing::warn!(
+                why,
+                "heartbeat failed, so `tradewind check` cannot report the state of this process"
+            );
             self.logged = why;
         }
     }

@@ -93,7 +93,10 @@ impl NodeWriter {
 
     /// Switches to writing at the nodes until `client` reaches an orchestrator again.
     pub(super) fn begin_outage(&mut self, client: &OrchestratorClient, refused: BTreeSet<RuleId>) {
-        tracing::warn!("no orchestrator answers, so pools are written at a node, and routes wait");
+        tracing::warn!(
+            "no orchestrator is reachable; writing pools directly to a node and \
+            postponing route changes"
+        );
         self.held = None;
         self.refused = refused;
 
@@ -109,7 +112,7 @@ impl NodeWriter {
     pub(super) fn end_outage(&mut self) -> bool {
         let has_ended = self.reconnecting.try_join_next().is_some();
         if has_ended {
-            tracing::info!("an orchestrator answers again");
+            tracing::info!("an orchestrator is reachable again");
         }
         has_ended
     }
@@ -213,7 +216,7 @@ impl NodeWriter {
         let is_owned = |held: &&mut RulesAtNode| held.mark.as_ref() == Some(&mark.data);
         let Some(held) = self.held.as_mut().filter(is_owned) else {
             return Err(CommandFailure::failed(format!(
-                "this source does not own the prefix {}, and can claim it only at an orchestrator",
+                "this source does not own the prefix {}, and claiming it requires an orchestrator",
                 self.prefix
             )));
         };
@@ -244,7 +247,7 @@ impl NodeWriter {
         // Remember the versions, which later writes must exceed.
         for ParsedRule { id, data, .. } in changed {
             let version = response["results"][id.as_str()]["version"].as_u64().unwrap_or_default();
-            tracing::info!(rule = id.as_str(), version, "a pool was written at a node");
+            tracing::info!(rule = id.as_str(), version, "wrote a pool directly to a node");
             self.overrides.insert(id.clone(), version);
             held.pools.insert(id, HeldPool { data, version });
         }

@@ -34,14 +34,14 @@ impl PredecessorPods {
                 Ok(pods) if pods.objects("Pod").iter().any(|pod| is_ready(pod)) => {}
                 Ok(_) => return,
                 Err(refused) => {
-                    tracing::warn!(why = refused.why, "--after-pods is ignored");
+                    tracing::warn!(why = refused.why, "failed to list pods; ignoring --after-pods");
                     return;
                 }
             }
 
             if !has_logged {
                 has_logged = true;
-                tracing::info!("waiting until the pods of --after-pods have ended");
+                tracing::info!("waiting for the pods selected by --after-pods to terminate");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -55,7 +55,9 @@ impl FromStr for PredecessorPods {
         let (namespace, selector) = text.split_once('/').unwrap_or_default();
         // Validate the namespace as the name of a node, which has the same syntax.
         if NodeId::parse(namespace).is_none() || selector.is_empty() {
-            return Err("give a namespace and a label selector, such as edge/app=sync,version!=2");
+            return Err(
+                "expected a namespace and a label selector, such as edge/app=sync,version!=2",
+            );
         }
 
         let selector = utf8_percent_encode(selector, NON_ALPHANUMERIC);

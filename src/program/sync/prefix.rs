@@ -147,8 +147,11 @@ impl PrefixWriter {
         source: SyncSource,
         claim: PrefixClaim,
     ) -> Result<PrefixWriter, CommandFailure> {
-        let wrong =
-            || CommandFailure::usage(format!("--prefix {prefix}: ids of rules cannot begin so"));
+        let wrong = || {
+            CommandFailure::usage(format!(
+                "invalid --prefix {prefix:?}: not a valid prefix for rule ids"
+            ))
+        };
         let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;
         let heartbeat_marker = Marker::Heartbeat.id(prefix).ok_or_else(wrong)?;
 
@@ -204,7 +207,7 @@ impl PrefixWriter {
         // One that appears later is not fatal, as it must not stop the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
         if is_first && let Some(missing) = import.missing_choices.first() {
-            let failure = CommandFailure::usage(format!("no rule was changed, because {missing}"));
+            let failure = CommandFailure::usage(format!("no rules were changed because {missing}"));
             return Err(NotWritten::Refused(failure.next(missing.next_step())));
         }
 
@@ -218,7 +221,7 @@ impl PrefixWriter {
             && (nodes.end_outage() || is_first)
             && let Err(failure) = nodes.read(&self.mark.id).await
         {
-            tracing::warn!(why = failure.summary(), "no node of --node can be read");
+            tracing::warn!(why = failure.summary(), "failed to read rules from any node in --node");
         }
 
         // Write at the orchestrator, and fall back to a node if it stops answering.
@@ -269,11 +272,12 @@ impl PrefixWriter {
         }
 
         match nodes.write(import, &self.mark).await {
-            Ok(()) => {
-                CommandFailure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current"))
-            }
+            Ok(()) => CommandFailure::failed(format!(
+                "{NO_ORCHESTRATOR}, so only pools are being updated"
+            )),
             Err(failure) => {
-                let cause = format!("{NO_ORCHESTRATOR}, and pools cannot be written at a node");
+                let cause =
+                    format!("{NO_ORCHESTRATOR}, and writing pools directly to a node failed");
                 CommandFailure::failed(cause).evidence(failure.summary())
             }
         }
@@ -353,7 +357,8 @@ impl PrefixWriter {
             rule.is_some_and(|rule| self.overtaking_version(&write.id, rule.version).is_some())
         };
         if writes.iter().filter(|write| write.expected == Some(0)).any(is_behind) {
-            let cause = "a pool that was written at a node has not been adopted yet";
+            let cause =
+                "the orchestrator has not yet adopted a pool that was written directly to a node";
             return Err(NotWritten::Failed(CommandFailure::failed(cause)));
         }
 
@@ -535,17 +540,17 @@ impl PrefixWriter {
             Some(mark) if self.takes_over => return Ok(Some(mark)),
             None if held.is_empty() || self.takes_over => return Ok(None),
             Some(_) => format!(
-                "rules that begin with {prefix} come from another source than {}",
+                "rules with the prefix {prefix} belong to a source other than {}",
                 self.shared.source.description()
             ),
             None => format!(
-                "there are rules that begin with {prefix}, and they would be deleted: {}",
+                "existing rules with the prefix {prefix} would be deleted, such as {}",
                 held[0].id
             ),
         };
 
-        let next = "give each source a prefix of its own: --prefix TEXT; if nobody keeps these \
-                    rules any more: --take-over";
+        let next = "use a different --prefix for each source, or pass --take-over if these rules \
+            are no longer managed";
         Err(NotWritten::Refused(CommandFailure::usage(cause).next(next)))
     }
 
@@ -559,7 +564,8 @@ impl PrefixWriter {
         });
 
         for (location, note) in import.all_notes().chain(of_substitutes) {
-            let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
+            let closed =
+                if note.closes { " (until then the rule denies all requests)" } else { "" };
             let text = format!("{location}: {}; instead: {}{closed}", note.what, note.instead);
             if !self.logged_notes.contains(&text) && !now.contains(&text) {
                 tracing::warn!("{}: {}", note.heading(), one_line(&text));
@@ -601,7 +607,7 @@ async fn while_answering<T>(
     }
 }
 
-const NO_ORCHESTRATOR: &str = "no orchestrator answers";
+const NO_ORCHESTRATOR: &str = "no orchestrator is reachable";
 /// The interval between health checks of the orchestrator while a call is pending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How many times a failed commit is immediately planned and sent again.
@@ -618,9 +624,9 @@ fn lock(name: &str) -> Result<Option<UnixListener>, CommandFailure> {
         Ok(lock) => Ok(Some(lock)),
         Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
         Err(error) if error.kind() == ErrorKind::AddrInUse => Err(CommandFailure::usage(
-            "another process on this machine keeps the rules of this prefix already",
+            "another process on this machine is already syncing this prefix",
         )
-        .next("stop it, or give both --replica")),
-        Err(error) => Err(CommandFailure::failed(format!("the prefix cannot be locked: {error}"))),
+        .next("stop the other process, or start both with --replica")),
+        Err(error) => Err(CommandFailure::failed(format!("failed to lock the prefix: {error}"))),
     }
 }

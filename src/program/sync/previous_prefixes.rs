@@ -58,7 +58,10 @@ pub(super) async fn remove(prefix: SharedPrefix) {
             // Remove the certificates of the prefixes whose rules are gone.
             for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
                 if let Err(failure) = remove_uploads(former, &prefix).await {
-                    tracing::warn!(why = failure.summary(), "the certificates of {former} stay");
+                    tracing::warn!(
+                        why = failure.summary(),
+                        "failed to remove the certificates of the previous prefix {former}"
+                    );
                 }
             }
 
@@ -147,16 +150,17 @@ impl PreviousPrefix<'_> {
         let deletion = |rule: &&FetchedRule| Some(ClientWrite::new(RuleId::parse(&rule.id)?, None));
         let writes: Vec<ClientWrite> = self.rules.iter().filter_map(deletion).collect();
         if self.is_replaced && prefix.client.apply(&writes, false).await.is_ok() {
-            tracing::info!("the rules of the former prefix {text} were deleted");
+            tracing::info!("deleted the rules of the previous prefix {text}");
             return Ok(());
         }
 
         let cause = format!(
             "this source also has routes under the older prefix {text}, which take precedence and \
-             may lead to targets that are gone"
+             may point to targets that no longer exist"
         );
         let next = format!(
-            "go back to --prefix {text}, or delete what `tradewind rule list --prefix {text}` shows"
+            "switch back to --prefix {text}, or delete the rules listed by `tradewind rule list \
+             --prefix {text}`"
         );
         Err(SyncFailure { cause, next })
     }

@@ -31,10 +31,10 @@ use crate::console::failure::CommandFailure;
 const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
-const MARK_DENIED: &str = "`sync` may not write its own record; it needs a writer's token for its \
-                           --prefix, whose --host must include '*.invalid'";
-const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or give it a token with \
-                         their --host, --pool and --port";
+const MARK_DENIED: &str = "`sync` is not allowed to write its ownership marker; it needs a writer \
+    token for its --prefix with a --host that includes '*.invalid'";
+const NEXT_STEP: &str = "fix the routes listed in the `sync` log, or use a token whose --host, \
+    --pool and --port allow them";
 
 /// Tracks the writes that the orchestrator has refused recently.
 #[derive(Default)]
@@ -123,7 +123,7 @@ impl RefusalTracker {
             let ids: Vec<&str> = refused.keys().take(MAX_NAMED).map(RuleId::as_str).collect();
             let more = if refused.len() > MAX_NAMED { " and more" } else { "" };
             let cause = format!(
-                "it cannot write {}{more}; only those are affected; {first}: {refusal}",
+                "failed to write {}{more} (other rules are not affected); {first}: {refusal}",
                 ids.join(", ")
             );
             prefix.health.record_failure(

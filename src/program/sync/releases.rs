@@ -142,12 +142,13 @@ impl Releases {
 
         let warning = closed.map(|(one, why)| SyncFailure {
             cause: format!(
-                "{}: closed, so clients get a 403: {why}, and the fleet has earlier releases",
+                "{}: requests are denied with 403 because {why}, which older versions in the fleet \
+                 do not support",
                 one.source
             ),
-            next:
-                "upgrade the orchestrator and the nodes, or `tradewind forget` nodes that are gone"
-                    .to_owned(),
+            next: "upgrade the orchestrator and the nodes, or remove decommissioned nodes with \
+                 `tradewind forget`"
+                .to_owned(),
         });
         prefix.health.warn(SyncActivity::Adapting, Vec::from_iter(warning));
     }
@@ -172,7 +173,8 @@ impl Releases {
             let refusal = match lowest {
                 Some(lowest) => (lowest < format).then(|| {
                     format!(
-                        "it only knows rule format {lowest}; `tradewind status` has the versions"
+                        "the fleet only supports rule format {lowest}; run `tradewind status` to \
+                         see the versions"
                     )
                 }),
                 None => dry_run(format, prefix).await?,
@@ -181,7 +183,7 @@ impl Releases {
             if let Some(why) = &refusal
                 && !self.lacks(format)
             {
-                tracing::warn!(format, why, "the fleet has earlier releases");
+                tracing::warn!(format, why, "part of the fleet is running an older version");
             }
             let answer = FormatSupport { is_known: refusal.is_none(), asked_at: Instant::now() };
             self.answers.insert(format, answer);
@@ -193,8 +195,8 @@ impl Releases {
     /// The rules that are left out because the fleet lacks named ports. They cannot even be written
     /// closed, because they would then apply at the ordinary ports.
     pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, RuleRefusal> {
-        let why = "named ports and TCP need the current release at the orchestrator and at all \
-                   nodes; upgrade them, or `tradewind forget` nodes that are gone";
+        let why = "named ports and TCP require the current version on the orchestrator and all \
+            nodes; upgrade them, or remove decommissioned nodes with `tradewind forget`";
         let is_excluded = |one: &&Imported| {
             self.for_rule(one).lacks(PORTS_FORMAT)
                 && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
@@ -214,7 +216,7 @@ impl Releases {
             return Some("it needs tcp");
         }
         if self.lacks(CLIENT_HEADERS_FORMAT) && rule.uses_groups_of_when() {
-            return Some("a template uses a group of its filter's `when`");
+            return Some("a template uses a capture group from its filter's `when`");
         }
         if self.lacks(PASSTHROUGH_FORMAT) && Passthrough::of(rule).is_some() {
             return Some("it needs passthrough");
@@ -320,10 +322,11 @@ impl Releases {
             return failure;
         }
 
-        let cause = "the rules stay as they are, because --pools needs the current release at the \
-                     orchestrator and at all nodes";
+        let cause = "no rules were changed because --pools requires the current version on the \
+            orchestrator and all nodes";
         CommandFailure::failed(cause).evidence(failure.summary()).next(
-            "upgrade them, `tradewind forget` nodes that are gone, or run sync without --pools",
+            "upgrade them, remove decommissioned nodes with `tradewind forget`, or run sync \
+             without --pools",
         )
     }
 }
@@ -437,7 +440,7 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, C
         PEERS_FORMAT => site(json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }])),
         PASSTHROUGH_FORMAT => route_probe(Some(json!({ "passthrough": {} }))),
         ACCESS_LOG_FORMAT => site(json!([{ "accessLog": { "off": true } }])),
-        _ => return Ok(Some("the orchestrator's release is 0.4.0 or older".to_owned())),
+        _ => return Ok(Some("the orchestrator is running version 0.4.0 or older".to_owned())),
     };
 
     let host = format!("probe.{}.owner.invalid", prefix.source.fingerprint);

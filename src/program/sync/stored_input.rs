@@ -43,9 +43,8 @@ pub(super) fn rule(
     });
 
     rule_data_from_json(&id(prefix), &data).map(Some).map_err(|_| {
-        let failure =
-            CommandFailure::failed("the settings of the ConfigMap are too large to be stored");
-        failure.next("shorten its address lists")
+        let failure = CommandFailure::failed("the ConfigMap's settings are too large to store");
+        failure.next("shorten the address lists in the ConfigMap")
     })
 }
 

@@ -142,7 +142,7 @@ impl AccessLogWriter {
         if let Err(error) = outcome
             && !failed
         {
-            tracing::error!(%error, "cannot write the access log: lines are dropped");
+            tracing::error!(%error, "failed to write the access log; dropping lines");
         }
     }
 
@@ -167,8 +167,10 @@ impl AccessLogWriter {
                 if !self.reopen_failed {
                     self.reopen_failed = true;
                     let path = path.display();
-                    tracing::error!(%error, %path, "cannot reopen the access log: the old file is \
-                        still written to");
+                    tracing::error!(
+                        %error, %path,
+                        "failed to reopen the access log; still writing to the old file"
+                    );
                 }
             }
         }

@@ -75,7 +75,7 @@ impl MirrorCounters {
             }
         }
 
-        let help = "Copies of requests, by the rule that gets them.";
+        let help = "Mirrored requests, by destination rule.";
         metric_text::samples("tradewind_mirrored_requests_total", "counter", help, samples, out);
     }
 }

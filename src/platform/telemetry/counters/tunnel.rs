@@ -53,7 +53,7 @@ impl TunnelCounters {
         let samples = all.iter().map(|((rule, url), bytes)| {
             (format!("rule=\"{rule}\",target=\"{url}\""), open_connections(bytes))
         });
-        let help = "Open connections that are passed through.";
+        let help = "Open passthrough connections.";
         metric_text::samples("tradewind_passed_connections", "gauge", help, samples, out);
     }
 }

@@ -47,13 +47,14 @@ impl OrchestratorClient {
             Some(Challenge::Http) => message.http_names = names.to_vec(),
         }
 
-        let what = "no certificate is ordered";
+        let what = "failed to order the certificate";
         let added = self.certificate_service().add_certificates(self.request(message)).await;
         match (added, challenge) {
             (Ok(added), _) => Ok(added.into_inner().added),
             (Err(status), Some(challenge)) if status.message() == OLDER_RELEASE_NO_NAMES => {
                 let flag = challenge.as_str();
-                let cause = format!("{what}: this orchestrator is of a release without --{flag}");
+                let cause =
+                    format!("{what}: this orchestrator's version does not support --{flag}");
                 Err(CommandFailure::failed(cause).next("upgrade all orchestrators"))
             }
             (Err(status), _) => Err(self.failed(what, &status)),
@@ -64,7 +65,7 @@ impl OrchestratorClient {
         let request = self.request(proto::ListCertificatesRequest {});
         let mut client = self.certificate_service();
         let listed = client.list_certificates(request);
-        self.ask("the certificates cannot be listed", listed).await
+        self.ask("failed to list certificates", listed).await
     }
 
     /// Fails unless the connection is encrypted, which it is only with a personal token.
@@ -73,10 +74,11 @@ impl OrchestratorClient {
             return Ok(());
         }
 
-        let cause = "no private key was sent, because the connection to the orchestrator is not \
-                     encrypted";
+        let cause = "refusing to send the private key because the connection to the orchestrator \
+            is not encrypted";
         Err(CommandFailure::usage(cause).next(
-            "start the orchestrator with --advertise HOST, and use a token of `tradewind token NAME`",
+            "start the orchestrator with --advertise HOST, and use a token created with `tradewind \
+             token NAME`",
         ))
     }
 
@@ -99,7 +101,7 @@ impl OrchestratorClient {
 
         let mut client = self.certificate_service();
         let stored = client.put_certificate(request);
-        let stored = self.ask("the certificate was not stored", stored).await;
+        let stored = self.ask("failed to store the certificate", stored).await;
         Ok(stored?.changed)
     }
 
@@ -114,7 +116,7 @@ impl OrchestratorClient {
             let message =
                 proto::RemoveUploadsRequest { source: source.to_owned(), names: names.to_vec() };
             let removed = client.remove_uploads(self.request(message));
-            self.ask("the certificate stays in use", removed).await?;
+            self.ask("failed to remove the certificate", removed).await?;
         }
         Ok(())
     }
@@ -123,13 +125,13 @@ impl OrchestratorClient {
         let request = self.request(proto::RenewCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let renewed = client.renew_certificate(request);
-        self.ask("no certificate is ordered", renewed).await.map(drop)
+        self.ask("failed to order the certificate", renewed).await.map(drop)
     }
 
     pub(crate) async fn remove_certificate(&self, name: &str) -> Result<(), CommandFailure> {
         let request = self.request(proto::RemoveCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let removed = client.remove_certificate(request);
-        self.ask("the certificate stays in use", removed).await.map(drop)
+        self.ask("failed to remove the certificate", removed).await.map(drop)
     }
 }

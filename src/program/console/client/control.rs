@@ -38,7 +38,7 @@ impl OrchestratorClient {
     ) -> Result<Recovery, CommandFailure> {
         let mut client = self.control();
         let request = self.request(request);
-        let answer = self.ask("nothing was recovered", client.recover(request)).await?;
+        let answer = self.ask("recovery failed", client.recover(request)).await?;
 
         Ok(Recovery {
             position: position(answer.position.as_ref()),
@@ -62,7 +62,7 @@ impl OrchestratorClient {
             let mut client = self.control();
             let request = self.request(request);
             let page = client.list_archived(request);
-            let page = self.ask("the archive cannot be listed", page).await?;
+            let page = self.ask("failed to list archived rule versions", page).await?;
 
             let numbered = page.versions.into_iter();
             let numbered = numbered.filter_map(|one| Some((one.number, historic(one.version?)?)));
@@ -81,7 +81,9 @@ impl OrchestratorClient {
         let request = proto::RestoreArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.write_request(request);
-        let answer = self.ask("nothing was restored", client.restore_archived(request)).await?;
+        let answer = self
+            .ask("failed to restore the archived rule version", client.restore_archived(request))
+            .await?;
 
         let rules = answer.result.into_iter().map(AppliedRule::from).collect();
         Ok(AppliedCommit { position: position(answer.position.as_ref()), rules })
@@ -93,7 +95,9 @@ impl OrchestratorClient {
         let request = proto::DiscardArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.request(request);
-        let answer = self.ask("nothing was discarded", client.discard_archived(request)).await?;
+        let answer = self
+            .ask("failed to discard archived rule versions", client.discard_archived(request))
+            .await?;
         Ok(answer.discarded)
     }
 }

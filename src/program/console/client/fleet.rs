@@ -95,7 +95,7 @@ impl OrchestratorClient {
             proto::ListNodesRequest { page_size, page_token, problems_of_rule: rule.to_owned() };
         let mut client = self.fleet();
         let request = self.request(request);
-        self.ask("the nodes cannot be listed", client.list_nodes(request)).await
+        self.ask("failed to list nodes", client.list_nodes(request)).await
     }
 
     /// The document of `GET /v1/fleet`.
@@ -111,7 +111,7 @@ impl OrchestratorClient {
         let request = self.request(proto::GetFleetRequest::from(selection.clone()));
         let mut client = self.fleet();
         let answer = client.get_fleet(request);
-        let answer = self.ask("the traffic of the fleet cannot be read", answer).await?;
+        let answer = self.ask("failed to fetch the fleet's traffic stats", answer).await?;
         serde_json::from_str(&answer.document).map_err(malformed)
     }
 
@@ -127,7 +127,7 @@ impl OrchestratorClient {
         let mut client = self.fleet();
         let request = self.request(request);
         let answer = client.forget_node(request);
-        self.ask(&format!("{node} cannot be forgotten"), answer).await.map(|_| ())
+        self.ask(&format!("failed to forget node {node}"), answer).await.map(|_| ())
     }
 
     /// Takes a node out of service or back in. Returns whether it stays drained after a restart.
@@ -140,16 +140,18 @@ impl OrchestratorClient {
         let request = proto::SetDrainingRequest { node: node.to_string(), draining, keep };
         let mut client = self.fleet();
         let request = self.request(request);
-        let verb = if draining { "drained" } else { "put back in service" };
+        let verb = if draining { "drain" } else { "undrain" };
         let answer = client.set_draining(request);
-        self.ask(&format!("{node} cannot be {verb}"), answer).await.map(|response| response.kept)
+        self.ask(&format!("failed to {verb} node {node}"), answer)
+            .await
+            .map(|response| response.kept)
     }
 
     /// Fails unless the rule exists, or was deleted lately.
     pub(crate) async fn require_rule(&self, id: &str) -> Result<(), CommandFailure> {
         let request =
             self.request(proto::GetPropagationRequest { revision: 0, rule: id.to_owned() });
-        self.ask("the rule cannot be read", self.fleet().get_propagation(request)).await.map(drop)
+        self.ask("failed to fetch the rule", self.fleet().get_propagation(request)).await.map(drop)
     }
 
     /// Waits until the rules have reached the nodes. Returns `None` if the orchestrator is too old
@@ -170,7 +172,7 @@ impl OrchestratorClient {
             {
                 Ok(None)
             }
-            Err(status) => Err(self.failed("the propagation is not known", &status)),
+            Err(status) => Err(self.failed("failed to fetch the propagation status", &status)),
         }
     }
 
@@ -185,7 +187,7 @@ impl OrchestratorClient {
         let mut client = self.fleet();
         let request = self.request(request);
         let answer = client.get_propagation(request);
-        self.ask("the propagation is not known", answer).await
+        self.ask("failed to fetch the propagation status", answer).await
     }
 }
 
@@ -219,13 +221,13 @@ impl FleetStatus {
             severity: "warning".to_owned(),
             kind: Some("outdated_view".to_owned()),
             text: format!("this node's view of the fleet is {} s old", age_ms / 1_000),
-            next: Some("repeat the command, or ask an orchestrator".to_owned()),
+            next: Some("run the command again, or query an orchestrator".to_owned()),
             ..ProblemEntry::default()
         });
         let detached = document.detached.map(|why| ProblemEntry {
             severity: "warning".to_owned(),
             kind: Some("no_orchestrator".to_owned()),
-            text: format!("this node and its neighbours only: {why}"),
+            text: format!("showing only this node and its neighbours: {why}"),
             ..ProblemEntry::default()
         });
 
@@ -250,7 +252,7 @@ impl FleetStatus {
         };
 
         if !self.fenced.is_empty() {
-            let text = format!("the orchestrator takes no writes: {}", self.fenced);
+            let text = format!("the orchestrator is not accepting writes: {}", self.fenced);
             self.problems.push(error(text));
         }
 
@@ -260,13 +262,13 @@ impl FleetStatus {
             let report = row.report.clone().unwrap_or_default();
             let mut found = Vec::new();
             if !row.connected {
-                found.push(("gone", format!("{node}: it has no stream")));
+                found.push(("gone", format!("{node}: not connected to the orchestrator")));
             }
             if !report.alarm.is_empty() {
                 found.push(("alarm", format!("{node}: {}", report.alarm)));
             }
             for proto::RejectedRule { id, version, why } in &report.rejected {
-                let text = format!("rule {id} v{version} is rejected at {node}: {why}");
+                let text = format!("rule {id} v{version} was rejected by node {node}: {why}");
                 found.push(("rejecting", text));
             }
             if row.connected && row.behind_ms > BEHIND_MS {
@@ -291,7 +293,7 @@ fn with_indirect_report(mut node: NodeStatus) -> NodeStatus {
 }
 
 pub(super) fn malformed(error: impl Display) -> CommandFailure {
-    CommandFailure::failed(format!("the answer is malformed: {error}"))
+    CommandFailure::failed(format!("malformed response: {error}"))
 }
 
 const NODES_PER_PAGE: u32 = 1_000;

@@ -24,7 +24,7 @@ impl OrchestratorClient {
     ) -> Result<(String, u64), CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_group_token(self.request(request)).await;
-        let answer = self.about_group("no token was made", answer)?;
+        let answer = self.about_group("failed to create the token", answer)?;
         Ok((answer.token, answer.expires_ms))
     }
 
@@ -39,7 +39,7 @@ impl OrchestratorClient {
         let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only, drain };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.revoke_group(self.request(request)).await;
-        self.about_group(&format!("group {group} was not revoked"), answer)
+        self.about_group(&format!("failed to revoke group {group}"), answer)
     }
 
     /// Removes the disconnected nodes of a group from the orchestrator's list of nodes.
@@ -47,7 +47,7 @@ impl OrchestratorClient {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
         let answer = client.forget_group(self.request(request)).await;
-        self.about_group(&format!("group {group} cannot be forgotten"), answer)
+        self.about_group(&format!("failed to forget group {group}"), answer)
     }
 
     fn about_group<T>(
@@ -60,7 +60,7 @@ impl OrchestratorClient {
                 return self.failed(what, &status);
             }
             CommandFailure::failed(format!(
-                "{what}: this orchestrator is of a release without groups"
+                "{what}: this orchestrator's version does not support groups"
             ))
             .next("upgrade all orchestrators first")
         })

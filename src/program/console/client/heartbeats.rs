@@ -58,7 +58,7 @@ impl HeartbeatClient {
             self.cluster = timeout(RESPONSE_TIMEOUT, self.client.cluster()).await.ok().flatten();
         }
 
-        result.map_err(|status| self.client.failed("a heartbeat was not delivered", &status))
+        result.map_err(|status| self.client.failed("failed to send a heartbeat", &status))
     }
 
     async fn send_once(&self, heartbeat: &SyncReport) -> Result<Acknowledgement, Status> {
@@ -66,7 +66,7 @@ impl HeartbeatClient {
         let mut service = SyncServiceClient::new(self.client.channel());
         let response = timeout(RESPONSE_TIMEOUT, service.send_heartbeat(request)).await;
 
-        match response.map_err(|_| Status::deadline_exceeded("no response came in time"))? {
+        match response.map_err(|_| Status::deadline_exceeded("timed out waiting for a response"))? {
             Ok(response) if response.get_ref().is_registered => Ok(Acknowledgement::Registered),
             Ok(response) if response.get_ref().owns_prefix => Ok(Acknowledgement::Unregistered),
             Ok(_) => Ok(Acknowledgement::NotOwner),

@@ -24,33 +24,36 @@ impl OrchestratorClient {
 
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_token(self.request(request));
-        let answer = self.ask("no token was made", answer).await?;
+        let answer = self.ask("failed to create the token", answer).await?;
 
         // Refuse a token that lacks a requested limit. An earlier release silently ignores limits
         // that it does not know, such as pools and ports.
         let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
         if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
-            let cause = "no token was made: the orchestrator's release does not know pools";
+            let cause =
+                "failed to create the token: this orchestrator's version does not support pools";
             return Err(
-                CommandFailure::failed(cause).next("update the orchestrators, or leave out --pool")
+                CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --pool")
             );
         }
 
         if has_ports
             && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
         {
-            let cause = "no token was made: the orchestrator's release does not know named ports";
+            let cause = "failed to create the token: this orchestrator's version does not support \
+                named ports";
             return Err(
-                CommandFailure::failed(cause).next("update the orchestrators, or leave out --port")
+                CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --port")
             );
         }
 
         if has_only_pools
             && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
         {
-            let cause = "no token was made: the orchestrator's release would give it every host";
+            let cause = "failed to create the token: this orchestrator's version would grant it \
+                access to all hosts";
             return Err(
-                CommandFailure::failed(cause).next("update the orchestrators, or add --prefix")
+                CommandFailure::failed(cause).next("upgrade the orchestrators, or add --prefix")
             );
         }
 
@@ -62,7 +65,7 @@ impl OrchestratorClient {
         all_pages(async |page_token| {
             let mut client = IdentityServiceClient::new(self.channel());
             let page = client.list_tokens(self.request(proto::ListTokensRequest { page_token }));
-            let page = self.ask("the tokens cannot be listed", page).await?;
+            let page = self.ask("failed to list tokens", page).await?;
             Ok((page.tokens, page.next_page_token))
         })
         .await
@@ -72,7 +75,7 @@ impl OrchestratorClient {
     pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.list_keys(self.request(proto::ListKeysRequest {}));
-        self.ask("the keys cannot be listed", answer).await
+        self.ask("failed to list cluster keys", answer).await
     }
 
     /// Invalidates the credentials that former cluster keys have certified. Returns the number of
@@ -80,7 +83,7 @@ impl OrchestratorClient {
     pub(crate) async fn retire_keys(&self) -> Result<u32, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let done = client.retire_keys(self.request(proto::RetireKeysRequest {}));
-        Ok(self.ask("the former keys were not retired", done).await?.retired)
+        Ok(self.ask("failed to retire the previous cluster keys", done).await?.retired)
     }
 
     /// Revokes all credentials that have been issued to `name` so far.
@@ -90,6 +93,6 @@ impl OrchestratorClient {
         let mut client =
             IdentityServiceClient::new(self.channel()).max_decoding_message_size(usize::MAX);
         let done = client.revoke(self.request(request));
-        self.ask(&format!("{name} was not revoked"), done).await
+        self.ask(&format!("failed to revoke {name}"), done).await
     }
 }

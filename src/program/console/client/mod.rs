@@ -78,11 +78,12 @@ impl OrchestratorClient {
         let channel = connecting.await.map_err(|error| {
             let why = root_cause(&error);
             let next = if is_other_cluster(&error) {
-                "name the orchestrator of the token's fleet, or another token: --token-file FILE"
+                "connect to an orchestrator in the token's fleet, or pass a different token with \
+                 --token-file FILE"
             } else {
                 NO_ORCHESTRATOR_ADVICE
             };
-            CommandFailure::failed(format!("no orchestrator can be reached at {url}"))
+            CommandFailure::failed(format!("failed to connect to the orchestrator at {url}"))
                 .evidence(why)
                 .next(next)
         })?;
@@ -115,7 +116,7 @@ impl OrchestratorClient {
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
         let [first, rest @ ..] = urls else {
-            return Err(CommandFailure::usage("--orchestrator: no URL is given"));
+            return Err(CommandFailure::usage("--orchestrator requires a URL"));
         };
         if rest.is_empty() {
             return OrchestratorClient::connect(first, token).await;
@@ -130,7 +131,7 @@ impl OrchestratorClient {
             }
         }
 
-        Err(CommandFailure::failed("no orchestrator can be reached")
+        Err(CommandFailure::failed("failed to connect to any orchestrator")
             .evidence(output::lines(failures))
             .next(NO_ORCHESTRATOR_ADVICE))
     }
@@ -151,7 +152,7 @@ impl OrchestratorClient {
         };
 
         let answered = tokio::time::timeout(PROBE_TIMEOUT, answering).await;
-        answered.unwrap_or_else(|_| Err(CommandFailure::failed("no answer came in time")))
+        answered.unwrap_or_else(|_| Err(CommandFailure::failed("timed out waiting for a response")))
     }
 
     fn channel(&self) -> Channel {
@@ -240,23 +241,27 @@ impl OrchestratorClient {
         let cause = format!("{what}: {}", status.message());
         let url = &self.connection.load().url;
         let failure = match status.code() {
-            tonic::Code::Unimplemented if status.message().is_empty() => {
-                CommandFailure::failed(format!("{what}: this orchestrator is too old for that; upgrade it"))
-            }
+            tonic::Code::Unimplemented if status.message().is_empty() => CommandFailure::failed(
+                format!("{what}: this orchestrator is too old to support this request; upgrade it"),
+            ),
             _ if is_not_grpc(status) => {
-                CommandFailure::failed(format!("{what}: {url} is no orchestrator")).evidence(NOT_GRPC)
+                CommandFailure::failed(format!("{what}: {url} is not an orchestrator"))
+                    .evidence(NOT_GRPC)
             }
-            _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => CommandFailure::usage(cause),
+            _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => {
+                CommandFailure::usage(cause)
+            }
             tonic::Code::InvalidArgument => CommandFailure::configuration(cause),
             tonic::Code::Unauthenticated => {
                 CommandFailure::failed(cause).next(after_refusal(self.token.current().as_deref()))
             }
             tonic::Code::PermissionDenied => CommandFailure::denied(cause).next(
-                "ask an operator for a token with another role, prefix or host: tradewind token NAME",
+                "ask an operator to create a token with the required role, prefix or host \
+                 (`tradewind token NAME`)",
             ),
             // A status with a source is a transport error, and does not come from the orchestrator.
             _ if std::error::Error::source(status).is_some() => {
-                CommandFailure::failed(format!("{what}: the orchestrator at {url} did not answer"))
+                CommandFailure::failed(format!("{what}: the orchestrator at {url} did not respond"))
                     .evidence(root_cause(status))
                     .next(NO_ORCHESTRATOR_ADVICE)
             }
@@ -310,8 +315,8 @@ pub(crate) fn position(message: Option<&proto::Position>) -> Option<Position> {
 }
 
 /// The advice when no orchestrator can be reached.
-pub(crate) const NO_ORCHESTRATOR_ADVICE: &str =
-    "start one with `tradewind orchestrator`, or name another: --orchestrator URL";
+pub(crate) const NO_ORCHESTRATOR_ADVICE: &str = "start an orchestrator with `tradewind orchestrator`, \
+    or select a different one with --orchestrator URL";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for connecting and a health check when another orchestrator can be tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,7 +24,7 @@ impl OrchestratorClient {
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
         let first =
-            urls.first().ok_or_else(|| CommandFailure::usage("--orchestrator: no URL is given"))?;
+            urls.first().ok_or_else(|| CommandFailure::usage("--orchestrator requires a URL"))?;
         let url = without_scheme_of_tls(first, token);
         let channel = endpoint(&url)?.connect_with_connector_lazy(connector(token));
 

@@ -23,8 +23,9 @@ impl OrchestratorClient {
         period: Duration,
     ) -> Result<Vec<ProblemEntry>, CommandFailure> {
         let request = self.request(proto::ListProblemsRequest { period_ms: millis(period) });
-        let answer =
-            self.ask("the journal cannot be read", self.problems().list_problems(request)).await?;
+        let answer = self
+            .ask("failed to read the problem journal", self.problems().list_problems(request))
+            .await?;
         Vec::from_wire(&answer.problems, "problems").map_err(malformed)
     }
 
@@ -35,7 +36,7 @@ impl OrchestratorClient {
         lasts: Duration,
     ) -> Result<Silence, CommandFailure> {
         let Silence { scope, name, reason, author, .. } = silence;
-        let what = format!("the silence of {scope} {name} cannot be changed");
+        let what = format!("failed to update the silence for {scope} {name}");
         let duration_ms = millis(lasts);
         let request =
             self.request(proto::SetSilenceRequest { scope, name, duration_ms, reason, author });
@@ -48,14 +49,17 @@ impl OrchestratorClient {
     pub(crate) async fn silences(&self) -> Result<Vec<Silence>, CommandFailure> {
         let request = self.request(proto::ListSilencesRequest {});
         let answer =
-            self.ask("the silences cannot be read", self.problems().list_silences(request)).await?;
+            self.ask("failed to list silences", self.problems().list_silences(request)).await?;
         Vec::from_wire(&answer.silences, "silences").map_err(malformed)
     }
 
     pub(crate) async fn test_notification(&self) -> Result<(), CommandFailure> {
         let request = self.request(proto::TestNotificationRequest {});
-        self.ask("the test was not delivered", self.problems().test_notification(request))
-            .await
-            .map(drop)
+        self.ask(
+            "failed to deliver the test notification",
+            self.problems().test_notification(request),
+        )
+        .await
+        .map(drop)
     }
 }

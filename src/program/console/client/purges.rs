@@ -15,9 +15,9 @@ impl OrchestratorClient {
     pub(crate) async fn purge(&self, fields: PurgeFields) -> Result<Purged, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.purge(self.request(fields.to_wire()));
-        let answer = self.ask("the purge was not confirmed", answer).await?;
+        let answer = self.ask("the orchestrator did not confirm the purge", answer).await?;
         Purged::from_message(answer).map_err(|error| {
-            CommandFailure::failed(format!("the orchestrator's answer cannot be read: {error}"))
+            CommandFailure::failed(format!("failed to parse the orchestrator's response: {error}"))
         })
     }
 
@@ -25,6 +25,6 @@ impl OrchestratorClient {
     pub(crate) async fn purges(&self) -> Result<Value, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.list_purges(self.request(ListPurgesRequest {}));
-        Ok(json!(listed_json(&self.ask("the purges cannot be listed", answer).await?)))
+        Ok(json!(listed_json(&self.ask("failed to list purges", answer).await?)))
     }
 }

@@ -54,8 +54,8 @@ impl OrchestratorClient {
                 if by_prefix {
                     return Ok((self.apply(writes, dry_run).await?, None));
                 }
-                return Err(CommandFailure::failed("this orchestrator does not know rollouts")
-                    .next("start a newer release of it, or leave out --rollout"));
+                return Err(CommandFailure::failed("this orchestrator does not support rollouts")
+                    .next("upgrade the orchestrator, or omit --rollout"));
             }
             Err(failed) => return Err(self.not_applied(&failed)),
         };
@@ -72,7 +72,7 @@ impl OrchestratorClient {
         let mut client = self.rollout_service();
         let request = self.request(request);
         let answer = client.list_rollouts(request);
-        let answer = self.ask("the rollouts cannot be listed", answer).await?;
+        let answer = self.ask("failed to list rollouts", answer).await?;
         Ok(answer.rollouts)
     }
 
@@ -86,7 +86,7 @@ impl OrchestratorClient {
             proto::ControlRolloutRequest { name: name.to_string(), action: action.to_string() };
         let answer = self.rollout_service().control_rollout(self.write_request(request)).await;
         let answer = answer.map_err(|status| {
-            let failure = self.failed(&format!("cannot {action} the rollout {name}"), &status);
+            let failure = self.failed(&format!("failed to {action} rollout {name}"), &status);
             failure.next("tradewind rollout status")
         })?;
 

@@ -156,7 +156,7 @@ impl OrchestratorClient {
 
     pub(super) fn not_applied(&self, failed: &FailedWrite) -> CommandFailure {
         let what = if failed.may_be_made {
-            "it is not known whether the rules were applied"
+            "the rules may or may not have been applied"
         } else {
             "the rules were not applied"
         };
@@ -165,11 +165,11 @@ impl OrchestratorClient {
 
     pub(crate) async fn get(&self, id: &str) -> Result<FetchedRule, CommandFailure> {
         let request = self.request(proto::GetRuleRequest { id: id.to_string() });
-        let answer = self.ask("the rule cannot be shown", self.rules().get_rule(request)).await?;
+        let answer = self.ask("failed to fetch the rule", self.rules().get_rule(request)).await?;
         answer
             .rule
             .map(stored)
-            .ok_or_else(|| CommandFailure::failed("the answer has no rule in it"))
+            .ok_or_else(|| CommandFailure::failed("the response does not contain a rule"))
     }
 
     /// Lists the live rules whose ids start with `prefix`.
@@ -189,7 +189,7 @@ impl OrchestratorClient {
         let prefix = prefix.to_string();
         let request =
             self.request(proto::ListRulesRequest { page_token, prefix, ..Default::default() });
-        self.ask("the rules cannot be listed", self.rules().list_rules(request)).await
+        self.ask("failed to list rules", self.rules().list_rules(request)).await
     }
 
     /// Lists the first page of the rule ids that start with `prefix`.
@@ -206,7 +206,7 @@ impl OrchestratorClient {
         let request = self.request(proto::FindNeverMatchingRequest { rules });
         let mut client = self.rules();
         let found = client.find_never_matching(request);
-        let found = self.ask("the rules cannot be compared", found).await?;
+        let found = self.ask("failed to compare the rules", found).await?;
         Ok(found.rules.into_iter().map(|one| (one.id, one.by)).collect())
     }
 
@@ -215,7 +215,7 @@ impl OrchestratorClient {
         let mut request = self.request(proto::WatchRulesRequest::default());
         request.metadata_mut().remove("grpc-timeout");
         let mut client = self.rules();
-        let stream = self.ask("the rules cannot be watched", client.watch_rules(request)).await?;
+        let stream = self.ask("failed to watch rules", client.watch_rules(request)).await?;
         Ok(RuleChangeStream { client: self.clone(), stream })
     }
 
@@ -229,7 +229,7 @@ impl OrchestratorClient {
             };
             let mut client = self.rules();
             let request = self.request(request);
-            let what = format!("the history of rule {id}");
+            let what = format!("failed to fetch the history of rule {id}");
             let page = self.ask(&what, client.get_rule_history(request)).await?;
             Ok((page.versions.into_iter().filter_map(historic).collect(), page.next_page_token))
         })
@@ -251,7 +251,7 @@ impl OrchestratorClient {
             let mut client = self.rules();
             let request = self.request(request);
             let answer = client.list_rules_changed_since(request);
-            let page = self.ask("earlier versions cannot be listed", answer).await?;
+            let page = self.ask("failed to list earlier rule versions", answer).await?;
             Ok((page.rules.into_iter().map(RuleChangedSince::from).collect(), page.next_page_token))
         })
         .await
@@ -269,16 +269,16 @@ impl OrchestratorClient {
         loop {
             let request = self.request(proto::ListRecentChangesRequest { since_ms, page_token });
             let page = client.list_recent_changes(request);
-            let page = self.ask("the changes cannot be listed", page).await?;
+            let page = self.ask("failed to list changes", page).await?;
 
             changes.extend(page.changes.into_iter().map(ListedCommit::from));
             page_token = match page.next_page_token {
                 Some(next) if !next.is_empty() => next,
                 None if since_ms.is_some() => {
-                    let cause = "this orchestrator's release lists only the last hour";
-                    return Err(
-                        CommandFailure::failed(cause).next("upgrade it, or leave out --since")
-                    );
+                    let cause =
+                        "this orchestrator's version can only list changes from the last hour";
+                    return Err(CommandFailure::failed(cause)
+                        .next("upgrade the orchestrator, or omit --since"));
                 }
                 _ => return Ok(changes),
             };
@@ -366,8 +366,8 @@ impl RuleChangeStream {
     /// The rules of the next commit; `None` when the orchestrator ended the watch.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<FetchedRule>>, CommandFailure> {
         let message = self.stream.message().await;
-        let message =
-            message.map_err(|status| self.client.failed("the watch has ended", &status))?;
+        let message = message
+            .map_err(|status| self.client.failed("the rule watch was interrupted", &status))?;
         Ok(message.map(|message| message.rules.into_iter().map(stored).collect()))
     }
 }

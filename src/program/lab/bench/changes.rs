@@ -32,31 +32,31 @@ use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ChangesArguments {
-    /// Rule changes a second
+    /// Number of rule changes per second
     #[arg(long, default_value_t = 1_000.0)]
     changes: f64,
-    /// Rules changed by one POST, where one each is too slow
+    /// Number of rules to change per POST request; raise it if one request per rule is too slow
     #[arg(long, default_value_t = 1)]
     batch: usize,
-    /// Rules that are changed, by turns
+    /// Number of rules to change in rotation
     #[arg(long, default_value_t = 1_000)]
     rules: usize,
-    /// Seconds of each phase
+    /// Duration of each phase, in seconds
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// Repetitions of all phases
+    /// Number of times to run all phases
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Requests a second under a rule that does not change
+    /// Requests per second to send to a rule that does not change
     #[arg(long, default_value_t = 2_000.0)]
     rate: f64,
-    /// Their connections
+    /// Number of connections to send the requests on
     #[arg(long, default_value_t = 64)]
     connections: usize,
-    /// WebSockets held open under another rule that does not change
+    /// Number of WebSockets to keep open through a second rule that does not change
     #[arg(long, default_value_t = 10_000)]
     websockets: usize,
-    /// How many of them talk all the time
+    /// Number of WebSockets that send messages continuously
     #[arg(long, default_value_t = 100)]
     talking: usize,
 }
@@ -155,7 +155,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     let failed = sum(|phase| phase.errors);
     let stale = sum(|phase| phase.stale);
     let what = format!(
-        "{failed} requests failed, {} of {count} WebSockets ended, {stale} changes were lost",
+        "{failed} requests failed, {} of {count} WebSockets closed, {stale} changes were lost",
         count - last.min(first)
     );
     say!("{what}");

@@ -22,45 +22,49 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Push one rule to many followers, or with --nodes many updates to real nodes
+    /// Measure pushing one rule to many simulated nodes or, with --nodes, many updates to real
+    /// nodes
     Fleet {
-        /// Followers in this process
+        /// Number of simulated nodes (followers) to run in this process
         #[arg(long, default_value_t = 1000)]
         followers: usize,
-        /// Rules that exist before
+        /// Number of rules to create before measuring
         #[arg(long, default_value_t = 100)]
         rules: usize,
-        /// Pushes of each kind
+        /// Number of pushes of each kind
         #[arg(long, default_value_t = 20)]
         rounds: usize,
         #[command(flatten)]
         updates: UpdatesArguments,
     },
-    /// Latency with far, faulty and busy targets; compared with nginx, HAProxy and Envoy
+    /// Measure latency with distant, faulty and busy targets, and compare it with nginx, HAProxy
+    /// and Envoy
     Latency(LatencyArguments),
-    /// Requests through a node; compared with other proxies that are installed
+    /// Benchmark requests through a node, and compare it with other installed proxies
     Proxy(ProxyArguments),
-    /// The time from a pushed rule to the first request that uses it
+    /// Measure the time from pushing a rule to the first request that uses it
     Push {
-        /// How many rules the node has (repeatable)
+        /// Number of rules on the node (repeatable)
         #[arg(long, value_delimiter = ',', default_values_t = [10, 10_000, 100_000])]
         rules: Vec<usize>,
-        /// How often a rule is pushed
+        /// Number of times to push a rule
         #[arg(long, default_value_t = 200)]
         pushes: usize,
     },
-    /// Rule changes under load, and their effect on requests and WebSockets of other rules
+    /// Measure how rule changes under load affect the requests and WebSockets of other rules
     Changes(ChangesArguments),
-    /// All kinds of load for half an hour; exit code 1 if memory, files or threads grow
+    /// Run a mixed load for half an hour, and exit with code 1 if memory use, open files or threads
+    /// grow
     Soak(SoakArguments),
-    /// What a large fleet costs its orchestrator: memory, the time of a write, and the dashboard
+    /// Measure the orchestrator's memory use, write latency and dashboard overhead with a large
+    /// fleet
     Page(PageArguments),
-    /// Run the origin server of the measurements
+    /// Run the origin server used by the benchmarks
     #[command(hide = true)]
     Origin {
         #[arg(long)]
         listen: SocketAddr,
-        /// Bytes of a response
+        /// Response size in bytes
         #[arg(long, default_value_t = 1024)]
         size: usize,
     },

@@ -22,32 +22,33 @@ use crate::lab::load::{AnyError, LoadClientPool, LoadProfile, LoadResults, Reque
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Work {
-    /// Requests over kept connections, as fast as they are answered
+    /// Requests over keep-alive connections, sent as fast as the proxy responds
     Keepalive,
-    /// Keepalive for all proxies at the same time on one core, which shows small differences
+    /// The keepalive workload for all proxies concurrently on one core, to reveal small differences
     Together,
-    /// Requests at a fixed rate, each measured from when it was due
+    /// Requests at a fixed rate, with latency measured from the scheduled send time
     Rate,
-    /// Requests at the same average rate, at random moments (a Poisson process)
+    /// Requests at the same average rate as `rate`, but at random intervals (a Poisson process)
     Random,
-    /// Answers of 100 KiB
+    /// 100 KiB responses
     Large,
-    /// Uploads of 1 MiB; ratios refer to HAProxy
+    /// 1 MiB uploads; ratios are relative to HAProxy
     Upload,
-    /// A connection for each request
+    /// A new connection for each request
     Connect,
-    /// Requests over kept TLS connections (1.3, AES-128-GCM, X25519, a P-256 certificate)
+    /// Requests over keep-alive TLS connections (TLS 1.3, AES-128-GCM, X25519, a P-256 certificate)
     Tls,
-    /// A connection with a full TLS handshake for each request
+    /// A new connection with a full TLS handshake for each request
     Handshake,
-    /// Page views of browsers over TLS and HTTP/2, with gzip, security headers, a rate limit and
-    /// the access log
+    /// Browser page views over TLS and HTTP/2, with gzip, security headers, a rate limit and the
+    /// access log
     Site,
-    /// Memory per connection that has nothing to do
+    /// Memory use per idle connection
     Idle,
-    /// Tradewind only: keepalive with few and with many rules, matched by host and by path
+    /// Tradewind only: the keepalive workload with few and with many rules, matched by host and by
+    /// path
     Rules,
-    /// Tradewind only: the access log off and on, at the same time
+    /// Tradewind only: compare nodes with the access log off and on, running concurrently
     Log,
 }
 
@@ -170,7 +171,9 @@ fn with_site(
         }
 
         let peer = proxy.start_site(directory, setup.origin)?;
-        let at = peer.tls.ok_or_else(|| format!("{name} has a site, but no address for TLS"))?;
+        let at = peer
+            .tls
+            .ok_or_else(|| format!("{name} has a site configuration but no TLS address"))?;
         let browsers = Browsers::new(at, &tls, setup.connections, &proxy.access_log(directory))?;
         let browsers = Some(Arc::new(browsers));
         contenders.push(Contender { browsers, ..Contender::new(name, peer, at, &probe) });

@@ -152,7 +152,11 @@ impl SimulatedFleet {
                 }
                 Ok(Some(_)) => {}
                 Ok(None) | Err(_) => {
-                    return Err(format!("only {} of {all} followers got it", times.len()).into());
+                    return Err(format!(
+                        "only {} of {all} followers received the update",
+                        times.len()
+                    )
+                    .into());
                 }
             }
         }

@@ -26,22 +26,22 @@ use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PageArguments {
-    /// Simulated nodes
+    /// Number of simulated nodes
     #[arg(long, default_value_t = 1000)]
     nodes: usize,
-    /// Regions of the nodes and of the targets
+    /// Number of regions to spread the nodes and targets across
     #[arg(long, default_value_t = 20)]
     regions: usize,
-    /// Rules
+    /// Number of rules
     #[arg(long, default_value_t = 50)]
     rules: usize,
     /// Keep the fleet running until a signal arrives, so that you can open its dashboard
     #[arg(long)]
     keep: bool,
-    /// Let the nodes send no summaries, to compare with a fleet without telemetry
+    /// Do not send traffic summaries from the nodes, to compare with a fleet without telemetry
     #[arg(long)]
     no_summaries: bool,
-    /// The program that runs the orchestrator, such as an earlier release [default: this one]
+    /// The binary to run the orchestrator with, such as an earlier release [default: this binary]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }

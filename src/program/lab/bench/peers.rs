@@ -173,7 +173,7 @@ impl Description {
             std::fs::write(own.join(name), fill(&expand_targets(text, origins)))?;
         }
 
-        let program = self.program().ok_or("a program is not installed")?;
+        let program = self.program().ok_or("a required program is not installed")?;
         let mut command = Command::new(program);
         command.args(self.command.iter().skip(1).map(|argument| fill(argument)));
         command.envs(self.env.iter().map(|(name, value)| (name, fill(value))));
@@ -190,7 +190,7 @@ impl Description {
 /// Checks that a proxy's name can also be the name of its folder.
 fn check_name(name: &str) -> Result<(), String> {
     if name.starts_with('.') || name.is_empty() || name.contains('/') {
-        return Err(format!("{name:?} is not a name for a folder"));
+        return Err(format!("{name:?} is not a valid directory name"));
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ impl Process {
         directory: &Path,
         output: Stdio,
     ) -> Result<Process, AnyError> {
-        let fail = |error| format!("{name} cannot start: {error}");
+        let fail = |error| format!("failed to start {name}: {error}");
         let said = directory.join("said");
         let errors = std::fs::File::create(&said).map_err(fail)?;
         let quiet = command.stdin(Stdio::null()).stdout(output).stderr(errors);
@@ -51,7 +51,7 @@ impl Process {
     /// Builds the error for a program that did not start, with the last line of its log.
     fn startup_failure(&self) -> CommandFailure {
         let said = self.read_log();
-        let failure = CommandFailure::failed(format!("{} did not come up", self.name));
+        let failure = CommandFailure::failed(format!("{} did not become ready", self.name));
         match said.trim().lines().last() {
             Some(last) => failure.evidence(last),
             None => failure,

@@ -19,40 +19,39 @@ const RULES: [usize; 3] = [10, 10_000, 100_000];
 
 #[derive(Debug, Args)]
 pub(crate) struct ProxyArguments {
-    /// What is measured (repeatable) [default: keepalive and rate]
+    /// Workload to measure (repeatable) [default: keepalive and rate]
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
-    /// Connections at a time
+    /// Number of concurrent connections
     #[arg(long, default_value_t = CONNECTIONS)]
     pub(super) connections: usize,
-    /// Requests per round; large, connect, handshake and site send a quarter of them, and upload a
-    /// hundredth
+    /// Requests per round; the large, connect, handshake and site workloads send a quarter as many,
+    /// and upload sends 1 %
     #[arg(long, default_value_t = REQUESTS)]
     pub(super) requests: usize,
-    /// Rounds of each
+    /// Number of rounds per workload
     #[arg(long, default_value_t = ROUNDS)]
     pub(super) rounds: usize,
-    /// How often to restart all proxies and repeat the rounds; the memory layout of a process
-    /// changes results by up to 1 %
+    /// Number of times to start all proxies and run the rounds; a process's memory layout can
+    /// change the results by up to 1 %
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     pub(super) starts: NonZeroUsize,
-    /// Bytes of a response
+    /// Response size in bytes
     #[arg(long, default_value_t = SIZE)]
     pub(super) size: usize,
-    /// Idle connections, for --work idle
+    /// Number of idle connections, for --work idle
     #[arg(long, default_value_t = IDLE)]
     pub(super) idle: usize,
-    /// Numbers of rules, for --work rules; ratios refer to the first
+    /// Rule counts to compare, for --work rules; ratios are relative to the first
     #[arg(long, value_delimiter = ',', default_values_t = RULES)]
     pub(super) rules: Vec<usize>,
-    /// Requests a second, for --work rate and random [default: half of the node's capacity]
+    /// Requests per second, for --work rate and random [default: half of the node's capacity]
     #[arg(long)]
     pub(super) rate: Option<f64>,
     /// A build of Tradewind to compare with the other proxies (repeatable) [default: this program]
     #[arg(long, value_name = "[NAME=]FILE")]
     program: Vec<String>,
-    /// Of the built-in proxies, compare only with these (repeatable) [default: all that are
-    /// installed]
+    /// Compare only with these built-in proxies (repeatable) [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     peer: Vec<String>,
     /// Also compare with the proxy that this file describes; it replaces a built-in proxy of the
@@ -83,7 +82,7 @@ impl ProxyArguments {
             return Err(CommandFailure::usage(format!("{flags} must be at least 1")));
         }
         if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
-            return Err(CommandFailure::usage("--rate must be more than 0"));
+            return Err(CommandFailure::usage("--rate must be greater than 0"));
         }
         Ok(())
     }
@@ -135,15 +134,18 @@ impl ProxyArguments {
             }
         }
         if let Some(name) = self.peer.iter().find(|name| !names.contains(name)) {
-            Err(CommandFailure::usage(format!("--peer {name}: not one of {}", names.join(", "))))?;
+            Err(CommandFailure::usage(format!(
+                "unknown --peer {name:?}; expected one of {}",
+                names.join(", ")
+            )))?;
         }
 
         all.extend(files);
         for (index, proxy) in all.iter().enumerate() {
             if all[..index].iter().any(|earlier| earlier.name == proxy.name) {
                 let failure =
-                    CommandFailure::usage(format!("two proxies have the name {}", proxy.name));
-                Err(failure.next("change `name` in the file, or write --program NAME=FILE"))?;
+                    CommandFailure::usage(format!("duplicate proxy name {:?}", proxy.name));
+                Err(failure.next("change `name` in the file, or pass --program NAME=FILE"))?;
             }
         }
 
@@ -158,7 +160,7 @@ impl ProxyArguments {
         let build = |given: &String| {
             let (name, file) = given.split_once('=').unwrap_or(("tradewind", given));
             if !Path::new(file).is_file() {
-                Err(CommandFailure::usage(format!("--program {given}: there is no file {file}")))?;
+                Err(CommandFailure::usage(format!("--program {given}: file {file} not found")))?;
             }
             Description::ours(name, &std::path::absolute(file)?)
         };
@@ -203,11 +205,11 @@ mod tests {
         assert!(replaced[1].text.contains("from-a-file"));
 
         for (line, reason) in [
-            ("--peer mine", "not one of nginx"),
-            ("--peer-file DIR/mine --peer-file DIR/mine", "two proxies have the name mine"),
-            ("--program nginx=DIR/mine", "two proxies have the name nginx"),
-            ("--program DIR/missing", "there is no file"),
-            ("--program ../a=DIR/mine", "is not a name"),
+            ("--peer mine", "expected one of nginx"),
+            ("--peer-file DIR/mine --peer-file DIR/mine", "duplicate proxy name \"mine\""),
+            ("--program nginx=DIR/mine", "duplicate proxy name \"nginx\""),
+            ("--program DIR/missing", "missing not found"),
+            ("--program ../a=DIR/mine", "not a valid directory name"),
         ] {
             let refusal = select(line).unwrap_err().to_string();
             assert!(refusal.contains(reason), "{line}: {refusal}");

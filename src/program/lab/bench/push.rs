@@ -139,7 +139,7 @@ impl Operator {
         let answer = self.0.exchange(&request("POST", &path, "127.0.0.1", rules)).await?;
         if !(200..300).contains(&answer.status) {
             let said = String::from_utf8_lossy(answer.body);
-            return Err(format!("a push was a {}: {said}", answer.status).into());
+            return Err(format!("a push failed with status {}: {said}", answer.status).into());
         }
         Ok(())
     }

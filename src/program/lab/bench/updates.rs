@@ -24,14 +24,14 @@ use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpdatesArguments {
-    /// Start so many nodes, and measure updates with healthy streams, with four in five of them
+    /// Start this many nodes, and measure updates with healthy streams, with four in five of them
     /// stalled, and without an orchestrator
     #[arg(long, value_parser = clap::value_parser!(u16).range(2..=200))]
     pub(super) nodes: Option<u16>,
-    /// Updates a second (repeatable)
+    /// Updates per second (repeatable)
     #[arg(long, value_delimiter = ',', default_values_t = [2, 100, 1_000], requires = "nodes")]
     rates: Vec<u32>,
-    /// Seconds at each rate
+    /// How long to run at each rate, in seconds
     #[arg(long, default_value_t = 10, requires = "nodes", value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
     /// Measure this build of Tradewind instead
@@ -231,7 +231,7 @@ impl UpdatesFleet {
                 while client.exchange(&ask).await?.body != update.to_string().as_bytes() {
                     if begun.elapsed() > CONVERGENCE_TIMEOUT {
                         return Err(format!(
-                            "a node lacks update {update} after {CONVERGENCE_TIMEOUT:?}"
+                            "a node did not receive update {update} within {CONVERGENCE_TIMEOUT:?}"
                         )
                         .into());
                     }

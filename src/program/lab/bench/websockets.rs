@@ -48,7 +48,11 @@ impl WebSocket {
         let accept = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
         let head = String::from_utf8_lossy(&head);
         if !head.starts_with("HTTP/1.1 101 ") || !head.contains(accept) {
-            return Err(format!("no agreement: {}", head.lines().next().unwrap_or_default()).into());
+            return Err(format!(
+                "WebSocket handshake failed: {}",
+                head.lines().next().unwrap_or_default()
+            )
+            .into());
         }
         Ok(WebSocket(stream))
     }
@@ -103,7 +107,7 @@ impl Http2Connection {
             StatusCode::OK => {
                 Ok(WebSocket(Box::new(TokioIo::new(hyper::upgrade::on(response).await?))))
             }
-            status => Err(format!("no agreement over HTTP/2: {status}").into()),
+            status => Err(format!("WebSocket handshake over HTTP/2 failed: {status}").into()),
         }
     }
 }
@@ -142,7 +146,7 @@ impl HeldWebSockets {
                 }
                 connection.as_ref().ok_or("no connection")?.open().await
             };
-            let fail = |why| format!("WebSocket {number} does not open: {why}");
+            let fail = |why| format!("failed to open WebSocket {number}: {why}");
             let socket = opened.await.map_err(fail)?;
 
             if number >= talking {

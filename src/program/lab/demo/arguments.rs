@@ -13,17 +13,18 @@ use crate::console::output::Format;
 pub(crate) struct DemoArguments {
     #[command(subcommand)]
     pub(crate) command: Option<DemoCommand>,
-    /// Start the fleet, check it, print the result, and end
+    /// Start the fleet, check it, print the result, and exit
     #[arg(long)]
     pub(crate) check: bool,
-    /// Take free ports, so that several demos can run; `demo status -o json` lists them
+    /// Use any free ports, so that several demos can run at the same time; `demo status -o json`
+    /// lists them
     #[arg(long)]
     pub(crate) free_ports: bool,
-    /// Requests per second through each node, as far as the machine can take them [default: 100, or
-    /// 10 in an unoptimised build]
+    /// Requests per second through each node, if the machine can keep up [default: 100, or 10 in an
+    /// unoptimised build]
     #[arg(long)]
     pub(crate) rate: Option<u32>,
-    /// The demo's control port, for its subcommands
+    /// The control port that subcommands use to reach the running demo
     #[arg(long, global = true, default_value = DEFAULT_CONTROL)]
     pub(crate) control: SocketAddr,
 }
@@ -33,78 +34,78 @@ pub(crate) struct DemoArguments {
 pub(crate) enum DemoCommand {
     /// Make a target slower: `demo slow 127.0.0.1:9001 300ms`
     Slow {
-        /// Its address
+        /// The target's address
         target: String,
-        /// By how much
-        #[arg(value_parser = |by: &str| parse_duration(by).map_err(|_| "not a duration like 1s"))]
+        /// The delay to add to each response
+        #[arg(value_parser = |by: &str| parse_duration(by).map_err(|_| "expected a duration such as 1s"))]
         by: Duration,
     },
     /// Stop the orchestrator or a target, or break the link between two regions: `demo cut orchestrator`,
     /// `demo cut 127.0.0.1:9001`, `demo cut fra-sin`
     Cut {
-        /// What to cut
+        /// `orchestrator`, a target's address, or a pair of regions
         what: String,
     },
     /// Keep streams open but send nothing: `demo silence orchestrator`, `demo silence sin3`
     Silence {
-        /// `orchestrator` for all streams, or a node for its own
+        /// `orchestrator` for all streams, or a node's name for only that node's stream
         what: String,
     },
-    /// Stop a node like a crash: `demo kill fra2`
+    /// Stop a node abruptly to simulate a crash: `demo kill fra2`
     Kill {
-        /// Its name
+        /// The node's name
         node: String,
     },
     /// Start a node again: `demo restart fra2 [--empty-disk]`
     Restart {
-        /// Its name
+        /// The node's name
         node: String,
-        /// Delete its data first
+        /// Delete the node's data before starting it
         #[arg(long)]
         empty_disk: bool,
     },
     /// Undo slow, cut, silence and kill
     Heal,
     #[serde(skip)]
-    /// Show which targets answered through each node in the last two seconds
+    /// Show which targets served each node's requests in the last two seconds
     Status {
         /// The output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
     #[serde(skip)]
-    /// Run one demo target, for containers
+    /// Run a single demo target (for use in containers)
     #[command(hide = true)]
     Target {
         #[arg(long, env = "TRADEWIND_LISTEN")]
         listen: SocketAddr,
         #[arg(long, default_value = "")]
         region: String,
-        /// The name in its responses [default: its address]
+        /// The name that the target reports in its responses [default: its address]
         #[arg(long)]
         name: Option<String>,
     },
     #[serde(skip)]
-    /// Forward connections, for a container that can be paused
+    /// Forward TCP connections (for use in a container that can be paused)
     #[command(hide = true)]
     Link {
         #[arg(long)]
         listen: SocketAddr,
-        /// HOST:PORT
+        /// The address to forward to, as HOST:PORT
         #[arg(long)]
         to: String,
     },
     #[serde(skip)]
-    /// Send the demo's requests, for containers
+    /// Generate the demo's traffic (for use in containers)
     #[command(hide = true)]
     Load {
-        /// Traffic ports (repeatable)
+        /// The URL of a node's traffic port (repeatable)
         #[arg(long = "node", value_delimiter = ',')]
         nodes: Vec<String>,
-        /// The Host to ask for
+        /// The Host header to send
         #[arg(long, default_value = "demo.example")]
         host: String,
-        /// Requests per second through each, as far as they are answered
+        /// Requests per second through each node, if the node can keep up
         #[arg(long, default_value_t = 50)]
         rate: u32,
     },

@@ -100,9 +100,9 @@ impl DemoClients {
 async fn target_of_response(client: &mut LoadClient) -> Result<String, AnyError> {
     let request = request("GET", "/", HOST, "");
     let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.exchange(&request)).await;
-    let answer = answer.map_err(|_| "no answer")??;
+    let answer = answer.map_err(|_| "no response")??;
     if answer.status != 200 {
         return Err(format!("{} {}", answer.status, String::from_utf8_lossy(answer.body)).into());
     }
-    Ok(answer.header(TARGET_HEADER).ok_or("no target answered")?.to_owned())
+    Ok(answer.header(TARGET_HEADER).ok_or("the response did not come from a target")?.to_owned())
 }

@@ -111,8 +111,7 @@ fn remove(directory: &Path) {
 async fn verify(fleet: &DemoFleet) -> Result<(), CommandFailure> {
     // A busy machine may answer too few requests to show where they are routed.
     if !becomes_true(|| fleet.sent() >= MIN_REQUESTS).await {
-        let failure =
-            CommandFailure::not_met(format!("only {} requests were answered", fleet.sent()));
+        let failure = CommandFailure::not_met(format!("only {} requests completed", fleet.sent()));
         return Err(failure.next("raise --rate, or try again when the machine is less busy"));
     }
 
@@ -120,7 +119,7 @@ async fn verify(fleet: &DemoFleet) -> Result<(), CommandFailure> {
     let share = 100.0 * fleet.local_share();
     say!("steering   {share:.0} % of requests are answered in their own region");
     if !is_steered {
-        return Err(CommandFailure::not_met("requests do not go to the nearest target"));
+        return Err(CommandFailure::not_met("requests are not being routed to the nearest target"));
     }
 
     let client = OrchestratorClient::connect(&fleet.orchestrator_url(), None).await?;

@@ -18,9 +18,9 @@ use super::fleet::DemoFleet;
 use crate::console::failure::CommandFailure;
 
 pub(super) async fn serve(at: SocketAddr, fleet: DemoFleet) -> Result<(), CommandFailure> {
-    let listener = TcpListener::bind(at).await.map_err(|error| {
-        CommandFailure::failed(format!("the demo cannot listen on {at}: {error}"))
-    })?;
+    let listener = TcpListener::bind(at)
+        .await
+        .map_err(|error| CommandFailure::failed(format!("failed to listen on {at}: {error}")))?;
 
     let access = PortAccess::new(PortAuthenticator::new(None), at.ip(), Vec::new());
     let router = Router::new()

@@ -200,7 +200,7 @@ impl DemoFleet {
             options.simulated_identity = authority.as_ref().and_then(certify);
 
             let started = Node::start(options.clone()).await;
-            let fail = |error| CommandFailure::failed(format!("a node cannot start: {error}"));
+            let fail = |error| CommandFailure::failed(format!("failed to start a node: {error}"));
             let running = Mutex::new(Some(started.map_err(fail)?));
             nodes.push(DemoNode { options, running, gate, tally: Arc::default() });
         }
@@ -253,7 +253,7 @@ impl DemoFleet {
         // A slowed target also lowers the rate, which is not the machine's fault.
         let is_slowed = targets.iter().any(|target| target.slowness() > 0);
         let is_little = !is_slowed && begun.elapsed() >= RAMP_UP_TIME && taken < wanted / 2;
-        let what = format!("this machine takes only {taken} of {wanted} requests a second");
+        let what = format!("this machine can handle only {taken} of {wanted} requests per second");
         is_little.then_some(what)
     }
 
@@ -320,10 +320,10 @@ impl DemoFleet {
             DemoCommand::Slow { target, by } => {
                 let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
                 self.target(&target)?.slow(ms);
-                format!("{target} answers {ms} ms later")
+                format!("{target} now responds {ms} ms slower")
             }
             DemoCommand::Cut { what } if self.0.links.cut(&what) => {
-                format!("the link {what} drops all traffic to relays")
+                format!("link {what} now drops all traffic to relays")
             }
             DemoCommand::Cut { what } => {
                 if what != "orchestrator" {
@@ -335,13 +335,13 @@ impl DemoFleet {
             }
             DemoCommand::Silence { what } if what != "orchestrator" => {
                 self.member(&what)?.gate.silence(true);
-                format!("the stream of {what} stays open and carries no data")
+                format!("the stream to {what} now stays open but carries no data")
             }
             DemoCommand::Silence { .. } => {
                 for node in &self.0.nodes {
                     node.gate.silence(true);
                 }
-                "streams from the orchestrator stay open and carry no data".to_string()
+                "streams from the orchestrator now stay open but carry no data".to_string()
             }
             DemoCommand::Kill { node } => {
                 let running = self.member(&node)?.running.lock().await.take();
@@ -354,13 +354,13 @@ impl DemoFleet {
             }
             DemoCommand::Heal => {
                 self.heal().await?;
-                "all faults are removed".to_string()
+                "removed all faults".to_string()
             }
             DemoCommand::Status { .. }
             | DemoCommand::Target { .. }
             | DemoCommand::Link { .. }
             | DemoCommand::Load { .. } => {
-                return Err("this changes nothing".to_string());
+                return Err("this command does not change the demo".to_string());
             }
         })
     }
@@ -573,7 +573,7 @@ fn find<'a, T>(
 ) -> Result<&'a T, String> {
     all.iter().find(|one| name(one) == named).ok_or_else(|| {
         let known: Vec<String> = all.iter().map(name).collect();
-        format!("there is no {kind} {named}; there are {}", known.join(", "))
+        format!("unknown {kind} {named:?}; expected one of {}", known.join(", "))
     })
 }
 
@@ -599,9 +599,9 @@ async fn start_orchestrator(
         http_listen: addresses.http,
         ..local_orchestrator(directory.join("orchestrator"))
     };
-    Orchestrator::start(options)
-        .await
-        .map_err(|error| CommandFailure::failed(format!("the orchestrator cannot start: {error}")))
+    Orchestrator::start(options).await.map_err(|error| {
+        CommandFailure::failed(format!("failed to start the orchestrator: {error}"))
+    })
 }
 
 #[cfg(test)]

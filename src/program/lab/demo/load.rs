@@ -117,7 +117,12 @@ fn start(at: &str, requests: &RequestSet, rate: u32, tally: Arc<NodeTally>) {
         let tally = tally.clone();
         async move {
             let answer = clients.ask(number, |it| it.header(TARGET_HEADER).map(str::to_string));
-            (tally, answer.await.and_then(|it| it.ok_or("no target answered".into())))
+            (
+                tally,
+                answer
+                    .await
+                    .and_then(|it| it.ok_or("the response did not come from a target".into())),
+            )
         }
     });
 }
@@ -125,7 +130,7 @@ fn start(at: &str, requests: &RequestSet, rate: u32, tally: Arc<NodeTally>) {
 /// Runs `tradewind demo load`.
 pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), CommandFailure> {
     if nodes.is_empty() {
-        return Err(CommandFailure::usage("--node URL is needed, once per node"));
+        return Err(CommandFailure::usage("--node URL is required; pass it once for each node"));
     }
 
     logs::begin("info");
@@ -155,7 +160,7 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Comma
                 tracing::info!(
                     %node, count = recent.count, failed = recent.failed,
                     p50_ms = recent.p50.as_secs_f64() * 1e3, targets = ?recent.by_target,
-                    "the last two seconds"
+                    "traffic in the last two seconds"
                 );
             }
         }

@@ -45,7 +45,7 @@ impl DemoTarget {
         name: Option<String>,
     ) -> Result<DemoTarget, CommandFailure> {
         let fail = |error: std::io::Error| {
-            CommandFailure::failed(format!("a target cannot listen on {listen}: {error}"))
+            CommandFailure::failed(format!("a demo target failed to listen on {listen}: {error}"))
         };
         os::check_port_is_free(listen).map_err(fail)?;
         let listener = TcpListener::bind(listen).await.map_err(fail)?;

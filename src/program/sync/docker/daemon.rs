@@ -36,10 +36,9 @@ impl Docker {
     pub(crate) fn at(socket: &str) -> Result<Docker, CommandFailure> {
         let path = socket.strip_prefix("unix://").unwrap_or(socket);
         if path.contains("://") {
-            let cause = format!("{socket}: only the Unix socket of a daemon is followed");
-            return Err(
-                CommandFailure::usage(cause).next("run this command on the machine of the daemon")
-            );
+            let cause =
+                format!("unsupported Docker address {socket:?}: only Unix sockets are supported");
+            return Err(CommandFailure::usage(cause).next("run this command on the Docker host"));
         }
 
         let destination = DialDestination::Unix(PathBuf::from(path));
@@ -59,9 +58,12 @@ impl Docker {
     /// Queries the identity that distinguishes this daemon from others.
     pub(crate) async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
         let info: Value = self.api.get("/info").await.map_err(|refused| {
-            CommandFailure::failed("the Docker daemon does not answer")
+            CommandFailure::failed("failed to connect to the Docker daemon")
                 .evidence(refused.why)
-                .next("name its socket: --socket PATH; its group or root may use it")
+                .next(
+                    "pass the Docker socket with --socket PATH, and run as root or as a member \
+                    of the socket's group",
+                )
         })?;
 
         let text = |key: &str| info[key].as_str().unwrap_or_default().to_owned();
@@ -89,14 +91,18 @@ impl Docker {
                     failure.summary()
                 }
                 FollowError::Invalid(problems) => {
-                    let cause = "the labels or Traefik's files cannot be translated";
+                    let cause =
+                        "failed to translate the container labels or Traefik's configuration files";
                     health.record_failure(SyncActivity::Updating, &CommandFailure::failed(cause));
                     problems
                 }
             };
 
             if why != logged {
-                tracing::warn!(why, "the rules stay as they are until the next attempt");
+                tracing::warn!(
+                    why,
+                    "sync failed; leaving the rules unchanged until the next attempt"
+                );
                 logged = why;
             }
 
@@ -143,7 +149,7 @@ impl Docker {
 
                     let why = failure.summary();
                     if why != logged {
-                        tracing::warn!(why, "routes cannot be written yet");
+                        tracing::warn!(why, "failed to write routes; will retry");
                         logged = why;
                     }
                 }
@@ -197,7 +203,8 @@ impl Docker {
         // Refuse to start if settings that may protect routes are missing.
         if !self.has_started {
             if let Some(note) = translated.unread_files.first() {
-                let failure = CommandFailure::usage(format!("no rule was changed: {}", note.what));
+                let failure =
+                    CommandFailure::usage(format!("no rules were changed: {}", note.what));
                 return Err(FollowError::Refused(failure.next(note.instead.clone())));
             }
             if !has_static_file {
@@ -223,9 +230,10 @@ enum FollowError {
 impl From<ApiRequestError> for FollowError {
     fn from(refused: ApiRequestError) -> FollowError {
         let failure =
-            CommandFailure::failed("the Docker daemon cannot be read").evidence(refused.why);
+            CommandFailure::failed("failed to query the Docker daemon").evidence(refused.why);
         FollowError::Failed(failure.next(
-            "check that the daemon runs (`docker ps` on its host) and that `sync` may use its socket",
+            "check that the daemon is running (`docker ps` on its host) and that `sync` has access \
+             to its socket",
         ))
     }
 }
@@ -238,7 +246,7 @@ async fn wait(
     health: &SyncHealth,
     next_comparison: Duration,
 ) -> Result<(), ApiRequestError> {
-    let ended = || ApiRequestError::lost("the Docker daemon has ended the events");
+    let ended = || ApiRequestError::lost("the Docker daemon closed the event stream");
     let deadline = Instant::now() + next_comparison;
 
     // Wait for the first event, and poll Traefik's files meanwhile.
@@ -247,7 +255,8 @@ async fn wait(
 
         let has_changed = files.reload();
         if files.are_rejected() {
-            let cause = "Traefik's files have an error, so their previous contents remain in use";
+            let cause = "Traefik's configuration files are invalid, so the previous configuration \
+                is still in use";
             health.record_failure(SyncActivity::Reloading, &CommandFailure::failed(cause));
         } else {
             health.record_success(SyncActivity::Reloading);

@@ -60,12 +60,16 @@ impl TraefikFiles {
         }
 
         if let Err(failure) = self.parse(&texts, Choices::default()) {
-            tracing::warn!(why = failure.summary(), "Traefik's previous files remain in use");
+            tracing::warn!(
+                why = failure.summary(),
+                "failed to reload Traefik's configuration \
+                files; keeping the previous configuration"
+            );
             self.rejected = texts;
             return false;
         }
 
-        tracing::info!("Traefik's files were reloaded");
+        tracing::info!("reloaded Traefik's configuration files");
         self.in_use = texts;
         self.rejected.clear();
         true
@@ -79,7 +83,7 @@ impl TraefikFiles {
     fn texts(&self) -> Texts {
         let read = |path: PathBuf| {
             let text = LocalMachine.read(&path).map_err(|error| error.to_string());
-            (path, text.and_then(|text| text.ok_or_else(|| "it does not exist".to_owned())))
+            (path, text.and_then(|text| text.ok_or_else(|| "file not found".to_owned())))
         };
 
         let mut texts: Texts = self.static_file.iter().cloned().map(read).collect();
@@ -108,7 +112,7 @@ impl TraefikFiles {
         for (path, text) in texts {
             let name = path.display().to_string();
             let wrong =
-                |why: &str| CommandFailure::configuration(format!("{name} cannot be used: {why}"));
+                |why: &str| CommandFailure::configuration(format!("failed to load {name}: {why}"));
 
             let text = text.as_ref().map_err(|why| wrong(why))?;
             if !is_blank(text) {
@@ -116,7 +120,9 @@ impl TraefikFiles {
                 read.map_err(|problems| wrong(&problems.to_string()))?;
             }
             if Some(path) == self.static_file.as_ref() && !documents.has_static_file() {
-                return Err(wrong("it has neither entryPoints nor providers"));
+                return Err(wrong(
+                    "the static configuration must contain entryPoints or providers",
+                ));
             }
         }
 

@@ -56,8 +56,8 @@ impl Traefiks {
         for (name, known) in &mut self.0 {
             if !listed.contains_key(name) && !known.is_removed {
                 tracing::warn!(
-                    "Traefik's {} was removed. Its settings and labels apply until sync ends; \
-                     the next start needs --traefik-config",
+                    "Traefik's {} was removed. Its settings and labels still apply until sync \
+                     exits; pass --traefik-config the next time you start sync",
                     known.container.source
                 );
                 known.is_removed = true;
@@ -131,11 +131,11 @@ impl Traefiks {
         };
         let Some(id) = held.iter().find(is_lost) else { return Ok(()) };
 
-        let cause = "no rule was changed, because the rules depend on settings of Traefik whose \
-                     container or file is gone";
+        let cause = "no rules were changed because they depend on Traefik settings from a \
+            container or file that no longer exists";
         Err(CommandFailure::usage(cause).next(format!(
-            "give these settings with --traefik-config FILE; if no route needs them, delete the \
-             rule {id}"
+            "pass these settings with --traefik-config FILE, or delete rule {id} if no route needs \
+             them"
         )))
     }
 }

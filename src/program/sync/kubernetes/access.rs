@@ -32,9 +32,9 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
     if let Some(host) = variable("KUBERNETES_SERVICE_HOST")
         && let Some(port) = variable("KUBERNETES_SERVICE_PORT")
     {
-        let port: u16 = port
-            .parse()
-            .map_err(|_| CommandFailure::usage("KUBERNETES_SERVICE_PORT is no port"))?;
+        let port: u16 = port.parse().map_err(|_| {
+            CommandFailure::usage("KUBERNETES_SERVICE_PORT is not a valid port number")
+        })?;
 
         let account = Path::new(SERVICE_ACCOUNT_DIR);
         let server_ca = kubeconfig::read(&account.join("ca.crt"))?;
@@ -50,10 +50,8 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
     let home = variable("HOME").map(|home| Path::new(&home).join(".kube/config"));
     match home.filter(|path| path.exists()) {
         Some(path) => kubeconfig::api(&path),
-        None => {
-            Err(CommandFailure::usage("no cluster of Kubernetes is named")
-                .next("--kubeconfig FILE"))
-        }
+        None => Err(CommandFailure::usage("no Kubernetes cluster is configured")
+            .next("pass --kubeconfig FILE")),
     }
 }
 
@@ -74,18 +72,19 @@ pub(super) async fn wait_until_started(api: &Api) {
 pub(super) fn failure(what: &str, refused: &ApiRequestError) -> CommandFailure {
     let next = match refused.status {
         _ if refused.is_of_plugin => {
-            "install the kubeconfig's exec plugin or sign in with it, until `kubectl get namespace \
-             kube-system` works for the user that runs `sync`; the plugin's own messages are in the \
-             log of `sync`"
+            "install the kubeconfig's exec plugin or sign in with it, then check that `kubectl get \
+             namespace kube-system` works for the user that runs `sync`; see the `sync` log for \
+             the plugin's output"
         }
         Some(StatusCode::UNAUTHORIZED) => {
-            "renew the credentials of the kubeconfig or of the service account, and restart `sync`"
+            "renew the kubeconfig or service account credentials, then restart `sync`"
         }
         Some(StatusCode::FORBIDDEN) => {
-            "give the account the role in docs/guides/kubernetes.md#permissions"
+            "grant the account the role described in docs/guides/kubernetes.md#permissions"
         }
         _ => {
-            "check that the API server works and that `sync` reaches it: kubectl get --raw /readyz"
+            "check that the API server is healthy and reachable from `sync`: kubectl get --raw \
+             /readyz"
         }
     };
 

@@ -118,8 +118,8 @@ pub(super) fn plan<'a>(
                 kept.insert(name);
             } else {
                 plan.warnings.push(format!(
-                    "the Secret {}/{} is not served for {name}, because an older object in the \
-                     namespace {owner} has a certificate for that host",
+                    "Secret {}/{} is not used for {name} because an older object in namespace \
+                     {owner} already has a certificate for that host",
                     secret.0, secret.1
                 ));
             }
@@ -151,7 +151,7 @@ pub(super) fn plan<'a>(
 
 impl<'a> CertificatePlan<'a> {
     pub(super) fn add_fault(&mut self, secret: &SecretName, why: &str) {
-        let message = format!("the Secret {}/{} cannot be used: {why}", secret.0, secret.1);
+        let message = format!("Secret {}/{} cannot be used: {why}", secret.0, secret.1);
         self.faults.insert(secret.clone(), message);
     }
 
@@ -164,8 +164,10 @@ impl<'a> CertificatePlan<'a> {
     ) {
         if names.is_empty() {
             let certified = pair.names.join(", ");
-            let why =
-                format!("its certificate for {certified} fits no host that its object may use");
+            let why = format!(
+                "its certificate for {certified} does not match any host that the \
+                    referencing object is allowed to use"
+            );
             return self.add_fault(secret, &why);
         }
 
@@ -196,8 +198,8 @@ fn unserved_hosts(
     let TlsReference { secret: (namespace, name), object, ignored, .. } = reference;
     if pair.names.is_empty() {
         return vec![format!(
-            "the certificate of the Secret {namespace}/{name} has no DNS name, so browsers refuse \
-             it; issue it with a subjectAltName"
+            "the certificate in Secret {namespace}/{name} has no DNS name, so browsers will reject \
+             it; reissue it with a subjectAltName"
         )];
     }
 
@@ -210,15 +212,16 @@ fn unserved_hosts(
 
     let uncovered = reference.hosts().into_iter().filter(|host| !is_covered(host)).map(|host| {
         format!(
-            "{object} names the Secret {namespace}/{name} for {host}, but its certificate is for {}",
+            "{object} references Secret {namespace}/{name} for {host}, but the certificate is only \
+             valid for {}",
             pair.names.join(", ")
         )
     });
 
     let ignored = ignored.iter().map(|host| {
         format!(
-            "the Secret {namespace}/{name} is not served for {host}, because {object} has no rule \
-             for that host"
+            "Secret {namespace}/{name} is not used for {host} because {object} has no rule for \
+             that host"
         )
     });
     uncovered.chain(ignored).collect()

@@ -64,9 +64,9 @@ impl ContentFetcher {
             }
 
             let read = timeout(READ_TIMEOUT, api.get(&object_path(key))).await;
-            match read
-                .unwrap_or_else(|_| Err(ApiRequestError::lost("the API server does not respond")))
-            {
+            match read.unwrap_or_else(|_| {
+                Err(ApiRequestError::lost("timed out waiting for the API server"))
+            }) {
                 Ok(body) => {
                     changes.extend(AnyObject::of_kind(&key.0, body).map(ObjectChange::Put));
                     self.read_at.insert(key.clone(), version.clone());

@@ -102,7 +102,7 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
                 // Log this only once. The RBAC roles of earlier releases do not allow Events, so
                 // with such a role every attempt fails.
                 Err(refused) if refused.status != Some(StatusCode::CONFLICT) && !has_logged => {
-                    tracing::warn!(why = refused.why, "an Event cannot be created");
+                    tracing::warn!(why = refused.why, "failed to create a Kubernetes Event");
                     has_logged = true;
                 }
                 _ => backoff = Backoff::default(),

@@ -99,7 +99,7 @@ impl Kubernetes {
                     prefix.shared().health.record_failure(SyncActivity::Updating, &failure);
                     let why = failure.summary();
                     if why != logged {
-                        tracing::warn!(why, "rules cannot be written yet");
+                        tracing::warn!(why, "failed to write rules; will retry");
                         logged = why;
                     }
                     RETRY_INTERVAL
@@ -216,7 +216,7 @@ impl ClusterFollower {
             None => health.record_success(SyncActivity::Fetching),
             Some(refused) => health.record_failure(
                 SyncActivity::Fetching,
-                &access::failure("a ConfigMap or Secret cannot be read", refused),
+                &access::failure("failed to read a ConfigMap or Secret", refused),
             ),
         }
 

@@ -23,7 +23,7 @@ pub(super) fn missing_address(
     for address in gateway.spec.addresses.iter() {
         let kind = address.r#type.as_deref().unwrap_or("IPAddress");
         if kind != "IPAddress" && (kind != "Hostname" || is_own && !address.value.is_empty()) {
-            let message = format!("an address of the type {kind} cannot be requested");
+            let message = format!("requesting an address of type {kind} is not supported");
             return Some(GatewayObstacle::Refused(RouteCondition::fails(
                 "UnsupportedAddress",
                 message,
@@ -40,21 +40,20 @@ pub(super) fn missing_address(
         .find(|it| PublishedAddress::parse(it).is_none_or(|it| !actual.contains(&it)))?;
     let (reason, why) = match (is_own, actual.is_empty()) {
         (true, _) if wanted.len() > 1 => {
-            ("AddressNotUsable", "a Service can ask for only one address")
+            ("AddressNotUsable", "a Service can request only one address")
         }
-        (true, true) => {
-            (NOT_ASSIGNED, "no load balancer has assigned it; see the Events of its Service")
-        }
-        (true, false) => ("AddressNotUsable", "its Service has another address"),
-        (false, true) => {
-            (NOT_ASSIGNED, "sync knows no address of the nodes; see --publish-address")
-        }
+        (true, true) => (
+            NOT_ASSIGNED,
+            "no load balancer has assigned it; check the Events of the Gateway's Service",
+        ),
+        (true, false) => ("AddressNotUsable", "the Gateway's Service has a different address"),
+        (false, true) => (NOT_ASSIGNED, "no node address is known to sync; see --publish-address"),
         (false, false) => {
-            ("AddressNotUsable", "the nodes have another address; see --gateway-services")
+            ("AddressNotUsable", "the nodes have a different address; see --gateway-services")
         }
     };
 
-    let message = format!("it asks for {missing}, but {why}");
+    let message = format!("the Gateway requests address {missing}, but {why}");
     Some(GatewayObstacle::MissingAddress(RouteCondition::fails(reason, message)))
 }
 
@@ -72,7 +71,8 @@ pub(super) fn working_addresses(
     }
 
     // The Service must exist and have an address.
-    let service = service.ok_or(RouteCondition::fails(NOT_ASSIGNED, "it has no Service yet"))?;
+    let service =
+        service.ok_or(RouteCondition::fails(NOT_ASSIGNED, "the Gateway has no Service yet"))?;
     let addresses = of_service(service);
     if addresses.is_empty() {
         return Err(RouteCondition::fails(
@@ -94,7 +94,7 @@ pub(super) fn working_addresses(
             && slice.spec.endpoints.iter().any(|it| it.conditions.ready != Some(false))
     });
     if !is_ready {
-        let message = format!("no ready node has the ports of {}", service.source());
+        let message = format!("no ready node exposes the ports of {}", service.source());
         return Err(RouteCondition::fails(PENDING, message));
     }
 

@@ -8,8 +8,8 @@ use tradewind_import::kubernetes::{Gateways, RouteCondition};
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
 pub(super) const NOT_CHOSEN: (&str, &str) = (
-    "the Gateway is not served, because it may be private",
-    "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
+    "the Gateway is not served because it may be private",
+    "pass --gateway for each Gateway that the fleet should serve (sync.gateways in the chart)",
 );
 
 /// The condition type that marks a listener as possibly private: its port is neither 80 nor 443,
@@ -94,13 +94,13 @@ pub(super) fn shared_address(place: GatewayPlace) -> Option<RouteCondition> {
     match place {
         GatewayPlace::ByFlags => None,
         GatewayPlace::Own => {
-            let message = "its routes are served only at its own address";
+            let message = "the Gateway's routes are served only at its dedicated address";
             Some(RouteCondition::fails(NOT_CHOSEN_REASON, message))
         }
         GatewayPlace::OwnAndShared => {
             let message = format!(
-                "the routes that were published at the shared address stay there, until the Gateway \
-                 has the annotation {SHARED_ADDRESS_ANNOTATION}: \"false\""
+                "routes already published at the shared address remain there until the Gateway is \
+                 annotated with {SHARED_ADDRESS_ANNOTATION}: \"false\""
             );
             Some(RouteCondition { holds: true, reason: "StillPublished", message })
         }

@@ -36,7 +36,7 @@ pub(super) fn acceptance(class: &GatewayClass, choices: &Choices) -> RouteCondit
     match &class.spec.parameters_ref {
         Some(parameters) if choices.has_gateway_services || may_decide_access(parameters) => {
             let message =
-                format!("the parametersRef of the GatewayClass {} is not supported", class.name());
+                format!("the parametersRef of GatewayClass {} is not supported", class.name());
             RouteCondition::fails(INVALID_PARAMETERS, message)
         }
         _ => RouteCondition::holds("Accepted"),

@@ -123,9 +123,10 @@ impl GatewayStatuses<'_> {
         };
 
         let accepted = match own {
-            [] => {
-                RouteCondition::fails("NotAllowed", "allowedListeners of the Gateway leaves it out")
-            }
+            [] => RouteCondition::fails(
+                "NotAllowed",
+                "the Gateway's allowedListeners does not allow this ListenerSet",
+            ),
             _ => acceptance(own, is_valid),
         };
         let is_accepted = accepted.holds;
@@ -155,7 +156,7 @@ impl GatewayStatuses<'_> {
         } else if self.is_active {
             RouteCondition::holds("Programmed")
         } else {
-            RouteCondition::fails(PENDING, "not all connected nodes have the rules in force")
+            RouteCondition::fails(PENDING, "the rules are not yet active on all connected nodes")
         }
     }
 
@@ -173,6 +174,6 @@ fn acceptance(
     if valid == all.len() {
         return RouteCondition::holds("Accepted");
     }
-    let message = "see the conditions of the listeners".to_owned();
+    let message = "one or more listeners are invalid; see the listener conditions".to_owned();
     RouteCondition { holds: valid > 0, reason: "ListenersNotValid", message }
 }

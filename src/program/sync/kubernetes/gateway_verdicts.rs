@@ -109,7 +109,7 @@ impl VerdictInputs<'_> {
         if let Some(parameters) = &gateway.spec.infrastructure.parameters_ref
             && (place != GatewayPlace::ByFlags || may_decide_access(parameters))
         {
-            let message = "the kind of parametersRef is not supported";
+            let message = "unsupported parametersRef kind";
             return Some(GatewayObstacle::Refused(RouteCondition::fails(
                 INVALID_PARAMETERS,
                 message,

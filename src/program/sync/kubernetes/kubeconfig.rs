@@ -104,16 +104,20 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
     let context = named::<Context>(&files, |it| &it.contexts, current)?;
-    let context = context.ok_or_else(|| wrong("current-context names no context"))?.content;
+    let context = context
+        .ok_or_else(|| wrong("current-context does not refer to an existing context"))?
+        .content;
     let cluster = named::<Cluster>(&files, |it| &it.clusters, &context.cluster)?;
-    let cluster = cluster.ok_or_else(|| wrong("the context names no cluster"))?;
+    let cluster = cluster
+        .ok_or_else(|| wrong("the current context does not refer to an existing cluster"))?;
     let user = named::<User>(&files, |it| &it.users, &context.user)?.unwrap_or_default();
 
     // Parse the server's URL.
     let Cluster { server, certificate_authority: file, certificate_authority_data: data, .. } =
         &cluster.content;
     let uri: http::Uri = server.parse().unwrap_or_default();
-    let address = uri.authority().ok_or_else(|| cluster.wrong(&format!("{server} is no URL")))?;
+    let address =
+        uri.authority().ok_or_else(|| cluster.wrong(&format!("invalid server URL {server:?}")))?;
     // As in kubectl, a server without a scheme has TLS if it has a CA.
     let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
     let scheme = uri.scheme_str().unwrap_or(default_scheme);
@@ -125,8 +129,10 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
         server_ca = cluster.data("certificate-authority", data, file)?;
         if server_ca.is_none() && cluster.content.insecure_skip_tls_verify {
             let failure = cluster.wrong("insecure-skip-tls-verify is not supported");
-            return Err(failure
-                .next("put the CA, or the server's own certificate, into certificate-authority"));
+            return Err(failure.next(
+                "set certificate-authority to the CA certificate or to the server's own \
+                    certificate",
+            ));
         }
         dialer = HttpDialer::with_tls(connection::tls(server_ca.as_deref(), user.certificate()?)?);
     }
@@ -136,15 +142,15 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
     let token = user.token(&cluster.content, &dialer, server_ca)?;
     let mut api = Api::new(dialer, base, token);
-    api.headers.extend(
-        user.headers().ok_or_else(|| user.wrong("a name of its user is not valid in a header"))?,
-    );
+    api.headers.extend(user.headers().ok_or_else(|| {
+        user.wrong("the user entry contains a name that is not valid in an HTTP header")
+    })?);
     Ok(api)
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, CommandFailure> {
     std::fs::read(path).map_err(|error| {
-        CommandFailure::configuration(format!("{} cannot be read: {error}", path.display()))
+        CommandFailure::configuration(format!("failed to read {}: {error}", path.display()))
     })
 }
 
@@ -163,7 +169,7 @@ fn parse_file(file: PathBuf) -> Result<KubeconfigSection<Config>, CommandFailure
     let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
     if !text.trim().is_empty() {
         section.content = serde_saphyr::from_str(&text).map_err(|error| {
-            section.wrong(&format!("no kubeconfig: {}", error.without_snippet()))
+            section.wrong(&format!("invalid kubeconfig: {}", error.without_snippet()))
         })?;
     }
 
@@ -194,14 +200,14 @@ impl KubeconfigSection<Value> {
         };
 
         let failure = self.wrong(&match flaw.path.strip_prefix('.') {
-            None => "it is no kubeconfig".to_owned(),
+            None => "not a valid kubeconfig".to_owned(),
             Some(key) if flaw.is_unknown => {
-                format!("the key {key} is not known, and may change the connection or the identity")
+                format!("unknown key {key}, which could affect the connection or the identity used")
             }
             Some(key) => format!("the value of {key} has the wrong type"),
         });
         Err(failure.next(
-            "correct or remove that; `kubectl config view --minify` shows what kubectl reads",
+            "fix or remove the setting; `kubectl config view --minify` shows what kubectl reads",
         ))
     }
 }
@@ -217,7 +223,8 @@ impl KubeconfigSection<Cluster> {
         }
 
         if !name.is_empty() {
-            let wrong = |_| self.wrong(&format!("tls-server-name {name} is no host name"));
+            let wrong =
+                |_| self.wrong(&format!("tls-server-name {name:?} is not a valid host name"));
             dialer.server_name = Some(name.clone().try_into().map_err(wrong)?);
         }
         Ok(())
@@ -238,7 +245,7 @@ impl KubeconfigSection<User> {
         let key = self.data("client-key", &user.client_key_data, &user.client_key)?;
 
         if chain.is_some() && key.is_none() {
-            return Err(self.wrong("its user has a client-certificate, but no client-key"));
+            return Err(self.wrong("the user entry has a client-certificate but no client-key"));
         }
         Ok(chain.zip(key))
     }
@@ -275,8 +282,11 @@ impl KubeconfigSection<User> {
         }
 
         if auth_provider.is_some() {
-            let failure = self.wrong("its user has an auth-provider, which is not supported");
-            return Err(failure.next("use an exec plugin, or a token: kubectl create token NAME"));
+            let failure =
+                self.wrong("the user entry uses an auth-provider, which is not supported");
+            return Err(
+                failure.next("use an exec plugin, or a token from `kubectl create token NAME`")
+            );
         }
         Ok(TokenSource::None)
     }
@@ -317,7 +327,7 @@ impl<T> KubeconfigSection<T> {
             return STANDARD
                 .decode(data)
                 .map(Some)
-                .map_err(|_| self.wrong(&format!("{key}-data is not base64")));
+                .map_err(|_| self.wrong(&format!("{key}-data is not valid base64")));
         }
 
         (!file.is_empty()).then(|| read(&self.folder().join(file))).transpose()

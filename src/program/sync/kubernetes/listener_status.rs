@@ -64,12 +64,13 @@ impl<'a> ListenerStatusContext<'a> {
         };
         let is_own = choices.verdict(&gateway.full_name()).has_own_address();
         if programmed.holds && is_own && choices.mapping(gateway, spec).is_none() {
-            programmed = RouteCondition::fails(PENDING, "the Service does not have this port yet");
+            programmed =
+                RouteCondition::fails(PENDING, "the Service does not expose this port yet");
         }
 
         let kinds = supported_kinds(spec, choices.route_kinds(gateway, spec));
         if kinds.len() < spec.allowed_routes.kinds.len() {
-            let message = "the listener does not support one of these kinds";
+            let message = "the listener does not support one of the route kinds in allowedRoutes";
             resolved = RouteCondition::fails("InvalidRouteKinds", message);
         }
 
@@ -77,8 +78,8 @@ impl<'a> ListenerStatusContext<'a> {
         let conflicted = conflict.map(|_| RouteCondition { holds: true, ..accepted.clone() });
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
-            let message =
-                "this port takes new routes only if --listener-port or --map-listener names it";
+            let message = "this port accepts new routes only if it is listed in --listener-port or \
+                 --map-listener";
             RouteCondition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
         });
 
@@ -130,8 +131,8 @@ impl<'a> ListenerStatusContext<'a> {
         let gateways = &self.outcome.gateways;
 
         if let Some(reason) = conflict {
-            let message = "the Gateway or an older ListenerSet has this port with another protocol, \
-                           or with the same hostname";
+            let message = "the Gateway or an older ListenerSet already uses this port with a \
+                different protocol or with the same hostname";
             return RouteCondition::fails(reason, message);
         }
 
@@ -145,8 +146,9 @@ impl<'a> ListenerStatusContext<'a> {
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
             return RouteCondition::fails(
                 if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },
-                "rules are for HTTP, HTTPS and TLS passthrough; TCP and TLS in the mode Terminate \
-                 need --gateway-services, or a named port in --map-listener of sync",
+                "only HTTP, HTTPS and TLS passthrough are supported by default; for TCP, or TLS in \
+                 Terminate mode, run sync with --gateway-services or use --map-listener with a \
+                 named port",
             );
         }
 
@@ -172,7 +174,8 @@ impl<'a> ListenerStatusContext<'a> {
                 return None;
             }
             None => {
-                "this port is not a --listener-port of sync, or needs --map-listener".to_owned()
+                "this port is not enabled; pass it to sync with --listener-port or --map-listener"
+                    .to_owned()
             }
         };
         Some(RouteCondition::fails("PortUnavailable", why))
@@ -198,7 +201,7 @@ impl<'a> ListenerStatusContext<'a> {
         secrets.into_iter().find_map(|secret| match secret {
             Err(condition) => Some(condition),
             Ok(reference) if !checked.references.contains(&reference) => {
-                Some(RouteCondition::fails(PENDING, "its Secret has not been read yet"))
+                Some(RouteCondition::fails(PENDING, "the listener's Secret has not been read yet"))
             }
             Ok(reference) => {
                 let message = checked.faults.get(&reference.secret)?;

@@ -78,7 +78,7 @@ impl Kubernetes {
         }
 
         let RawObject { metadata, .. } = found.map_err(|refused| {
-            access::failure("the Kubernetes cluster cannot be read", &refused)
+            access::failure("failed to query the Kubernetes cluster", &refused)
         })?;
         let identity = metadata.uid.unwrap_or_default();
         Ok(SourceIdentity { kind: SourceKind::Kubernetes, name: identity.clone(), identity })

@@ -187,7 +187,7 @@ impl SecretSync {
             }
         }
 
-        Some(access::failure("a Secret cannot be read", self.fetched.failure()?))
+        Some(access::failure("failed to read a Secret", self.fetched.failure()?))
     }
 
     /// Uploads new certificates and then removes obsolete ones. In this order, a host whose Secret
@@ -202,8 +202,11 @@ impl SecretSync {
         if references.wants_placeholder
             && let Err(failure) = placeholder::ensure_uploaded(&self.prefix, &mut held).await
         {
-            warnings
-                .insert(format!("hosts without a certificate refuse HTTPS: {}", failure.summary()));
+            warnings.insert(format!(
+                "failed to upload the placeholder certificate, so hosts without a \
+                    certificate will refuse HTTPS: {}",
+                failure.summary()
+            ));
         }
 
         let mut plan = plan(&references.all, &self.contents, &held, prefix, (self.now)());
@@ -216,7 +219,10 @@ impl SecretSync {
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
             if pair.names.is_empty() && client.writable_format().await? < Some(NAMELESS_FORMAT) {
-                plan.add_fault(secret, "it has no DNS name, which nodes of earlier releases need");
+                plan.add_fault(
+                    secret,
+                    "its certificate has no DNS name, which nodes running older versions require",
+                );
                 continue;
             }
 
@@ -224,11 +230,7 @@ impl SecretSync {
             match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
                 Ok(changed) => {
-                    tracing::info!(
-                        source,
-                        names = changed.join(", "),
-                        "a certificate was uploaded"
-                    );
+                    tracing::info!(source, names = changed.join(", "), "uploaded a certificate");
                 }
                 Err(failure) => {
                     plan.add_fault(secret, &failure.summary());
@@ -250,7 +252,7 @@ impl SecretSync {
 
             let removed = client.remove_uploads(source, &names).await;
             if removed.is_ok() {
-                tracing::info!(source, names = names.join(", "), "a certificate was removed");
+                tracing::info!(source, names = names.join(", "), "removed a certificate");
             }
             result = result.and(removed);
         }

@@ -59,14 +59,17 @@ impl StatusWriter {
                 (None, _) => {}
                 (Some(health), Ok(())) => health.record_success(SyncActivity::Publishing),
                 (Some(health), Err(refused)) => {
-                    let failure = access::failure("an address cannot be published", refused);
+                    let failure = access::failure("failed to publish an address", refused);
                     health.record_failure(SyncActivity::Publishing, &failure);
                 }
             }
 
             if let Err(refused) = written {
                 if refused.why != logged {
-                    tracing::warn!(why = refused.why, "a status cannot be written yet");
+                    tracing::warn!(
+                        why = refused.why,
+                        "failed to update an object's status; will retry"
+                    );
                     logged.clone_from(&refused.why);
                 }
                 tokio::time::sleep(backoff.after(&refused)).await;
@@ -125,8 +128,8 @@ impl StatusWriter {
         }
 
         if count == MAX_REPEATS {
-            let what = "another process has undone this status; if it is a sync for another fleet, \
-                        give each fleet its own --controller";
+            let what = "another process reverted this status update; if it is a sync for another \
+                fleet, use a different --controller for each fleet";
             tracing::warn!(path = patch.path, "{what}");
         }
         self.recent.insert(key, StatusWrite { version, content, count, at: Instant::now() });

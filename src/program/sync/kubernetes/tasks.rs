@@ -166,15 +166,19 @@ impl RunningDuties {
         // Report the writes that have failed and are still needed.
         let failures = self.failures.borrow().clone();
         for (name, why) in failures.gateways.iter().filter(|it| plan.writes.contains_key(it.0)) {
-            let message = format!("its Service cannot be written: {why}");
+            let message = format!("failed to write the Gateway's Service: {why}");
             outcome.unreachable.insert(name.clone(), RouteCondition::fails(NOT_ASSIGNED, message));
         }
         if let Some(why) = failures.anchor
             && plan.anchor.is_some()
         {
             let note = Note::fault(
-                format!("the anchor that keeps its Service cannot be written: {why}"),
-                "allow that Service, and do not replace the nodes' Service until then",
+                format!(
+                    "failed to write the anchor Service that protects the Gateway's Service \
+                    from deletion: {why}"
+                ),
+                "allow sync to write the anchor Service, and do not replace the nodes' Service \
+                 until it can",
             );
             let affected =
                 cluster.gateways().filter(|it| services.service_of(it, cluster).is_some());
@@ -212,7 +216,7 @@ impl RunningDuties {
         let found = publish.addresses(cluster);
 
         let why = match &found {
-            None => "there is no such Service, so the statuses stay as they are",
+            None => "Service not found; leaving statuses unchanged",
             Some(addresses) if addresses.is_empty() => "the Service has no address yet",
             Some(_) => "",
         };

@@ -35,8 +35,10 @@ impl Warnings {
         // Add the refused rules. Their notes are not marked as faults, because the heartbeats
         // already report them to `tradewind check` as a failure.
         for ((location, _), refusal) in &outcome.refused {
-            let note =
-                Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
+            let note = Note::new(
+                format!("the generated rule was refused: {refusal}"),
+                "see `tradewind check`",
+            );
             warnings.add(location, note);
         }
 
@@ -45,7 +47,7 @@ impl Warnings {
             if let Some(fault) =
                 outcome.secrets.as_ref().and_then(|it| it.faults.get(&reference.secret))
             {
-                warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
+                warnings.add(&reference.object, Note::fault(fault, "create or fix the Secret"));
             }
         }
 
@@ -86,7 +88,10 @@ fn gateway_problem(gateway: &Gateway, outcome: &SyncOutcome) -> Option<Note> {
         &gateways.choices.verdict(&name).obstacle
         && (is_unclaimed || is_served(&name, gateways))
     {
-        let cause = format!("it takes no new routes, because {}", unlisted.condition().message);
+        let cause = format!(
+            "the Gateway does not accept new routes because {}",
+            unlisted.condition().message
+        );
         return Some(Note::fault(cause, unlisted.next_step()));
     }
     if is_excluded(&name, gateways) {
@@ -102,7 +107,7 @@ fn gateway_problem(gateway: &Gateway, outcome: &SyncOutcome) -> Option<Note> {
 }
 
 pub(super) fn cause(note: &Note) -> String {
-    let effect = if note.closes { "closed, so clients get a 403: " } else { "" };
+    let effect = if note.closes { "requests are denied with 403: " } else { "" };
     format!("{effect}{}", note.what)
 }
 

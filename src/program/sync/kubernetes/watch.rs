@@ -145,14 +145,14 @@ pub(super) async fn watch(
         if goes_on && kind != SECRETS.kind {
             watcher.health.record_success(SyncActivity::Listing(kind));
         } else {
-            let what = format!("objects of the kind {kind} cannot be listed");
+            let what = format!("failed to list {kind} objects");
             watcher
                 .health
                 .record_failure(SyncActivity::Listing(kind), &access::failure(&what, &refused));
         }
 
         if refused.why != logged {
-            tracing::warn!(kind, why = refused.why, "objects cannot be watched");
+            tracing::warn!(kind, why = refused.why, "failed to watch objects");
             logged.clone_from(&refused.why);
         }
         sleep(backoff.after(&refused)).await;
@@ -185,7 +185,7 @@ impl KindWatcher {
         );
         let opened = timeout(RESPONSE_TIMEOUT, self.api.lines(&path)).await;
         let events =
-            opened.map_err(|_| ApiRequestError::lost("the API server does not respond"))??;
+            opened.map_err(|_| ApiRequestError::lost("timed out waiting for the API server"))??;
 
         self.health.record_success(SyncActivity::Listing(self.resource.kind));
         self.read_events(events).await?;

@@ -109,9 +109,9 @@ async fn kubernetes_access_errors_suggest_matching_fix() {
     let working = numbered_tokens("");
     for (plugin, status, step) in [
         ("exit 3", 200, "exec plugin"),
-        (&working, 401, "renew the credentials"),
-        (&working, 403, "give the account the role"),
-        (&working, 503, "check that the API server works"),
+        (&working, 401, "renew the kubeconfig"),
+        (&working, 403, "grant the account the role"),
+        (&working, 503, "API server is healthy"),
     ] {
         let (_, script) =
             serve(answers(&[status, if status == 403 { 200 } else { status }, status])).await;
@@ -177,10 +177,10 @@ fn rejects_unsupported_kubeconfig_keys_without_leaking_values() {
         ),
         (none.clone(), json!({ "client-key-data": "", "as-user-extra": null, "exec": null }), None),
         (none.clone(), json!({ "client-certificate-data": wrapped }), Some("no client-key")),
-        (none.clone(), json!({ "as-role": "secret" }), Some("the key as-role is not known")),
+        (none.clone(), json!({ "as-role": "secret" }), Some("unknown key as-role")),
         (none.clone(), json!({ "token": ["secret"] }), Some("token has the wrong type")),
         (json!({ "proxy-url": "https://a:secret@b" }), none.clone(), Some("proxy-url must")),
-        (json!({ "tls-server-name": "a b" }), none.clone(), Some("is no host name")),
+        (json!({ "tls-server-name": "a b" }), none.clone(), Some("not a valid host name")),
         (json!({ "insecure-skip-tls-verify": true }), none.clone(), Some("not supported")),
     ] {
         let why = with_keys("https://127.0.0.1:1", &cluster, &user).err();

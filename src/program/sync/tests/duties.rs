@@ -142,8 +142,8 @@ fn warns_when_tls_secret_is_not_used_for_host() {
     let wrong = ingress("2", &["b.example"], &["b.example", "c.example"]);
     put(&mut cluster, "Ingress", "shop/wrong", wrong);
     let [uncovered, ignored] = &warnings(&cluster)[..] else { panic!() };
-    assert!(uncovered.starts_with("Ingress shop/wrong names the Secret shop/tls for b.example"));
-    assert!(ignored.contains("c.example, because Ingress shop/wrong has no rule"), "{ignored}");
+    assert!(uncovered.starts_with("Ingress shop/wrong references Secret shop/tls for b.example"));
+    assert!(ignored.contains("c.example because Ingress shop/wrong has no rule"), "{ignored}");
 }
 
 #[test]

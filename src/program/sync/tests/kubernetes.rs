@@ -155,7 +155,7 @@ async fn reports_required_resource_until_it_can_be_listed() {
         if is_needed {
             health_changes.changed().await.unwrap();
             let failure = health.failure().unwrap();
-            assert!(failure.cause.contains(&format!("{kind} cannot be listed")), "{failure:?}");
+            assert!(failure.cause.contains(&format!("failed to list {kind}")), "{failure:?}");
             assert!(failure.next.contains("#permissions"), "{failure:?}");
             health_changes.changed().await.unwrap();
         }
@@ -222,7 +222,7 @@ async fn warns_about_unresponsive_api_server() {
     tokio::time::pause();
     tokio::time::sleep(std::time::Duration::from_secs(20)).await;
     task.abort();
-    assert!(health.warnings()[0].cause.contains("does not respond"));
+    assert!(health.warnings()[0].cause.contains("timed out"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -110,7 +110,10 @@ async fn measure_cold_start(
         };
         while knows().await != Some(with_peer) {
             if begun.elapsed() > 5 * joined {
-                return Err("the second node does not know what it should".into());
+                return Err(
+                    "timed out waiting for the second node to report the expected target latencies"
+                        .into(),
+                );
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

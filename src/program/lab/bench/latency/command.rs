@@ -17,38 +17,42 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Args)]
 pub(crate) struct LatencyArguments {
-    /// What happens to one of the nearest targets, or to the pods of a region (repeatable) [default: all scenarios]
+    /// Scenario to run; each affects the nearest targets or the pods of a region (repeatable)
+    /// [default: all scenarios]
     #[arg(long, value_enum, value_delimiter = ',')]
     scenario: Vec<Scenario>,
-    /// Runs of each
+    /// Number of runs per scenario
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Seconds that each run is measured; three times as many with pods, and eight times in the quiet scenarios
+    /// Duration of each run, in seconds; pod scenarios run three times as long, and quiet scenarios
+    /// eight times as long
     #[arg(long, default_value_t = 25)]
     seconds: u64,
-    /// Requests a second to each proxy, on average; `overloaded`, the quiet scenarios and those with pods have their own rates
+    /// Average requests per second to each proxy; `overloaded`, the quiet scenarios and the pod
+    /// scenarios use their own rates
     #[arg(long, default_value_t = 400.0)]
     rate: f64,
-    /// The seed for the arrival times and the service times of requests
+    /// Random seed for request arrival times and service times
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where the distance to the targets is simulated
+    /// Where to simulate the network delay to the targets
     #[arg(long, value_enum, default_value_t = DistanceSimulation::Node)]
     distance: DistanceSimulation,
-    /// Also measure the policies least_requests and round_robin
+    /// Also measure the least_requests and round_robin policies
     #[arg(long)]
     references: bool,
-    /// Another build of this program for the nodes
+    /// Run the nodes with a different Tradewind binary
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Also write the results to this file as JSON, except those of the scenario cold
+    /// Also write the results to this file as JSON, except for the `cold` scenario
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
 pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result<(), AnyError> {
     if !(1.0..=5_000.0).contains(&arguments.rate) || arguments.runs == 0 || arguments.seconds < 5 {
-        let need = "--rate is from 1 to 5000, --runs at least 1, --seconds at least 5";
+        let need = "--rate must be between 1 and 5000, --runs must be at least 1, and --seconds \
+            must be at least 5";
         return Err(CommandFailure::usage(need).into());
     }
 

@@ -16,9 +16,10 @@ use crate::lab::load::AnyError;
 /// Where the distance to the targets is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum DistanceSimulation {
-    /// In the Tradewind node, where connecting is delayed too; for other proxies in the targets
+    /// Add the delay in the Tradewind node, which also delays connecting; for other proxies, add it
+    /// in the targets
     Node,
-    /// In the targets for every proxy, so that connecting takes no time
+    /// Add the delay in the targets for every proxy, so connecting is not delayed
     Target,
 }
 
@@ -190,7 +191,7 @@ fn envoy_with_priorities() -> String {
 }
 
 fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
-    Description::parse(&text.replace("{per_try}", per_try), "a description of our own")
+    Description::parse(&text.replace("{per_try}", per_try), "a built-in proxy description")
 }
 
 /// Builds the `--simulate` file, which gives a node the same distances to its targets as the other

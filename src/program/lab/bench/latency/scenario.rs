@@ -18,41 +18,45 @@ use crate::lab::load::{AnyError, Arrivals, LoadClientPool, LoadProfile, LoadResu
 /// What happens to one of the nearest targets, or to the pods of one region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Scenario {
-    /// Nothing
+    /// No faults
     Steady,
-    /// It takes ten times as long
+    /// One nearby target responds ten times slower
     Slowed,
-    /// It answers 503 at once
+    /// One nearby target immediately responds with 503
     Failing,
-    /// It takes requests and does not answer them
+    /// One nearby target accepts requests but never responds
     Hanging,
-    /// It closes every connection
+    /// One nearby target closes every connection
     Dead,
-    /// Nothing; one request in ten takes 1.5 s, and each target serves 200 at a time
+    /// No faults; one request in ten takes 1.5 s, and each target serves 200 concurrent requests
     Mixed,
-    /// The four nearest take twenty times as long for a quarter of their requests; each target serves 200 at a time
+    /// The four nearest targets are twenty times slower for a quarter of their requests; each
+    /// target serves 200 concurrent requests
     Stalling,
-    /// Nothing; the four nearest get 130 % of what they can serve, and the others serve 200 at a time
+    /// No faults; the load is 130 % of the capacity of the four nearest targets, and the others
+    /// serve 200 concurrent requests
     Overloaded,
-    /// Two requests a second; it always takes ten times as long
+    /// Two requests per second; one nearby target is always ten times slower
     QuietSlowTarget,
-    /// Two requests a second; the four nearest always take ten times as long
+    /// Two requests per second; the four nearest targets are always ten times slower
     QuietSlowRegion,
-    /// Nothing; a second node starts, with and without a peer that knows the targets
+    /// No faults; a second node starts, with and without a peer that has already measured the
+    /// targets
     Cold,
-    /// Pods: each pauses for 1.2 s every 20 s, behind three instances of the proxy
+    /// Each pod pauses for 1.2 s every 20 s, behind three instances of the proxy
     Pauses,
-    /// Pods: 2 % of the attempts take 2 s more
+    /// Pods take 2 s longer for 2 % of attempts
     Stragglers,
-    /// Pods: one worker each at 60 % load; 3 % of the requests take 4 s, and are not timed
+    /// Single-worker pods at 60 % load; 3 % of requests take 4 s and are excluded from the results
     Reports,
-    /// Pods: all become four times slower, which makes the load 73 %
+    /// All pods become four times slower, which raises their load to 73 %
     Slowdown,
-    /// Pods: one worker each at 90 % load
+    /// Single-worker pods at 90 % load
     Saturated,
-    /// Pods: one answers 404 at once
+    /// One pod immediately responds with 404
     Errors,
-    /// Pods: one worker each at 75 % load; the head comes at once, and the body after the work
+    /// Single-worker pods at 75 % load that send the headers immediately and the body after
+    /// processing
     Streams,
 }
 

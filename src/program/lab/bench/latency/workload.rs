@@ -123,8 +123,8 @@ pub(super) async fn run(
         tokio::select! {
             run = run => runs.push(run?),
             _ = &mut overloaded => {
-                return Err("this machine cannot send the requests on time; \
-                            stop other work, or name fewer scenarios with --scenario".into());
+                return Err("this machine cannot keep up with the request rate; stop other \
+                    workloads, or select fewer scenarios with --scenario".into());
             }
         }
     }

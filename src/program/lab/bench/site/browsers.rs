@@ -109,7 +109,10 @@ impl Browsers {
                 return Ok(());
             }
             if begun.elapsed() > LOG_TIMEOUT {
-                return Err(format!("its access log has {lines} of {responses} requests").into());
+                return Err(format!(
+                    "the access log contains only {lines} of {responses} requests"
+                )
+                .into());
             }
             tokio::time::sleep(LOG_POLL_INTERVAL).await;
         }

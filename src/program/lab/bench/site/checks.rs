@@ -25,7 +25,7 @@ const SECURITY_HEADERS: [HeaderName; 4] =
 /// are not.
 pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
     if head.status != StatusCode::OK {
-        return Err(format!("the status is {}", head.status).into());
+        return Err(format!("unexpected status {}", head.status).into());
     }
     if let Some(name) = SECURITY_HEADERS.iter().find(|name| !head.headers.contains_key(*name)) {
         return Err(format!("the header {name} is missing").into());
@@ -34,7 +34,7 @@ pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
     let coding = head.headers.get(CONTENT_ENCODING).map_or(Ok("identity"), |it| it.to_str())?;
     let expected = if resource.is_text() { "gzip" } else { "identity" };
     if coding != expected {
-        return Err(format!("the coding is {coding} instead of {expected}").into());
+        return Err(format!("expected content encoding {expected}, got {coding}").into());
     }
     Ok(())
 }
@@ -49,10 +49,10 @@ pub(super) fn body(resource: &Resource, received: &[u8]) -> Result<(), AnyError>
     }
 
     if decoded != resource.body {
-        return Err("the body differs from the origin's".into());
+        return Err("the response body differs from the one the origin sent".into());
     }
     if resource.is_text() && received.len() >= decoded.len() {
-        return Err("compression has not made the body smaller".into());
+        return Err("compression did not reduce the body size".into());
     }
     Ok(())
 }

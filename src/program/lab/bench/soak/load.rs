@@ -143,7 +143,7 @@ async fn leave(at: SocketAddr, number: usize) -> Result<(), AnyError> {
     if some.is_empty() || some.starts_with(OK_STATUS_LINE) {
         Ok(())
     } else {
-        Err("no good answer".into())
+        Err("no successful response".into())
     }
 }
 
@@ -160,13 +160,17 @@ async fn read_slowly(at: SocketAddr) -> Result<(), AnyError> {
     while answer.len() < head + LARGE_BODY_BYTES {
         let read = stream.read(&mut part).await?;
         if read == 0 {
-            return Err(format!("{} bytes of {LARGE_BODY_BYTES}", answer.len() - head).into());
+            return Err(format!(
+                "received only {} of {LARGE_BODY_BYTES} bytes",
+                answer.len() - head
+            )
+            .into());
         }
         answer.extend(&part[..read]);
         tokio::time::sleep(SLOW_PAUSE).await;
     }
 
-    if answer.starts_with(OK_STATUS_LINE) { Ok(()) } else { Err("no good answer".into()) }
+    if answer.starts_with(OK_STATUS_LINE) { Ok(()) } else { Err("no successful response".into()) }
 }
 
 /// Simulates a WebSocket client that exchanges a few messages. Every fourth uses HTTP/2, and every
@@ -179,7 +183,7 @@ async fn talk(at: SocketAddr, number: usize) -> Result<(), AnyError> {
 
     for word in 0..1 + number % 10 {
         if !socket.echo(&format!("{number} {word}")).await {
-            return Err(format!("no echo of word {word}").into());
+            return Err(format!("WebSocket message {word} was not echoed").into());
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -209,7 +213,7 @@ async fn change(
     operator.push(&rule, ttl).await.map_err(|failure| failure.to_string())?;
 
     let is_active = serves_value(client, &host, number).await;
-    if is_active { Ok(()) } else { Err(format!("change {number} is not in force").into()) }
+    if is_active { Ok(()) } else { Err(format!("rule change {number} did not take effect").into()) }
 }
 
 /// Restarts the target from time to time, alternately with SIGTERM and SIGKILL.

@@ -27,7 +27,7 @@ use crate::lab::ports::free_ports;
 
 #[derive(Debug, Args)]
 pub(crate) struct SoakArguments {
-    /// How long
+    /// Duration of the test, in minutes
     #[arg(long, default_value_t = 30.0)]
     minutes: f64,
     /// The load, as a multiple of the default
@@ -84,7 +84,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     let &SoakArguments { minutes, intensity } = arguments;
     if minutes <= 0.0 || intensity <= 0.0 {
         return Err(
-            CommandFailure::usage("--minutes and --intensity must be more than nothing").into()
+            CommandFailure::usage("--minutes and --intensity must be greater than 0").into()
         );
     }
 
@@ -169,7 +169,9 @@ async fn watch(
         let said = node.process.read_log();
         if !node.process.is_running() {
             let last = said.lines().next_back().unwrap_or_default();
-            return Err(CommandFailure::failed("the node has ended").evidence(last).into());
+            return Err(CommandFailure::failed("the node exited unexpectedly")
+                .evidence(last)
+                .into());
         }
 
         let sample = ResourceSample::of(&node.process, begun.elapsed());

@@ -66,7 +66,7 @@ pub(super) fn judge(
     if wrong.is_empty() {
         return Ok(());
     }
-    Err(format!("the soak was not passed: {}", wrong.join(", ")).into())
+    Err(format!("the soak test failed: {}", wrong.join(", ")).into())
 }
 
 type Figure = fn(&ResourceSample) -> f64;

@@ -177,8 +177,10 @@ impl GatewayServices {
             return None;
         }
         Some(Note::fault(
-            format!("its Service cannot change to the {CLASS_FIELD} {wanted}"),
-            "delete the Service when the Gateway may get a new address; sync then creates it again",
+            format!(
+                "the {CLASS_FIELD} of the Gateway's existing Service cannot be changed to {wanted}"
+            ),
+            "delete the Service so that sync recreates it; this may change the Gateway's address",
         ))
     }
 

@@ -20,8 +20,8 @@ use super::owners::with_owners;
 use super::settings::{GatewayServices, Template};
 use crate::sync::kubernetes::resources::object_path;
 
-const NO_PORT: &str = "the nodes have no spare port left, and a freed one rests for five minutes; \
-                       raise sync.gatewayServices.ports in the chart, or --gateway-ports";
+const NO_PORT: &str = "the nodes have no free ports left (a released port is not reused for five \
+    minutes); increase sync.gatewayServices.ports in the chart, or --gateway-ports";
 
 /// The changes to Services that have to be sent to the API server.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -125,7 +125,7 @@ impl GatewayServices {
         cluster: &Cluster,
     ) -> BTreeMap<String, RouteCondition> {
         let Template { namespace, owner, .. } = &self.template;
-        let why = format!("--gateway-services: there is no Service {namespace}/{owner}");
+        let why = format!("--gateway-services: Service {namespace}/{owner} not found");
 
         let mut obstacles = BTreeMap::new();
         for (gateway, numbers) in wanted {

@@ -68,8 +68,8 @@ impl FromStr for PortRange {
 
         range.filter(|it| is_port_name(&it.name(it.count - 1))).ok_or_else(|| {
             format!(
-                "write the name of a range in the nodes' --port, and its size of up to \
-                 {PORTS_PER_NODE}, such as fra-gateway:128"
+                "expected the name of a port range from the nodes' --port and its size (at most \
+                 {PORTS_PER_NODE}), such as fra-gateway:128"
             )
         })
     }
@@ -82,7 +82,7 @@ impl FromStr for Template {
         let help = "see docs/guides/gateway-api.md#without-the-chart";
         let read: Template = serde_json::from_str(text).map_err(|why| format!("{why}; {help}"))?;
         if !read.spec.contains_key("selector") {
-            return Err(format!("spec needs the selector for the pods of the nodes; {help}"));
+            return Err(format!("spec.selector is required and must select the node pods; {help}"));
         }
         Ok(read)
     }

@@ -33,7 +33,8 @@ impl Template {
             intersection(&parse(of_template.iter().copied())?, parse(of_gateway.split(','))?);
         if common.is_empty() {
             return Err(format!(
-                "none of its source ranges is within the {FIELD} of all Gateways, which are {}",
+                "none of the Gateway's source ranges overlaps the {FIELD} configured for all \
+                 Gateways ({})",
                 of_template.join(", ")
             ));
         }
@@ -74,7 +75,9 @@ fn listed(field: Option<&Value>) -> Vec<&str> {
 fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<IpNet>, String> {
     let parse_one = |text: &str| match text.parse::<IpNet>() {
         Ok(range) => Ok(range.trunc()),
-        Err(_) => Err(format!("the source range {text:?} does not have the form 10.0.0.0/8")),
+        Err(_) => {
+            Err(format!("invalid source range {text:?}: expected CIDR notation such as 10.0.0.0/8"))
+        }
     };
     texts.map(str::trim).filter(|text| !text.is_empty()).map(parse_one).collect()
 }

@@ -64,7 +64,7 @@ pub(crate) async fn run(
             continue;
         };
         if is_reported && refused.why != logged {
-            tracing::warn!(why = refused.why, "the Service of a Gateway cannot be changed yet");
+            tracing::warn!(why = refused.why, "failed to update a Gateway's Service; will retry");
             logged.clone_from(&refused.why);
         }
 
@@ -145,6 +145,6 @@ async fn remove(
     }
 
     api.delete(path, uid).await?;
-    tracing::info!(path, "the Service of a Gateway was deleted");
+    tracing::info!(path, "deleted a Gateway's Service");
     Ok(())
 }
