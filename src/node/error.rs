@@ -25,9 +25,9 @@ pub enum NodeError {
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// The new process has no rules, and would replace a process that has some.
-    #[error("it has no rules, and the running process has some")]
+    #[error("the new process has no rules, but the running process does")]
     NoRules,
     /// The runtime ended during the start.
-    #[error("the process ended during the start of the node")]
+    #[error("the process was stopped while the node was starting")]
     Ended,
 }

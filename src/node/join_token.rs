@@ -17,7 +17,8 @@ use tradewind_platform::telemetry::clock::Clock;
 
 /// The most bytes read from a token file, which is several times the longest token.
 const MAX_FILE_BYTES: u64 = 64 << 10;
-const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as a whole";
+const NO_TOKEN: &str =
+    "not a valid join token or token file; make sure that you copied the whole token";
 
 /// Where the join token is read from.
 #[derive(Clone)]
@@ -62,7 +63,7 @@ impl JoinTokenSource {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                     return Err(NO_TOKEN.to_owned());
                 }
-                Err(error) => return Err(format!("the file of --join cannot be read: {error}")),
+                Err(error) => return Err(format!("failed to read the --join token file: {error}")),
             },
         };
         Ok(text.trim().to_owned())
@@ -74,7 +75,7 @@ impl JoinTokenSource {
             Some(content) => Ok(SignedToken { text, content }),
             None => Err(match Grant::parse(&text) {
                 Some(grant) => {
-                    format!("this is the token of {}, and no join token", grant.identity)
+                    format!("expected a join token, but found the token of {}", grant.identity)
                 }
                 None => NO_TOKEN.to_owned(),
             }),

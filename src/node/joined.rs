@@ -62,9 +62,9 @@ pub struct Joined {
 /// Why the membership file cannot be used. The file was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipReadError {
-    #[error("{} is damaged: join again with a new token", .0.display())]
+    #[error("{} is corrupt; rejoin the fleet with a new token", .0.display())]
     Damaged(PathBuf),
-    #[error("{} cannot be read: {}", .0.display(), .1)]
+    #[error("failed to read {}: {}", .0.display(), .1)]
     Unreadable(PathBuf, std::io::Error),
 }
 
@@ -132,7 +132,8 @@ impl Joined {
             provisional: Some(token.identity(pair.der_bytes()).uri()),
             ..StoredMembership::default()
         };
-        Joined::of(stored, data).ok_or_else(|| "the token names no valid identity".to_owned())
+        Joined::of(stored, data)
+            .ok_or_else(|| "the token does not contain a valid identity".to_owned())
     }
 
     /// Replaces the stored membership without a token, for a node whose orchestrator runs in the
@@ -347,7 +348,7 @@ impl Joined {
         stored.machine = machine::id().or(stored.machine);
 
         let path = &self.path;
-        let fail = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
+        let fail = |error: std::io::Error| format!("failed to write {}: {error}", path.display());
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory).map_err(fail)?;
         }
@@ -370,4 +371,5 @@ fn self_signed(name: &str) -> Option<ClusterCredentials> {
     Some(ClusterCredentials { chain: vec![certificate.der().clone()], key: pair.serialize_der() })
 }
 
-const INVALID_CERTIFICATE: &str = "the orchestrator sent a certificate that is not this node's";
+const INVALID_CERTIFICATE: &str =
+    "the orchestrator sent a certificate that does not belong to this node";

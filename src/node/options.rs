@@ -93,15 +93,16 @@ impl NodeOptions {
         // Require authentication on a peer port that other machines can reach.
         if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
             wrong.push(format!(
-                "--peer-listen {} leaves the loopback: let the node join its fleet, --join TOKEN with \
-                 a token of `tradewind join-token`. In a network that you trust, --token-file does, too",
+                "--peer-listen {} is not a loopback address, so authentication is required; pass \
+                 --join TOKEN with a token from `tradewind join-token`, or use --token-file on a \
+                 trusted network",
                 self.peer_listen
             ));
         }
 
         // Check the traffic ports and relays.
         if self.listen.is_empty() {
-            wrong.push("--listen: at least one address is needed".to_string());
+            wrong.push("--listen requires at least one address".to_string());
         }
         self.traffic.check(self.joined.is_some() || self.simulated_identity.is_some(), &mut wrong);
         wrong.extend(self.traffic.check_ports(&self.listen).err());
@@ -110,8 +111,11 @@ impl NodeOptions {
             wrong.push(format!("--relay {NEEDS_CERTIFICATE}"));
         }
         if !self.traffic.listen_relay.is_empty() && self.region.is_empty() {
-            wrong
-                .push("--relay-listen needs --region: a relay serves targets of its region".into());
+            wrong.push(
+                "--relay-listen requires --region, because a relay serves the targets in its own \
+                 region"
+                    .into(),
+            );
         }
 
         // Check the URLs of orchestrators and peers.
@@ -121,18 +125,21 @@ impl NodeOptions {
                 Some("http") => {}
                 Some("https") if self.joined.is_some() => {}
                 Some("https") => wrong.push(format!(
-                    "--orchestrator {url}: only a node that has joined connects with TLS: --join TOKEN \
-                     with a token of `tradewind join-token`, which names the orchestrator, too"
+                    "--orchestrator {url}: TLS requires a node that has joined the fleet; pass \
+                     --join TOKEN with a token from `tradewind join-token`, which also contains \
+                     the orchestrator's address"
                 )),
-                _ => {
-                    wrong.push(format!("--orchestrator {url}: not a URL such as http://HOST:7400"))
-                }
+                _ => wrong.push(format!(
+                    "invalid --orchestrator {url:?}: expected a URL such as http://HOST:7400"
+                )),
             }
         }
 
         for (flag, urls) in [("--seed", &self.seeds), ("--neighbours", &self.neighbours)] {
             for url in urls.iter().filter(|url| names::authority(url).is_none()) {
-                wrong.push(format!("{flag} {url}: not a URL such as http://HOST:7500"));
+                wrong.push(format!(
+                    "invalid {flag} {url:?}: expected a URL such as http://HOST:7500"
+                ));
             }
         }
 
@@ -141,7 +148,7 @@ impl NodeOptions {
             wrong.push("--near must be at least 1".to_string());
         }
         if self.near + self.far > tradewind_model::limits::NEIGHBOURS / 2 {
-            wrong.push("--near and --far together may be at most 16".to_string());
+            wrong.push("the sum of --near and --far must not exceed 16".to_string());
         }
 
         if wrong.is_empty() { Ok(()) } else { Err(NodeError::Settings(wrong)) }

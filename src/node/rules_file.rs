@@ -43,11 +43,15 @@ fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
         state = ReadState::of_accepted_file();
         let accepted =
             read_file(text, &files, &mut state).map_err(|problems| problems.to_string())?;
-        tracing::warn!(%problems, "the rules file has rules that would be refused if they were new");
+        tracing::warn!(
+            %problems,
+            "the rules file contains rules that would be rejected as new rules; accepting them \
+             for compatibility"
+        );
         Ok::<_, String>(accepted)
     })?;
     for problem in &state.empty_lists {
-        tracing::warn!(%problem, "the rules file has a setting without effect");
+        tracing::warn!(%problem, "the rules file contains a setting that has no effect");
     }
 
     let mut rules = BTreeMap::new();
@@ -55,7 +59,7 @@ fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
         let id = rule.id;
         let previous = rules.insert(id.clone(), rule.data);
         if previous.is_some() {
-            return Err(format!("the file contains the rule {id} twice"));
+            return Err(format!("duplicate rule {id} in the file"));
         }
     }
     Ok(rules)
@@ -86,7 +90,10 @@ pub(crate) async fn watch_file(
                 DriverMessage::input(Input::FileRead { rules, wall: clock.wall() })
             }
             Err(why) => {
-                tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
+                tracing::error!(
+                    %why,
+                    "failed to load the rules file; keeping the last valid rules"
+                );
                 let failed = DriverMessage::RulesFileFailed(why.as_str().into());
                 state.store(Arc::new(why));
                 failed

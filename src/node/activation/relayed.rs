@@ -68,8 +68,8 @@ impl LocalNode {
             if !is_allowed {
                 tracing::warn!(
                     url = %address,
-                    "this relay does not serve a target, because its address is not allowed here; \
-                     an address on the loopback needs --allow-target"
+                    "refusing to relay to a target because its address is not allowed on this \
+                     node; loopback addresses require --allow-target"
                 );
             }
             is_allowed

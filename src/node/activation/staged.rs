@@ -53,7 +53,7 @@ impl LocalNode {
     /// activated.
     pub(super) fn choose(&self, data: &Bytes) -> Result<Chosen, String> {
         let staged = rollout_proto::decode(data)
-            .map_err(|error| format!("its rollout cannot be read here: {error}"))?;
+            .map_err(|error| format!("failed to decode the rule's rollout: {error}"))?;
         let Some(StagedData { old, rollout }) = staged else {
             return Ok(Chosen { rule: self.try_check(data)?, stage: None });
         };
@@ -97,6 +97,6 @@ impl LocalNode {
     /// Calls `check`, and turns a panic into a rejection of the rule.
     fn try_check(&self, data: &[u8]) -> Result<Option<Arc<Rule>>, String> {
         let checked = catch_unwind(AssertUnwindSafe(|| self.check(data)));
-        checked.unwrap_or_else(|_| Err("decoding the rule failed inside the node".to_string()))
+        checked.unwrap_or_else(|_| Err("internal error while decoding the rule".to_string()))
     }
 }

@@ -231,9 +231,12 @@ impl ActivationWorker {
     fn note_failure(&self, serving: &Serving, failed: Option<String>) {
         let (Some(why), Some(version)) = (failed, serving.version) else { return };
         let id = serving.id.clone();
-        tracing::warn!(rule = %id, %version, %why, "cannot use the new version of a rollout");
+        tracing::warn!(
+            rule = %id, %version, %why,
+            "failed to activate the new rule version in a rollout"
+        );
 
-        let why = format!("the new version of its rollout: {why}");
+        let why = format!("failed to activate the new version in the rollout: {why}");
         let rejected = RejectedRule { id: id.clone(), version, why };
         self.states.locked().rejected.insert(id, rejected);
     }
@@ -286,7 +289,7 @@ impl ActivationWorker {
         }
 
         let why = rejected.why;
-        tracing::warn!(rule = %id, %version, %why, "cannot activate a rule: skipped it");
+        tracing::warn!(rule = %id, %version, %why, "failed to activate a rule; skipping it");
 
         // The active version stays in use, and is stored for the next start.
         if let Some(active) = self.active.get(id) {
@@ -378,7 +381,10 @@ impl LocalNode {
                 return Err(format!("the target {address} is a control port of this fleet"));
             }
             Some(target) => {
-                tracing::warn!(url = %target, "a target is a control port of the fleet: excluded");
+                tracing::warn!(
+                    url = %target,
+                    "excluding a target because it is a control port of this fleet"
+                );
             }
             None => {}
         }
@@ -407,13 +413,13 @@ impl LocalNode {
     fn refusal(&self, at: SocketAddr) -> String {
         let ip = at.ip();
         if !ip.is_loopback() {
-            "at an address that no rule may use".to_string()
+            "at an address that rules are not allowed to use".to_string()
         } else if self.policy.allows_loopback(at) {
             "a control port of this node".to_string()
         } else {
             format!(
-                "on this machine, which a node that other machines can reach does not allow: start \
-                 it with --allow-target {ip}"
+                "a loopback address, which is not allowed on a node that other machines can \
+                 reach; start the node with --allow-target {ip}"
             )
         }
     }

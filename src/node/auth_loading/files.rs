@@ -54,7 +54,7 @@ pub(super) async fn follow<T: Send + Sync + 'static>(
 
         let (stamp, outcome) = load_settled(&path, parse).await;
         if known.is_some_and(|known| known != stamp) && outcome.content.is_some() {
-            tracing::info!(source = name, "loaded a changed file for authentication");
+            tracing::info!(source = name, "reloaded an authentication file after it changed");
         }
         outcome.publish(&name, &publisher);
         known = Some(stamp);
@@ -113,13 +113,16 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     // Accept only a regular file. Opening a named pipe would block for ever, and Docker mounts a
     // directory in place of a missing file.
     if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
 
     let mut content = Vec::new();
     let length = File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)?;
     if length as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
+        return Err(io::Error::other(format!(
+            "the file is larger than {} MiB",
+            MAX_FILE_BYTES >> 20
+        )));
     }
     Ok(content)
 }

@@ -54,9 +54,9 @@ pub(super) enum FetchError {
     Http(#[from] HttpError),
     /// A redirect to another origin. The location omits the query, because a sign-in page's query
     /// differs each time and may hold a secret.
-    #[error("it redirects to another origin: {0}")]
+    #[error("the server redirected to another origin: {0}")]
     Redirect(String),
-    #[error("it responded {0}")]
+    #[error("the server responded with {0}")]
     Status(StatusCode),
 }
 

@@ -189,7 +189,7 @@ async fn unusable_key_file_is_reloaded_on_demand() {
     let (source, publisher) = AuthSource::new();
     tokio::spawn(files::follow(path.clone(), publisher, files::keys));
     assert!(source.content().await.is_none());
-    let not_a_file = (AuthFault::UnusableFile, "it is not a regular file".to_owned());
+    let not_a_file = (AuthFault::UnusableFile, "not a regular file".to_owned());
     assert_eq!(source.fault(), Some(not_a_file));
     std::fs::remove_dir(&path).unwrap();
     std::fs::write(&path, format!("\u{feff}{}", key_set("a"))).unwrap();

@@ -67,7 +67,7 @@ impl SealingKeys {
     /// Reads the stored keys. Starts empty if they are unreadable, since they can be fetched again.
     pub(crate) fn open(data: &Path) -> SealingKeys {
         let ring = KeyRing::open(data).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the keys of the fleet's certificates cannot be read");
+            tracing::warn!(%error, "failed to read the keys for the fleet's certificates");
             KeyRing::empty(data)
         });
         SealingKeys(Arc::new(Mutex::new(ring)))
@@ -208,7 +208,10 @@ impl FleetCertificateLoader {
                     self.records.insert(record.id.clone(), (record.version, read));
                 }
                 Err(error) => {
-                    tracing::warn!(record = %record.id, %error, "cannot read a certificate record");
+                    tracing::warn!(
+                        record = %record.id, %error,
+                        "failed to read a certificate record"
+                    );
                 }
             }
         }
@@ -258,7 +261,7 @@ impl FleetCertificateLoader {
                     Ok(decrypted) => ready = Some(decrypted),
                     Err(why) => {
                         let name = &certificate.name;
-                        tracing::error!(%name, %why, "a certificate of the fleet cannot be used");
+                        tracing::error!(%name, %why, "failed to load a fleet certificate");
                         self.unusable.insert((id.clone(), *version));
                     }
                 }
@@ -287,7 +290,7 @@ impl FleetCertificateLoader {
             by_age.sort_by_cached_key(|(id, _)| ledger.record(id).map(|record| record.created));
             let all: Vec<_> = by_age.into_iter().map(|(_, (_, one))| one.clone()).collect();
 
-            tracing::info!(count = all.len(), "serving certificates of the fleet");
+            tracing::info!(count = all.len(), "serving fleet certificates");
             certificates.set_fleet(&all);
             self.opened = opened;
         }

@@ -29,7 +29,7 @@ pub(super) struct Meta {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
     /// This field cannot be decoded.
-    #[error("the stored field {0} cannot be decoded")]
+    #[error("failed to decode stored field {0}")]
     Field(&'static str),
     /// The ledger does not match its signed head.
     #[error("the stored ledger {0}")]

@@ -53,7 +53,7 @@ pub(super) struct DatabaseContent {
 /// Why a file could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
-    #[error("another process uses it")]
+    #[error("the database is in use by another process")]
     InUse,
     /// A newer release wrote the file.
     #[error("{0}")]
@@ -94,8 +94,8 @@ impl Files {
         let renamed = free_name(&self.path);
         tracing::error!(
             %why, renamed_to = %renamed.display(),
-            "the node's database is damaged: renamed it and started an empty one; the node gets \
-             its rules from an orchestrator or a peer again"
+            "the node's database is corrupt and has been renamed; starting with an empty database \
+             and fetching the rules from an orchestrator or a peer"
         );
         fs::rename(&self.path, &renamed)?;
         self.open_and_load()

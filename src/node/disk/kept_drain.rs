@@ -18,7 +18,7 @@ impl KeptDrain {
         let is_set = path.exists();
         if is_set {
             tracing::warn!(
-                "this node is still drained; `tradewind undrain` puts it back in service"
+                "this node is still drained; run `tradewind undrain` to put it back in service"
             );
         }
         KeptDrain { path, is_set }

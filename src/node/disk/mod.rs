@@ -68,18 +68,21 @@ pub(crate) type LastError = Arc<ArcSwapOption<String>>;
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process has the database open.
-    #[error("another process uses {}: each node needs a --data directory of its own", .0.display())]
+    #[error(
+        "{} is in use by another process; each node needs its own --data directory",
+        .0.display()
+    )]
     InUse(PathBuf),
     /// The directory contains files, but no state of a node.
     #[error(
-        "{} contains {found} but no state of a node: give --data an empty directory, or one that a \
-         node has used",
+        "{} contains {found} but no node state; set --data to an empty directory or an existing \
+         node data directory",
         .directory.display()
     )]
     NotOurs { directory: PathBuf, found: String },
     /// A newer release wrote the database.
     #[error(
-        "{path} was {1}; start that release, restore a backup, or give --data an empty directory",
+        "{path} was {1}; start that release, restore a backup, or set --data to an empty directory",
         path = .0.display()
     )]
     Newer(PathBuf, NewerFormat),
@@ -218,7 +221,7 @@ fn open_with(
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(PendingWrites::default()));
     let data_directory =
-        DataDirectory::new(directory, key.clone()).map_err(unusable("read the state of"))?;
+        DataDirectory::new(directory, key.clone()).map_err(unusable("read the metadata of"))?;
     let mut writer = DiskWriter::new(files, data_directory, store, &loaded, trouble.clone());
     if let Some(why) = failure {
         writer.failed(why);

@@ -20,7 +20,7 @@ pub(super) fn read_or_create(path: &Path) -> io::Result<PrivateKey> {
                 let renamed = super::file::free_name(path);
                 tracing::error!(
                     length = bytes.len(), renamed_to = %renamed.display(),
-                    "the node's key file is damaged: renamed it and created a new key"
+                    "the node's key file is corrupt and has been renamed; generating a new key"
                 );
                 fs::rename(path, renamed)?;
             }

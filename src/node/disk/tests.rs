@@ -333,7 +333,7 @@ fn rejects_data_directory_of_another_program() {
 fn two_nodes_cannot_share_data_directory() {
     let (directory, stored) = directory_with_rules(2);
     let (mut first, _) = TestDisk::at(directory.path());
-    assert!(open_error(directory.path()).contains("another process uses"));
+    assert!(open_error(directory.path()).contains("in use by another process"));
     assert!(first.store(&stored, Vec::new()), "the first one is not disturbed");
     first.end();
     assert!(open(directory.path(), |_, _| {}).is_ok(), "usable again after the first node ended");

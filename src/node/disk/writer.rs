@@ -134,8 +134,8 @@ impl DiskWriter {
         if self.trouble.load().is_none() {
             tracing::error!(
                 %why,
-                "cannot store the node's state: retrying. Traffic is not affected, but a restart \
-                 would use an older state");
+                "failed to save the node's state; retrying (traffic is not affected, but a \
+                 restart would load an older state)");
         }
 
         self.trouble.store(Some(Arc::new(why)));
@@ -168,7 +168,7 @@ impl DiskWriter {
         match result.unwrap_or_else(|_| Err("the database library panicked".to_string())) {
             Ok(()) => {
                 if self.trouble.swap(None).is_some() {
-                    tracing::info!("the node's state is stored again");
+                    tracing::info!("saved the node's state after earlier failures");
                 }
                 self.retry_wait = FIRST_RETRY;
                 true
@@ -184,8 +184,8 @@ impl DiskWriter {
         if self.store.is_some() && !self.data_directory.holds(&self.files.path) {
             tracing::error!(
                 path = %self.files.path.display(),
-                "the node's database was deleted or replaced while the node runs: storing the whole \
-                 state again"
+                "the node's database was deleted or replaced while the node was running; \
+                 rewriting the full state"
             );
             self.store = None;
         }

@@ -120,9 +120,9 @@ impl Follow {
 
         let had_warned = self.report.following();
         if had_warned {
-            tracing::info!(orchestrator = %url, "following an orchestrator again");
+            tracing::info!(orchestrator = %url, "reconnected to an orchestrator");
         } else if self.last.as_ref().is_some_and(|last| *last != url) {
-            tracing::info!(orchestrator = %url, "following another orchestrator");
+            tracing::info!(orchestrator = %url, "switched to another orchestrator");
         }
 
         self.last = Some(url);
@@ -164,20 +164,20 @@ impl Follow {
         let failure = match stream.phase {
             StreamPhase::Opening if now.since(stream.since) < WRONG_SERVER_TIMEOUT => {
                 FollowFailure::transient(
-                    "the server accepts connections and did not answer within a second",
+                    "the server accepted the connection but did not respond within one second",
                 )
             }
             StreamPhase::Opening => FollowFailure::permanent(
-                "the server accepts connections and does not answer: check that --orchestrator has \
-                 the orchestrator's gRPC port",
+                "the server accepts connections but does not respond; check that --orchestrator \
+                 points to the orchestrator's gRPC port",
             ),
             StreamPhase::Answered => FollowFailure::permanent(format!(
-                "{alarm}. Correct --orchestrator or --trust, or give the node an empty --data \
-                 directory to join that cluster"
+                "{alarm}. Correct --orchestrator or --trust, or start the node with an empty \
+                 --data directory to join that fleet"
             )),
             StreamPhase::Following => FollowFailure::transient(
-                "the node closed the stream, because the orchestrator was silent or sent an update \
-                 that failed verification",
+                "the node closed the stream because the orchestrator stopped responding or sent \
+                 an update that failed verification",
             ),
         };
         self.failed(&stream.url, failure, now);
@@ -190,11 +190,11 @@ impl Follow {
 
         // `subscriber::run` treats any message after the `Hello` as the engine's acceptance.
         if stream.phase == StreamPhase::Opening {
-            tracing::debug!("the orchestrator has not answered yet: dropped a message");
+            tracing::debug!("dropped a message because the orchestrator has not responded yet");
             return;
         }
         if stream.outgoing.try_send(message).is_err() {
-            tracing::debug!("the follow stream is full or closed: dropped a message");
+            tracing::debug!("dropped a message because the orchestrator stream is full or closed");
         }
     }
 
@@ -233,7 +233,10 @@ impl Follow {
         let should_warn = self.report.failed(url, failure, now);
         if should_warn {
             let why = self.report.text().unwrap_or_default();
-            tracing::warn!(%why, "cannot follow an orchestrator; the last known rules stay active");
+            tracing::warn!(
+                %why,
+                "failed to stream updates from an orchestrator; keeping the last known rules"
+            );
         }
     }
 }

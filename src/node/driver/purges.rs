@@ -96,7 +96,7 @@ impl PurgeEffects {
         match effect {
             PurgeEffect::Apply { empty, batches, applied } => self.apply(empty, &batches, applied),
             PurgeEffect::Alone(is_alone) => {
-                tracing::debug!(is_alone, "the node has lost or regained its sources of purges");
+                tracing::debug!(is_alone, "connectivity to purge sources changed");
                 self.cache.set_alone(is_alone);
             }
 
@@ -136,7 +136,10 @@ impl PurgeEffects {
 
         if empty {
             if self.cache.statistics().entries > 0 {
-                tracing::warn!("emptied the cache, because purges are missing that nobody keeps");
+                tracing::warn!(
+                    "cleared the cache because this node missed purges that are no longer \
+                     available"
+                );
             }
             self.cache.empty();
         }
@@ -220,7 +223,10 @@ fn store(mut journal: JournalFile, unstored: UnstoredBatch) -> JournalFile {
     let start = PurgePositions::default();
     let all = unstored.logs.after(&start).map(|batch| encode_batch(batch));
     if let Err(error) = journal.append([encode_batch(&unstored.batch)], all) {
-        tracing::error!(%error, "cannot store a purge; it still reaches the other nodes");
+        tracing::error!(
+            %error,
+            "failed to save a purge to disk; it will still be sent to the other nodes"
+        );
     }
 
     unstored.answer();

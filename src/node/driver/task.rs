@@ -381,7 +381,7 @@ impl NodeDriver {
                     DriverMessage::DigestAnswered { to, reply: Box::new(reply), details, rtt }
                 }
                 Err(error) => {
-                    tracing::debug!(peer = %to, %error, "could not send a digest");
+                    tracing::debug!(peer = %to, %error, "failed to send a digest");
                     DriverMessage::input(Input::DigestFailed { to })
                 }
             };
@@ -396,7 +396,7 @@ impl NodeDriver {
             let input = match peers.pull(from, &what).await {
                 Ok(pulled) => Input::PullAnswered { ticket, pulled },
                 Err(error) => {
-                    tracing::debug!(%from, %error, "could not pull from a peer");
+                    tracing::debug!(%from, %error, "failed to pull changes from a peer");
                     Input::PullFailed { ticket }
                 }
             };
@@ -415,7 +415,7 @@ impl NodeDriver {
                     Input::NeighboursAnswered { from, card, list: list.collect(), rtt }
                 }
                 Err(error) => {
-                    tracing::debug!(peer = %from, %error, "could not fetch a peer's neighbours");
+                    tracing::debug!(peer = %from, %error, "failed to fetch a peer's neighbours");
                     Input::NeighboursFailed { from }
                 }
             };
@@ -429,11 +429,11 @@ impl NodeDriver {
         match event {
             Event::Alarm(alarm) => self.problems.log_alarm(alarm, self.clock.now()),
             Event::Refused { reason, from } => {
-                tracing::warn!(reason, from = ?from, "rejected an update: verification failed");
+                tracing::warn!(reason, from = ?from, "rejected an update that failed verification");
             }
             Event::Trusted(key, source) => tracing::info!(%key, ?source, "trusting a cluster key"),
             Event::Feed(state) => {
-                tracing::info!(state = state.as_str(), "the state of the follow stream changed")
+                tracing::info!(state = state.as_str(), "orchestrator stream state changed")
             }
             Event::Applied { position, rules, path, replaced } => tracing::debug!(
                 epoch = position.epoch.0,
@@ -455,7 +455,7 @@ impl NodeDriver {
     fn local_alarm(&self) -> Option<String> {
         let missing =
             self.problems.rules_missing.as_ref().map(|why| format!("rules are missing: {why}"));
-        let disk = || Some(format!("cannot store its state: {}", self.disk.trouble()?));
+        let disk = || Some(format!("failed to save state to disk: {}", self.disk.trouble()?));
         missing.or_else(disk).or_else(|| self.problems.of_process.clone())
     }
 }

@@ -27,8 +27,9 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a refused member tries to join again, before it starts with its stored membership.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const COPIED: &str = "the data directory was copied from another machine (/etc/machine-id \
-                      differs), so this node has to join anew";
-const PROVISIONAL: &str = "this node is provisional, and needs its token to get a certificate";
+    differs), so this node must rejoin the fleet";
+const PROVISIONAL: &str =
+    "this node is provisional and needs its join token to obtain a certificate";
 
 /// The flags that concern the membership.
 #[derive(Default)]
@@ -57,7 +58,10 @@ pub async fn decide(flags: &JoinFlags) -> Result<Option<NodeAdmission>, JoinErro
     let member = match Joined::read(&flags.data) {
         Ok(member) => member,
         Err(MembershipReadError::Damaged(path)) if matches!(token, Some(Ok(_))) => {
-            tracing::warn!(path = %path.display(), "the membership is damaged; joining anew");
+            tracing::warn!(
+                path = %path.display(),
+                "the membership file is corrupt; rejoining the fleet"
+            );
             None
         }
         Err(error) => return Err(JoinError::Failed(error.to_string())),
@@ -123,7 +127,7 @@ impl JoinFlags {
             // Keep the membership and store this machine's id. Either the disk was moved, or a
             // process in another container is handing over to this one.
             if let Err(why) = member.save() {
-                tracing::warn!(%why, "cannot store the id of this machine");
+                tracing::warn!(%why, "failed to save the machine id");
             }
         }
 
@@ -164,17 +168,20 @@ impl JoinFlags {
         }
 
         let join = self.rejoin(token);
-        let timed_out = |_| Err(JoinError::Failed("no orchestrator answered in time".to_owned()));
+        let timed_out = |_| Err(JoinError::Failed("no orchestrator responded in time".to_owned()));
         match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(timed_out) {
             Ok(joined) => {
                 tracing::warn!(
                     before = %member.identity.name, now = %joined.identity.name,
-                    "no orchestrator accepts the previous certificate; this node has joined anew"
+                    "rejoined the fleet because no orchestrator accepted the previous certificate"
                 );
                 Some(joined)
             }
             Err(why) => {
-                tracing::warn!(%why, "cannot join anew; starting with the certificate on the disk");
+                tracing::warn!(
+                    %why,
+                    "failed to rejoin the fleet; starting with the stored certificate"
+                );
                 None
             }
         }
@@ -185,7 +192,10 @@ impl JoinFlags {
         let candidate = self.candidate(token.clone())?;
         let identity = &candidate.joined.identity;
         if !self.id.is_empty() && self.id != identity.name {
-            return Err(JoinError::Conflict(format!("the token is not for --id {}", self.id)));
+            return Err(JoinError::Conflict(format!(
+                "the join token was not issued for --id {}",
+                self.id
+            )));
         }
         self.check(identity)?;
 
@@ -225,8 +235,8 @@ impl JoinFlags {
 
         if !id.is_empty() && *id != node.name {
             return Err(JoinError::Conflict(format!(
-                "--id {id}: a node of group {} gets its name from its key; remove --id, or use a \
-                 token of `tradewind join-token --id {id}`",
+                "--id {id}: nodes in group {} derive their names from their keys; remove --id, or \
+                 create a token with `tradewind join-token --id {id}`",
                 group.name
             )));
         }
@@ -237,8 +247,8 @@ impl JoinFlags {
                 fixed => format!("is for region {fixed}"),
             };
             return Err(JoinError::Conflict(format!(
-                "--region {region}: the token of group {} {fixed}; remove --region, or use a token \
-                 that was made with --region {region}",
+                "--region {region}: the token for group {} {fixed}; remove --region, or create a \
+                 token with --region {region}",
                 group.name
             )));
         }
@@ -311,18 +321,15 @@ fn warn_of_token(member: &Joined, token: &Result<SignedToken, String>) {
             tracing::warn!(
                 joined = %own.name, region = %own.region, cluster = %own.cluster.short(),
                 token = %name, token_region = %wanted.region, token_cluster = %wanted.cluster.short(),
-                "the token of --join is ignored: this data directory belongs to a node that has joined; \
-                 start a new node with another --data"
+                "ignoring the --join token because this data directory belongs to a node that has \
+                 already joined; use a different --data directory to start a new node"
             );
         }
         _ if own.group().is_none() => {}
         Ok(token) if !token.has_expired() => {}
         _ => {
             let why = token.as_ref().err().map_or(EXPIRED, String::as_str);
-            tracing::warn!(
-                why,
-                "this node renews its certificate only with a valid token of its group"
-            );
+            tracing::warn!(why, "this node needs a valid group token to renew its certificate");
         }
     }
 }

@@ -23,7 +23,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks the token's expiry by its own clock. The first check also waits this
 /// long, to let an orchestrator respond first, because its clock takes precedence.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
+pub(super) const EXPIRED: &str = "the token has expired according to this machine's clock";
 
 /// A node that wants to join.
 pub struct JoinCandidate {
@@ -119,7 +119,7 @@ impl JoinCandidate {
         }
         disk::reset(&self.data).map_err(|error| {
             let data = self.data.display();
-            JoinError::Failed(format!("cannot delete the copied state in {data}: {error}"))
+            JoinError::Failed(format!("failed to delete the copied state in {data}: {error}"))
         })
     }
 }

@@ -75,7 +75,7 @@ pub(super) async fn renew(
         ask(joined, targets, CertificateCall::Renew { token }, pair.der_bytes(), None).await?;
 
     joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
-    tracing::info!("renewed the certificate of this node");
+    tracing::info!("renewed this node's certificate");
     Ok(())
 }
 
@@ -139,7 +139,7 @@ impl CertificateCall<'_> {
 fn summary(targets: &[Target], failures: &[Option<CallError>]) -> String {
     let line = |((url, _), failure): (&Target, &Option<CallError>)| match failure {
         Some(failure) => format!("{url}: {failure}"),
-        None => format!("{url}: no answer yet"),
+        None => format!("{url}: no response yet"),
     };
     targets.iter().zip(failures).map(line).collect::<Vec<_>>().join("; ")
 }
@@ -148,5 +148,5 @@ fn is_orchestrator(server: &CertifiedPeer) -> Result<(), &'static str> {
     if server.identity.role == Role::Orchestrator {
         return Ok(());
     }
-    Err("the server is a node of the fleet, not an orchestrator")
+    Err("the server is a proxy node, not an orchestrator")
 }

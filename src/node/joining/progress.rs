@@ -46,7 +46,7 @@ impl JoinProgress {
     /// Describes the latest attempts at orchestrators and at seeds in one line.
     pub(super) fn text(&self) -> String {
         let attempts = self.lock();
-        let mut text = "no orchestrator has certified this node yet".to_owned();
+        let mut text = "no orchestrator has issued a certificate to this node yet".to_owned();
         if !attempts.at_orchestrators.is_empty() {
             text.push_str(&format!(" ({})", attempts.at_orchestrators));
         }

@@ -58,10 +58,11 @@ impl Provisional {
         let Some(token) = self.joined.first_token.clone() else { return };
         tracing::warn!(
             node = %self.joined.identity.name,
-            "this node is provisional: it serves clients with the rules of a seed, but has no \
-             neighbours, uses no relays and takes no writes until an orchestrator has certified it"
+            "this node is provisional until an orchestrator issues its certificate; it serves \
+             traffic with rules from a seed, but has no neighbours, cannot use relays and does \
+             not accept writes"
         );
-        service::notify("STATUS=provisional: no orchestrator has certified this node yet");
+        service::notify("STATUS=provisional: waiting for a certificate from an orchestrator");
 
         let task = ProvisionalTask {
             token: CurrentToken::new(&self.joined, token),
@@ -80,7 +81,10 @@ impl Provisional {
             Ok(()) => {
                 task.send(DriverMessage::input(Input::Certified)).await;
                 service::notify("STATUS=");
-                tracing::info!("an orchestrator has certified this node; it is a full member now");
+                tracing::info!(
+                    "received a certificate from an orchestrator; this node is now a full member \
+                     of the fleet"
+                );
             }
             Err(why) => task.node.joined.refuse(why),
         }
@@ -106,7 +110,10 @@ impl ProvisionalTask {
             };
 
             if why != logged {
-                tracing::warn!(%why, "this node gets no certificate; it stays provisional");
+                tracing::warn!(
+                    %why,
+                    "failed to obtain a certificate; this node remains provisional"
+                );
                 logged.clone_from(&why);
             }
             self.progress.at_orchestrators(why);
@@ -118,7 +125,8 @@ impl ProvisionalTask {
     /// as revoked.
     async fn follow_seeds(&self) -> String {
         if self.node.seeds.is_empty() {
-            self.progress.at_seeds("there is no --seed to get rule changes from".to_owned());
+            self.progress
+                .at_seeds("cannot receive rule updates because no --seed is configured".to_owned());
             return std::future::pending().await;
         }
 
@@ -129,8 +137,8 @@ impl ProvisionalTask {
             let found = seeds::find(&self.node.seeds, &self.client, &token, self.position()).await;
             let why = match found {
                 Ok(seed) => {
-                    tracing::info!(%seed, "following a seed");
-                    self.progress.at_seeds(format!("it follows the seed {seed}"));
+                    tracing::info!(%seed, "receiving updates from a seed");
+                    self.progress.at_seeds(format!("receiving updates from seed {seed}"));
                     has_warned = false;
                     match self.follow(seed).await {
                         SeedError::Revoked(why) => return format!("seed {seed}: {why}"),
@@ -144,9 +152,12 @@ impl ProvisionalTask {
             // Report the failure, and pause before the next search.
             if !has_warned {
                 has_warned = true;
-                tracing::warn!(%why, "cannot follow a seed; the last known rules stay active");
+                tracing::warn!(
+                    %why,
+                    "failed to fetch updates from a seed; keeping the last known rules"
+                );
             }
-            self.progress.at_seeds(format!("it follows no seed ({why})"));
+            self.progress.at_seeds(format!("not receiving updates from any seed ({why})"));
             tokio::time::sleep(SEARCH_INTERVAL).await;
         }
     }
@@ -189,7 +200,7 @@ impl ProvisionalTask {
 
         if is_behind() {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            return Err(SeedError::Unavailable("its ledger fails verification".to_owned()));
+            return Err(SeedError::Unavailable("the seed's ledger failed verification".to_owned()));
         }
         Ok(status)
     }

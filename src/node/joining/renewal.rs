@@ -131,7 +131,7 @@ impl Renewal {
         if revocation != stored
             && let Err(why) = joined.note_revocation(revocation)
         {
-            tracing::warn!(%why, "cannot store whether the certificate of this node is revoked");
+            tracing::warn!(%why, "failed to save the revocation status of this node's certificate");
         }
     }
 
@@ -193,7 +193,7 @@ impl Renewal {
             Some(Err(why)) => why,
             None => "--join is missing".to_owned(),
         };
-        Err(format!("it needs a valid token of group {}: {why}", group.name))
+        Err(format!("a valid token for group {} is required: {why}", group.name))
     }
 
     /// Renews the certificate. Tries the configured orchestrators, and any others learned from
@@ -224,7 +224,7 @@ impl RenewalSchedule {
         let is_repeated =
             |(text, at): &(String, Instant)| *text == why && at.elapsed() < WARNING_INTERVAL;
         if !self.warned.as_ref().is_some_and(is_repeated) {
-            tracing::warn!(%why, "the certificate of this node cannot be renewed yet");
+            tracing::warn!(%why, "failed to renew this node's certificate; will retry");
             self.warned = Some((why, Instant::now()));
         }
     }

@@ -149,7 +149,7 @@ async fn report(progress: &JoinProgress) -> std::convert::Infallible {
 
         if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             warned = Some(Instant::now());
-            tracing::warn!(%why, "cannot join the fleet yet; retrying");
+            tracing::warn!(%why, "failed to join the fleet; retrying");
         }
     }
 }

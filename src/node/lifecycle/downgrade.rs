@@ -41,8 +41,8 @@ pub(super) async fn refusal(
 
     (format < needed).then(|| {
         format!(
-            "the new program is of an earlier release, which cannot enforce the protection of rule \
-             {rule}: start a newer one, or change that rule first"
+            "the new binary is an older release that cannot enforce the protection in rule \
+             {rule}; use a newer release, or change that rule first"
         )
     })
 }

@@ -187,7 +187,10 @@ impl OldProcess {
         if !is_closed(&error) || is_running(&self.path) {
             return Err(error);
         }
-        tracing::warn!(%error, "the old process ended without a confirmation; this one continues");
+        tracing::warn!(
+            %error,
+            "the old process exited without confirming the hot restart; continuing anyway"
+        );
         Ok(())
     }
 }
@@ -254,7 +257,10 @@ impl HotRestartSocket {
         let opened = check_free(&self.path).and_then(|()| fs::rename(&self.temporary, &self.path));
         if let Err(error) = opened {
             let path = self.path.display();
-            tracing::error!(%path, %error, "no process can take over from this one");
+            tracing::error!(
+                %path, %error,
+                "failed to set up the hot restart socket; hot restarts are unavailable"
+            );
             return None;
         }
         self.listener.take()
@@ -321,7 +327,8 @@ fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
     let other = stream.peer_cred()?.uid();
     if other != own && other != 0 {
         let why = format!(
-            "it runs as user {other}, and this process as user {own}: run both as the same user"
+            "the other process runs as user {other}, but this process runs as user {own}; run \
+             both as the same user"
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
@@ -358,7 +365,9 @@ pub(crate) fn send_sockets(
     stream.read_exact(&mut reply)?;
     match &reply {
         SERVING => stream.write_all(STOPPING),
-        EMPTY if has_rules => Err(io::Error::other("the new process has no rules: see its --data")),
+        EMPTY if has_rules => {
+            Err(io::Error::other("the new process has no rules; check its --data directory"))
+        }
         EMPTY => stream.write_all(STOPPING),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }

@@ -59,7 +59,11 @@ impl ListeningSockets {
         let http3 = http3.map_err(NodeError::Traffic)?;
 
         for address in passed.left() {
-            tracing::warn!(%address, "closed an inherited socket: no flag has its address");
+            tracing::warn!(
+                %address,
+                "closed an inherited socket because it does not match any configured listen \
+                 address"
+            );
         }
         Ok(ListeningSockets { listener, peer, peer_socket, sockets, http3, inherited })
     }

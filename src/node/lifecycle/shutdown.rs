@@ -153,7 +153,7 @@ impl HandedOver<'_> {
             match self.give(stream).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!(%error, "the hand-over failed; this process keeps serving")
+                    tracing::warn!(%error, "hot restart failed; this process will keep serving")
                 }
             }
 

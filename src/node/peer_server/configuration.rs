@@ -59,8 +59,8 @@ pub(super) async fn list_rules(
     // would break the signature.
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
-        let detail = "this form of the rules has passwords: it is for nodes, and for those who may \
-                      write these rules";
+        let detail = "the requested format exposes passwords, so it is only available to nodes \
+            and to callers with write permission for these rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
 
@@ -154,7 +154,7 @@ impl ConfigurationQuery {
     fn parse(query: &str) -> Result<ConfigurationQuery, Box<ProblemDocument>> {
         let mut selection = ConfigurationQuery { rules: Vec::new(), since: None };
         let bad = |name: &str, detail: &str| {
-            let what = "the query cannot be read";
+            let what = "invalid query string";
             let document = problem::of(StatusCode::BAD_REQUEST, "bad_query", what);
             Box::new(document.error(format!("?{name}"), "invalid", detail))
         };
@@ -164,19 +164,18 @@ impl ConfigurationQuery {
             match name {
                 "rule" => {
                     let value = &percent_decode_str(value).decode_utf8_lossy();
-                    let id =
-                        RuleId::parse(value).ok_or_else(|| bad("rule", "this is not a rule id"))?;
+                    let id = RuleId::parse(value).ok_or_else(|| bad("rule", "invalid rule id"))?;
                     if selection.rules.len() >= tradewind_model::limits::PULL_RULES {
-                        return Err(bad("rule", "too many rules are named"));
+                        return Err(bad("rule", "too many rules requested"));
                     }
                     selection.rules.push(id);
                 }
                 "since" => {
                     let position = parse_position(value)
-                        .ok_or_else(|| bad("since", "this is not EPOCH:REVISION"))?;
+                        .ok_or_else(|| bad("since", "expected EPOCH:REVISION"))?;
                     selection.since = Some(Some(position).filter(|at| at.epoch.0 > 0));
                 }
-                other => return Err(bad(other, "this parameter is not known")),
+                other => return Err(bad(other, "unknown parameter")),
             }
         }
 
@@ -383,6 +382,6 @@ fn with_tag(mut response: Response, tag: &str) -> Response {
 }
 
 fn no_such_rule(id: &str) -> ProblemDocument {
-    let detail = format!("no rule with the id {id:?} is in force here");
+    let detail = format!("rule {id:?} not found on this node");
     problem::of(StatusCode::NOT_FOUND, "no_such_rule", &detail)
 }

@@ -66,11 +66,12 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
         .any(|route| RulePorts::of(&route.rule).names().any(|name| name == port));
     if is_used_by_a_rule {
         return Ok(Some(format!(
-            "this node has no port {port}; this is what it would do with one"
+            "this node has no port {port}; showing what would happen if it did"
         )));
     }
     Err(format!(
-        "neither this node nor a rule has a port {port}; `tradewind status` lists the ports"
+        "port {port} not found on this node or in any rule; run `tradewind status` to list the \
+         ports"
     ))
 }
 
@@ -228,7 +229,9 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
     };
     let failing = names(&failing);
     let others = names(&others);
-    Some(format!("its health check fails at {failing}, so requests go through {others}"))
+    Some(format!(
+        "the target's health check is failing at {failing}, so requests go through {others}"
+    ))
 }
 
 fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> TargetEntry {

@@ -46,12 +46,12 @@ pub(super) async fn update(
 
     // Only a node with a plausible address may make this node pull.
     if !caller.has(Right::Node) {
-        tracing::debug!("a digest causes no pull, because its sender is not a node");
+        tracing::debug!("not pulling changes because the digest's sender is not a node");
         let reply = comparison(&server.view.load().status.rule_set, &digest);
         return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
     }
     if !server.policy.allows(digest.from.address) {
-        let detail = "the address in `from` is not one that a peer of this node can have";
+        let detail = "the address in `from` is not an allowed peer address for this node";
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
     }
 
@@ -103,7 +103,7 @@ pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Byte
             ([(CONTENT_TYPE, PROTOBUF)], own).into_response()
         }
         Err(error) => {
-            let detail = format!("the reports cannot be read: {error}");
+            let detail = format!("failed to decode the reports: {error}");
             problem::response(StatusCode::BAD_REQUEST, "bad_usage", &detail)
         }
     }
@@ -187,6 +187,6 @@ fn json_bytes(bytes: Vec<u8>) -> Response {
     response
 }
 
-const EXPECTED_DIGEST: &str = "the digest cannot be read: it is a JSON object with `from`, the URL \
-    of the sender's peer port, and `versions`, a version from 1 for each rule id, such as \
+const EXPECTED_DIGEST: &str = "invalid digest: expected a JSON object with `from` (the URL of the \
+    sender's peer port) and `versions` (a map from rule ids to versions of 1 or higher), such as \
     {\"from\": \"http://10.0.0.2:7500\", \"versions\": {\"shop\": 3}}";

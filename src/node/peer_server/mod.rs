@@ -111,7 +111,7 @@ fn router(server: ErasedArc<PeerState>) -> Router {
 }
 
 async fn not_found(uri: Uri) -> Response {
-    let detail = format!("there is no endpoint {}", uri.path());
+    let detail = format!("endpoint {} not found", uri.path());
     problem::no_endpoint(ControlPort::Peer, "no_such_path", &detail)
 }
 
@@ -211,7 +211,7 @@ fn max_body_bytes(is_digest: bool) -> usize {
 }
 
 fn too_large(most: usize) -> ProblemDocument {
-    let detail = format!("the body has more than {most} bytes, the most that this endpoint takes");
+    let detail = format!("the request body exceeds this endpoint's limit of {most} bytes");
     problem::of(StatusCode::PAYLOAD_TOO_LARGE, "too_large", &detail)
 }
 
@@ -270,7 +270,7 @@ async fn read_body(
     })?;
 
     if signed.is_some_and(|signed| !signed.matches(&body)) {
-        let detail = "the body is not the one that was signed";
+        let detail = "the request body does not match its signature";
         return Err(Box::new(problem::of(StatusCode::BAD_REQUEST, "altered", detail)));
     }
     Ok((Request::from_parts(head, Body::from(body)), Some(held)))

@@ -75,7 +75,7 @@ impl WriteCondition {
                 Err(("If-None-Match", String::from("only * is supported for writes")))
             }
             (Some(_), Some(_)) => {
-                let detail = "If-Match and If-None-Match can't be combined";
+                let detail = "If-Match and If-None-Match cannot be combined";
                 Err(("If-None-Match", detail.to_owned()))
             }
             (Some(EntityTags::Any), None) => Ok(WriteCondition::Present),
@@ -179,14 +179,14 @@ fn read_version(tag: &str) -> Result<(Version, Option<NodeId>), BadCondition> {
     read().ok_or_else(|| {
         let detail = match tag.strip_prefix("W/") {
             Some(strong) => format!("{tag} is a weak tag, which never matches; use {strong}"),
-            None => format!("{tag} is not the ETag of a rule, such as \"v7\""),
+            None => format!("{tag} is not a valid rule ETag; expected a value such as \"v7\""),
         };
         ("If-Match", detail)
     })
 }
 
 const NOT_A_TAG: &str =
-    "not *, nor a list of entity tags such as \"v7\", \"v8\" in straight quotes";
+    "expected * or a list of entity tags such as \"v7\", \"v8\" in straight quotes";
 
 #[cfg(test)]
 mod tests {

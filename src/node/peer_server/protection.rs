@@ -113,8 +113,9 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
     set.effective(id)?.body.data().map(newest)
 }
 
-const UNCHECKED: &str = "no orchestrator has checked that all nodes understand the protection in this \
-                         write: a node of an earlier release may serve its hosts without it";
+const UNCHECKED: &str = "no orchestrator has verified that all nodes support the protection \
+    settings in this write; nodes running an older release may serve the affected hosts \
+    unprotected";
 /// Up to this number of writes and overrides, ordering them takes under a millisecond and needs no
 /// `run_blocking`.
 const QUICK_RULES: usize = 200;

@@ -83,12 +83,12 @@ async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Re
         // that they cannot read.
         if PurgeRequest::from_message(request.forwarded()).is_err() {
             return Err(RequestFailure::BadRequest(
-                "the URL or a tag is too long or not valid for a purge",
+                "the purge URL or one of the tags is invalid or too long",
             ));
         }
 
         if let Err(error) = issue(server, request).await {
-            tracing::warn!(%error, "cannot issue the purge of a PURGE request");
+            tracing::warn!(%error, "failed to process a PURGE request");
             return Err(RequestFailure::PurgeUnavailable);
         }
     }
@@ -166,11 +166,11 @@ pub(super) async fn list(
 
     // Only nodes may read batches, because they contain the query strings that the list hides.
     if !caller.has(Right::Node) {
-        let detail = format!("{caller} may list purges only without a query");
+        let detail = format!("{caller} is not allowed to use query parameters when listing purges");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
     let Some(since) = since else {
-        return problem::bad_query("the query takes since=LOG:NUMBER,LOG:NUMBER");
+        return problem::bad_query("invalid query: expected since=LOG:NUMBER,LOG:NUMBER");
     };
 
     // Report the positions that the cache has applied, because callers that wait for a purge rely

@@ -17,9 +17,11 @@ pub(super) fn unreadable(error: &JsonRulesError) -> Box<ProblemDocument> {
     let bad = StatusCode::BAD_REQUEST;
     Box::new(match error {
         JsonRulesError::Syntax(error) => not_json(&error.to_string()),
-        JsonRulesError::NotAnObject => {
-            problem::of(bad, "not_an_object", "the body must be an object of rules by id")
-        }
+        JsonRulesError::NotAnObject => problem::of(
+            bad,
+            "not_an_object",
+            "the body must be a JSON object that maps rule ids to rules",
+        ),
         JsonRulesError::Rules(problems) => {
             let status = StatusCode::UNPROCESSABLE_ENTITY;
             problem::of(status, "invalid_rule", "nothing was changed").findings(problems)
@@ -28,7 +30,7 @@ pub(super) fn unreadable(error: &JsonRulesError) -> Box<ProblemDocument> {
 }
 
 pub(super) fn not_json(why: &str) -> ProblemDocument {
-    problem::of(StatusCode::BAD_REQUEST, "not_json", &format!("the body is not JSON: {why}"))
+    problem::of(StatusCode::BAD_REQUEST, "not_json", &format!("the body is not valid JSON: {why}"))
 }
 
 /// Builds the response to a write that this node refused.
@@ -36,31 +38,35 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     let (status, code, detail) = match refused {
         WriteRefused::Precondition(id, _) => {
-            let detail = format!("rule {id} is not at the version that was expected");
+            let detail = format!("rule {id} is not at the expected version");
             (StatusCode::PRECONDITION_FAILED, "precondition_failed", detail)
         }
         WriteRefused::VersionTooLow(id, _) => {
-            let detail = format!("rule {id} is at a higher version already");
+            let detail = format!("rule {id} is already at a higher version");
             (StatusCode::CONFLICT, "version_too_low", detail)
         }
         WriteRefused::VersionTooHigh(id, _) => {
             let most = limits::VERSION_JUMP;
-            let detail = format!("a version may be at most {most} ahead (rule {id})");
+            let detail = format!("the version of rule {id} must not increase by more than {most}");
             (StatusCode::CONFLICT, "version_too_high", detail)
         }
-        WriteRefused::NotFound(id) => {
-            (StatusCode::NOT_FOUND, "no_such_rule", format!("there is no rule {id} to retire"))
-        }
+        WriteRefused::NotFound(id) => (
+            StatusCode::NOT_FOUND,
+            "no_such_rule",
+            format!("cannot retire rule {id} because it does not exist"),
+        ),
         WriteRefused::NotCertified => (unavailable, "not_certified", NOT_CERTIFIED.to_owned()),
         WriteRefused::TooMany => (unavailable, "too_many", TOO_MANY.to_owned()),
         WriteRefused::TooManyPrerequisites => {
-            let detail = "too many rules of this write depend on the protection of the same hosts; \
-                          nothing was changed: write them in parts, the protection first";
+            let detail = "nothing was changed because too many rules in this write depend on the \
+                 protection of the same hosts; split the write into smaller batches, starting \
+                 with the protecting rules";
             (StatusCode::UNPROCESSABLE_ENTITY, "too_many", detail.to_owned())
         }
         WriteRefused::TooManyOverlays => {
             let most = limits::OVERLAYS;
-            let detail = format!("a node holds at most {most} overlays; end some first");
+            let detail =
+                format!("this node has reached its limit of {most} overlays; remove some first");
             (unavailable, "too_many", detail)
         }
         WriteRefused::NotStored => {
@@ -84,9 +90,9 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
 pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
     let prefix = if is_drain_rule_id(id.as_str()) { DRAIN_PREFIX } else { id.as_str() };
     let detail = format!(
-        "node {node} may not write rule {id}, because its join token has no --write prefix for that \
-         id; nothing was changed: write at an orchestrator, or at a node whose token was made with \
-         `tradewind join-token --write {prefix}`"
+        "nothing was changed because the join token of node {node} has no --write prefix that \
+         matches rule {id}; send the write to an orchestrator, or to a node whose token was \
+         created with `tradewind join-token --write {prefix}`"
     );
     problem::response(StatusCode::FORBIDDEN, "node_not_allowed", &detail)
 }
@@ -112,8 +118,8 @@ pub(super) fn refused_by_orchestrator(refusal: &ForwardedRefusal) -> Response {
     problem::answer(&document)
 }
 
-const NOT_CERTIFIED: &str = "no orchestrator can be reached, and none has certified this node as an \
-    author yet: write at another node, or start an orchestrator";
+const NOT_CERTIFIED: &str = "no orchestrator is reachable, and this node has not been authorised \
+    to accept writes on its own yet; send the write to another node, or start an orchestrator";
 const TOO_MANY: &str =
-    "too many writes at once without an orchestrator, or too many overrides held";
-const NOT_STORED: &str = "the node could not store the write on its disk; nothing was changed";
+    "too many concurrent writes or stored overrides while no orchestrator is available";
+const NOT_STORED: &str = "failed to save the write to the node's disk; nothing was changed";

@@ -44,12 +44,12 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     // Require TLS and a group token.
     let ends = request.extensions().get::<ConnectionDetails>().filter(|ends| ends.is_tls);
     let (Some(joined), Some(ends)) = (&server.joined, ends) else {
-        return Err(unknown("this endpoint requires TLS, and the token of a group"));
+        return Err(unknown("this endpoint requires TLS and a group token"));
     };
 
     let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = authorization.and_then(|value| GroupToken::parse(value.strip_prefix("Bearer ")?));
-    let token = token.ok_or_else(|| unknown("this endpoint requires the token of a group"))?;
+    let token = token.ok_or_else(|| unknown("this endpoint requires a group token"))?;
 
     // Check the token's signature, expiry, revocation and allowed addresses.
     let view = server.view.load();
@@ -72,9 +72,9 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
 
     // Refuse to act as a seed if this node could have missed a revocation of the token.
     let why = if view.revocation.or(joined.revocation()).is_some() {
-        "the certificate of this seed was revoked, so it no longer learns of revocations"
+        "this seed's certificate was revoked, so it no longer receives revocation updates"
     } else if view.is_provisional {
-        "this node is provisional itself"
+        "this node cannot act as a seed while it is provisional"
     } else if ledger.is_none() {
         "this node has no rules yet"
     } else {
@@ -135,7 +135,7 @@ pub(super) async fn sealing_keys(
     Extension(ends): Extension<ConnectionDetails>,
 ) -> Response {
     let to = ends.remote.ip().to_canonical();
-    tracing::info!(%to, "sent the keys of the fleet's certificates to a provisional node");
+    tracing::info!(%to, "sent the fleet's certificate keys to a provisional node");
     sealing_keys::response(&server)
 }
 
@@ -149,6 +149,6 @@ fn log_refusal(server: &PeerState, from: IpAddr, why: &GroupRefusal) {
     if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
         *logged = Some(Instant::now());
         let from = from.to_canonical();
-        tracing::warn!(%from, %why, "refused a node that wants to join provisionally");
+        tracing::warn!(%from, %why, "refused a node's request to join provisionally");
     }
 }

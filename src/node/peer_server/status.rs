@@ -153,8 +153,8 @@ pub(super) async fn set_draining(
         .any(|pair| matches!(pair, "keep" | "keep=true" | "keep=1"));
 
     if !draining && is_drained_by_revocation(&server, &server.view.load()) {
-        let detail = "the node stays drained, because `revoke --drain` has taken it out of service; \
-                      let it join again with a new token";
+        let detail = "cannot undrain a node that was taken out of service by `revoke --drain`; \
+            rejoin the fleet with a new token";
         return problem::response(StatusCode::CONFLICT, "revoked", detail);
     }
 
@@ -217,16 +217,16 @@ fn readiness_checks<'v>(
     let has_sources = !has_rules || server.auth_sources.has_started();
 
     let service = if is_drained_by_revocation(server, view) {
-        ("service", false, "this node was revoked with --drain, and has to join again")
+        ("service", false, "this node was revoked with --drain and must rejoin the fleet")
     } else {
         ("service", !status.draining && !server.ended.load(Relaxed), "not draining")
     };
 
     [
-        ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
-        ("authentication", has_sources, "the first load of password files and keys has ended"),
+        ("rules", has_rules, missing.unwrap_or("the initial rule set is active")),
+        ("authentication", has_sources, "the initial load of password files and keys has finished"),
         service,
-        ("control", !stalled, "the engine processes its inputs"),
+        ("control", !stalled, "the control loop is responsive"),
     ]
 }
 
@@ -271,7 +271,7 @@ fn write_warnings(server: &PeerState, view: &NodeView, text: &mut String) {
         warn(format!("name: {url}: {why}"));
     }
     if let Some(why) = server.disk.trouble() {
-        warn(format!("disk: the state can't be stored: {why}"));
+        warn(format!("disk: failed to save state: {why}"));
     }
 
     let certificates = server.traffic.certificates.iter();
@@ -281,7 +281,7 @@ fn write_warnings(server: &PeerState, view: &NodeView, text: &mut String) {
     }
 
     if !status.behind.is_zero() {
-        warn(String::from("stale: a newer revision is known than the one held"));
+        warn(String::from("stale: this node is behind the latest known revision"));
     }
 }
 
@@ -317,15 +317,15 @@ fn scrape(server: &PeerState) -> String {
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {
         (format!("target=\"{target}\",check={check:?}"), u8::from(well))
     });
-    let help = "1 for a target that passes its health check.";
+    let help = "Whether the target is passing its health check (1) or not (0).";
     samples("tradewind_target_healthy", "gauge", help, verdicts, &mut text);
 
     let ejected = ejected.into_iter().map(|target| (format!("target=\"{target}\""), 1));
-    let help = "1 for a target that is ejected, or on trial after that.";
+    let help = "Set to 1 while the target is ejected or in its trial period after ejection.";
     samples("tradewind_target_ejected", "gauge", help, ejected, &mut text);
 
     let budgets = budgets.into_iter().map(|(rule, left)| (format!("rule=\"{rule}\""), left));
-    let help = "What is left of the repeats that a rule may make.";
+    let help = "Fraction of the rule's retry budget that remains.";
     samples("tradewind_retry_budget_remaining_ratio", "gauge", help, budgets, &mut text);
 
     server.metrics.write(&server.view.load(), &server.activator, &rows, now, &mut text);
@@ -339,7 +339,7 @@ fn write_process(server: &PeerState, text: &mut String) {
     let commit = release::commit_of(server.release).unwrap_or("");
     let labels =
         format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
-    samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);
+    samples("tradewind_node_info", "gauge", "Node information; always 1.", [(labels, 1)], text);
 
     // Write the single values, skipping those that are unavailable.
     let limit = server.traffic.ceilings.memory_limit();
@@ -347,11 +347,11 @@ fn write_process(server: &PeerState, text: &mut String) {
     let failing = u64::from(server.disk.trouble().is_some());
     let provisional = u64::from(server.view.load().is_provisional);
     let metrics = [
-        ("tradewind_provisional", "gauge", Some(provisional), "1 until the node is certified."),
+        ("tradewind_provisional", "gauge", Some(provisional), "1 while the node is provisional."),
         ("tradewind_memory_bytes", "gauge", limits::resident(), "Resident memory."),
-        ("tradewind_memory_limit_bytes", "gauge", limit, "The memory that the node may use."),
-        ("tradewind_disk_failing", "gauge", Some(failing), "1 while the state is not stored."),
-        ("tradewind_access_log_dropped_total", "counter", lost, "Lines that were not written."),
+        ("tradewind_memory_limit_bytes", "gauge", limit, "Memory limit of the node in bytes."),
+        ("tradewind_disk_failing", "gauge", Some(failing), "1 while saving state to disk fails."),
+        ("tradewind_access_log_dropped_total", "counter", lost, "Access log lines dropped."),
     ];
     for (name, kind, reading, help) in metrics {
         if let Some(reading) = reading {
@@ -363,7 +363,7 @@ fn write_process(server: &PeerState, text: &mut String) {
     let expiries = server.traffic.certificates.iter().flat_map(|all| all.expiries());
     let expiries =
         expiries.map(|(file, expiry)| (format!("file={:?}", file.display().to_string()), expiry));
-    let help = "When the certificate of a file expires, since 1970.";
+    let help = "Expiry time of the certificate file, in seconds since the Unix epoch.";
     samples("tradewind_certificate_expiry_timestamp_seconds", "gauge", help, expiries, text);
 
     let own = server.tls.as_ref().and_then(|tls| tls.validity());

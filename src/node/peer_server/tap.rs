@@ -42,7 +42,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
-        let wrong = || format!("{name}={value} is not understood");
+        let wrong = || format!("invalid value {value:?} for parameter {name}");
 
         match name {
             "rule" => filter.rule = Some(value),
@@ -52,7 +52,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
                 filter.statuses = Some(TapFilter::parse_statuses(&value).ok_or_else(wrong)?);
             }
             "rate" => filter.per_second = value.parse::<u32>().map_err(|_| wrong())?.min(MAX_RATE),
-            _ => return Err(format!("the parameter {name} is not known")),
+            _ => return Err(format!("unknown parameter {name:?}")),
         }
     }
     Ok(filter)

@@ -119,7 +119,7 @@ pub(super) async fn delete(
     options: WriteOptions,
 ) -> Response {
     let Some(id) = RuleId::parse(&rule) else {
-        let detail = format!("no rule with the id {rule:?} is in force here");
+        let detail = format!("rule {rule:?} not found on this node");
         return problem::response(StatusCode::NOT_FOUND, "no_such_rule", &detail);
     };
 
@@ -167,25 +167,27 @@ impl WriteOptions {
                 ("ttl", text) => {
                     let text = percent_encoding::percent_decode_str(text).decode_utf8_lossy();
                     let time = parse_duration(&text)
-                        .map_err(|_| bad("?ttl", "this is not a duration such as 10m"))?;
+                        .map_err(|_| bad("?ttl", "expected a duration such as 10m"))?;
                     ttl = Some(time);
                 }
-                (name, _) => return Err(bad(&format!("?{name}"), "not known, or a wrong value")),
+                (name, _) => {
+                    return Err(bad(&format!("?{name}"), "unknown parameter or invalid value"));
+                }
             }
         }
 
         // An overlay needs both `scope=node` and a `ttl`.
         let overlay = match (node_only, ttl) {
             (true, Some(ttl)) if !ttl.is_zero() && ttl <= limits::OVERLAY_TTL => Some(ttl),
-            (true, _) => return Err(bad("?ttl", "scope=node needs a ttl of at most 720h")),
-            (false, Some(_)) => return Err(bad("?ttl", "a ttl goes with scope=node")),
+            (true, _) => return Err(bad("?ttl", "scope=node requires a ttl of at most 720h")),
+            (false, Some(_)) => return Err(bad("?ttl", "ttl requires scope=node")),
             (false, None) => None,
         };
 
         let condition =
             WriteCondition::read(headers).map_err(|(name, detail)| bad(name, &detail))?;
         if overlay.is_some() && condition != WriteCondition::Nothing {
-            return Err(bad("?scope", "scope=node can't be combined with conditions"));
+            return Err(bad("?scope", "scope=node cannot be combined with conditional headers"));
         }
 
         // Use the client's idempotency key as the write's id, or else a random one.
@@ -194,10 +196,10 @@ impl WriteOptions {
         let key = match keys[..] {
             [] => &random,
             [key] => key.to_str().unwrap_or_default().trim_matches('"'),
-            _ => return Err(bad("Idempotency-Key", "given more than once")),
+            _ => return Err(bad("Idempotency-Key", "must not be specified more than once")),
         };
         let id = WriteId::parse(key)
-            .ok_or_else(|| bad("Idempotency-Key", "1 to 128 visible ASCII characters"))?;
+            .ok_or_else(|| bad("Idempotency-Key", "must be 1 to 128 visible ASCII characters"))?;
 
         let has_key = !keys.is_empty();
         let note = caller.sign_at_node(note_from_headers(headers));
@@ -292,12 +294,12 @@ async fn respond(
             IdempotencyLookup::New(new) => attempt = Some(new),
             IdempotencyLookup::Done(status, body) => return problem::json(status, &body),
             IdempotencyLookup::UnderWay => {
-                let detail = "a write with this Idempotency-Key is being made; repeat it later";
+                let detail = "a write with this Idempotency-Key is still in progress; retry later";
                 return problem::response(StatusCode::CONFLICT, "write_under_way", detail);
             }
             IdempotencyLookup::OtherWrite => {
-                let detail = "this Idempotency-Key was used for another write; nothing was \
-                              changed: use a new key";
+                let detail = "nothing was changed because this Idempotency-Key was already used \
+                    for a different write; use a new key";
                 let status = StatusCode::UNPROCESSABLE_ENTITY;
                 return problem::response(status, "idempotency_key_reused", detail);
             }
@@ -337,14 +339,14 @@ fn permission_refusal(
     options: &WriteOptions,
 ) -> Option<Response> {
     if server.view.load().is_provisional {
-        let detail = "this node is provisional, and takes no writes until an orchestrator has \
-                      certified it: write at another node";
+        let detail = "this node is provisional and does not accept writes until an orchestrator \
+            issues its certificate; send the write to another node";
         return Some(problem::response(StatusCode::SERVICE_UNAVAILABLE, "provisional", detail));
     }
 
     if let Some(refused) = writes.iter().find(|write| !options.caller.may_write(write.id.as_str()))
     {
-        let detail = format!("{} may not write rule {}", options.caller, refused.id);
+        let detail = format!("{} is not allowed to write rule {}", options.caller, refused.id);
         return Some(problem::response(StatusCode::FORBIDDEN, "forbidden", &detail));
     }
     if let Some(why) = refused_hosts(server, writes, &options.caller) {
@@ -420,9 +422,8 @@ async fn write(
             _ => WriteFailure::Refused(refused_by_orchestrator(&refused)),
         }),
         Forwarded::Unknown => {
-            let detail = "the write was sent to an orchestrator, which did not respond: it may or \
-                          may not have been made; repeat it with the same Idempotency-Key to find \
-                          out";
+            let detail = "the orchestrator did not respond, so the write may or may not have been \
+                applied; retry with the same Idempotency-Key to find out";
             let status = StatusCode::GATEWAY_TIMEOUT;
             let document = problem::of(status, "outcome_unknown", detail);
             let document = document.with("writeId", options.id.as_str());

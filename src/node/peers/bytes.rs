@@ -59,7 +59,7 @@ impl PeerBytes {
 
     /// Appends the counters to `out` in the Prometheus text format.
     pub(crate) fn write(&self, out: &mut String) {
-        let help = "Bytes of bodies exchanged with peers.";
+        let help = "Body bytes exchanged with peers.";
         let counts = KINDS.iter().zip(&*self.0).flat_map(|((_, kind), [received, sent])| {
             [("in", received), ("out", sent)].map(|(direction, count)| {
                 (format!("kind=\"{kind}\",direction=\"{direction}\""), count.load(Relaxed))

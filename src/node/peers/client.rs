@@ -89,7 +89,7 @@ pub(crate) enum PeerError {
     #[error("the peer did not respond in time")]
     Late,
     /// A response with a status other than success.
-    #[error("the peer responded {0}")]
+    #[error("the peer responded with {0}")]
     Status(StatusCode),
     /// A response that is malformed or too large.
     #[error("the peer's response is malformed: {0}")]

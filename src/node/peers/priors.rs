@@ -63,7 +63,10 @@ pub(crate) async fn run(
             let named = if due.len() > MAX_NAMED { &[] } else { &due[..] };
             let priors = match_targets(&due, &ask(&view.load_full(), &peers, named).await);
             for (url, prior) in &priors {
-                tracing::debug!(%url, ?prior, "peers know the latency of an unmeasured target");
+                tracing::debug!(
+                    %url, ?prior,
+                    "received a latency estimate from peers for an unmeasured target"
+                );
             }
             let imported = routes.locked().import(&priors, clock.now());
             if imported > 0 {
@@ -175,7 +178,10 @@ async fn ask(
     for (rtt, address) in chosen {
         match peers.latency_info(address, named).await {
             Ok(rows) => answers.push((rtt, rows)),
-            Err(error) => tracing::debug!(peer = %address, %error, "could not fetch latencies"),
+            Err(error) => tracing::debug!(
+                peer = %address, %error,
+                "failed to fetch latencies from a peer"
+            ),
         }
     }
     answers

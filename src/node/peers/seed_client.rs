@@ -93,7 +93,9 @@ impl SeedClient {
             serde_json::from_slice(&body).map_err(|_| PeerError::Unreadable("status"))?;
 
         if Some(status.position()) < position {
-            return Err(SeedError::Unavailable("its rules are older than this node's".to_owned()));
+            return Err(SeedError::Unavailable(
+                "the seed's rules are older than this node's".to_owned(),
+            ));
         }
         Ok(status)
     }
@@ -152,7 +154,8 @@ impl SeedClient {
 
         let response = self.0.send(request).await.map_err(|error| {
             SeedError::Unavailable(if is_other_cluster(&error) {
-                "it has no certificate of this fleet; it may be provisional itself".to_owned()
+                "the seed has no certificate from this fleet; it may still be provisional"
+                    .to_owned()
             } else {
                 error.to_string()
             })
@@ -190,9 +193,10 @@ fn refusal(status: u16, body: &[u8]) -> SeedError {
         TOKEN_REFUSED => SeedError::Refused(detail),
         TOKEN_UNKNOWN | NO_SEED => SeedError::Unavailable(detail),
         "unauthorized" => SeedError::Unavailable(
-            "it is of a release that admits no provisional nodes: upgrade it".to_owned(),
+            "the seed runs a release that does not support provisional nodes; upgrade it"
+                .to_owned(),
         ),
-        _ => SeedError::Unavailable(format!("it responded {status}: {detail}")),
+        _ => SeedError::Unavailable(format!("the seed responded with {status}: {detail}")),
     }
 }
 
@@ -206,7 +210,7 @@ async fn within<T>(
 fn is_unexpired(server: &CertifiedPeer) -> Result<(), &'static str> {
     match server.expired {
         None => Ok(()),
-        Some(_) => Err("its certificate has expired"),
+        Some(_) => Err("the seed's certificate has expired"),
     }
 }
 

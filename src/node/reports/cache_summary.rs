@@ -58,18 +58,18 @@ pub(super) fn cookies(busy: &[(Requests, &Arc<ActiveRoute>)]) -> Vec<RuleCookies
 /// Writes the gauges and counters of the store as Prometheus text.
 pub(crate) fn write_metrics(store: Statistics, out: &mut String) {
     let gauges = [
-        ("tradewind_cache_bytes", store.bytes, "Memory that the cache uses."),
-        ("tradewind_cache_limit_bytes", store.limit, "Memory that the cache may use now."),
-        ("tradewind_cache_entries", store.entries, "Keys in the cache."),
+        ("tradewind_cache_bytes", store.bytes, "Memory used by the cache."),
+        ("tradewind_cache_limit_bytes", store.limit, "Current memory limit of the cache."),
+        ("tradewind_cache_entries", store.entries, "Number of keys in the cache."),
     ];
     for (name, value, help) in gauges {
         metric_text::value(name, "gauge", help, value, out);
     }
 
     let counters = [
-        ("tradewind_cache_evictions_total", store.evictions, "Keys removed for lack of room."),
-        ("tradewind_cache_purges_total", store.purges, "Purges that were applied."),
-        ("tradewind_cache_emptied_total", store.emptied, "How often the whole cache was dropped."),
+        ("tradewind_cache_evictions_total", store.evictions, "Keys evicted to free space."),
+        ("tradewind_cache_purges_total", store.purges, "Number of purges applied."),
+        ("tradewind_cache_emptied_total", store.emptied, "Number of full cache flushes."),
     ];
     for (name, value, help) in counters {
         metric_text::value(name, "counter", help, value, out);

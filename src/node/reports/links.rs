@@ -52,7 +52,7 @@ pub(super) fn links(
         let cells = rule.cells();
         let cell = cells.of(&known.cell);
         let handicap = PenaltyReason::of_target(cell, now).map(|it| it.to_string());
-        let failure = cell.is_failing().then(|| "its last attempt failed".to_owned());
+        let failure = cell.is_failing().then(|| "the last attempt failed".to_owned());
 
         TargetLink {
             url,

@@ -97,19 +97,20 @@ impl NodeMetrics {
         let deltas = deltas
             .iter()
             .map(|((path, result), count)| (format!("path=\"{path}\",result=\"{result}\""), count));
-        samples("tradewind_deltas_total", "counter", "Changes of rules taken.", deltas, out);
+        samples("tradewind_deltas_total", "counter", "Rule changes received.", deltas, out);
 
         let refused = self.refused.locked();
         let refused = refused.iter().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
-        let help = "Changes of rules that were not believed.";
+        let help = "Rule changes that failed verification.";
         samples("tradewind_verification_failures_total", "counter", help, refused, out);
 
         // Add how long changes take to arrive and to activate.
-        let help = "Time from writing a rule change to its activation here, by both clocks.";
+        let help =
+            "Time from writing a rule change to activating it on this node, including clock skew.";
         let series = [("path=\"stream\"", &self.by_stream), ("path=\"peer\"", &self.by_peer)];
         histogram::write("tradewind_rule_propagation_seconds", help, &series, out);
 
-        let help = "Time to activate a change of one or many rules at this node.";
+        let help = "Time taken to activate a set of rule changes on this node.";
         let series = [("", &*activator.duration)];
         histogram::write("tradewind_apply_duration_seconds", help, &series, out);
 
@@ -121,13 +122,19 @@ impl NodeMetrics {
             let node = neighbour.card.node.as_ref()?;
             Some((format!("peer=\"{node}\""), neighbour.rtt?.as_secs_f64()))
         });
-        samples("tradewind_peer_rtt_seconds", "gauge", "Round trip to a neighbour.", rtts, out);
+        samples(
+            "tradewind_peer_rtt_seconds",
+            "gauge",
+            "Round-trip time to a neighbour.",
+            rtts,
+            out,
+        );
 
         let latencies = rows.iter().map(|row| {
             let source = row.source.as_str();
             (format!("target=\"{}\",source=\"{source}\"", row.target), row.latency_ms / 1e3)
         });
-        let help = "Expected time until a target responds.";
+        let help = "Estimated response time of the target.";
         samples("tradewind_target_latency_seconds", "gauge", help, latencies, out);
     }
 }
@@ -139,24 +146,36 @@ fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut St
     let (active, elsewhere, rejected) = activator.counts();
     let rules = [("active", active), ("not_here", elsewhere), ("rejected", rejected)];
     let rules = rules.map(|(of, count)| (state(of), count));
-    samples("tradewind_rules", "gauge", "Rules by their state here.", rules, out);
+    samples("tradewind_rules", "gauge", "Number of rules on this node, by state.", rules, out);
 
     let revisions = [("kind=\"active\"", status.active), ("kind=\"known\"", status.known)];
     let revisions = revisions.map(|(kind, at)| (kind, at.map_or(0, |at| at.revision.0)));
-    let help = "The revision in force, and the newest one known.";
+    let help = "The active and the latest known ledger revision.";
     samples("tradewind_ledger_revision", "gauge", help, revisions, out);
 
     let overrides = status.rule_set.overrides.len();
-    value("tradewind_overrides", "gauge", "Rules written at nodes.", overrides, out);
+    value(
+        "tradewind_overrides",
+        "gauge",
+        "Number of rules written directly to nodes.",
+        overrides,
+        out,
+    );
 
     let behind = match status.behind {
         Duration::ZERO => Duration::ZERO,
         behind => behind + now.since(view.at),
     };
-    let help = "Since when a newer revision is known.";
+    let help = "How long this node has been behind the latest known revision.";
     value("tradewind_lag_seconds", "gauge", help, behind.as_secs_f64(), out);
 
     let feeds = [FeedState::Live, FeedState::Lagging, FeedState::Lost];
     let feeds = feeds.map(|feed| (state(feed.as_str()), u8::from(status.feed == feed)));
-    samples("tradewind_feed_state", "gauge", "The stream from the orchestrator.", feeds, out);
+    samples(
+        "tradewind_feed_state",
+        "gauge",
+        "State of the update stream from the orchestrator.",
+        feeds,
+        out,
+    );
 }

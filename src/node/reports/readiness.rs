@@ -13,7 +13,13 @@ const MAX_SERIES: usize = 100;
 pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
     let answers = routes.readiness.answers(routes).take(MAX_SERIES);
     let series = answers.map(|(id, answer)| (format!("rule=\"{id}\""), u8::from(answer.is_none())));
-    samples("tradewind_ready", "gauge", "1 for a ready rule that answers 200.", series, text);
+    samples(
+        "tradewind_ready",
+        "gauge",
+        "Whether the `ready` rule responds with 200 (1) or not (0).",
+        series,
+        text,
+    );
 }
 
 /// Returns the drained regions. The author of a drain is known only if it was written at a node, as

@@ -184,14 +184,14 @@ impl RelayProblems {
                 let next = next_step(problem, self.access.relays.identity.is_some());
                 tracing::warn!(
                     %region, %rule, %cause, %next,
-                    "this node cannot reach the targets of a region over relays"
+                    "this node cannot reach a region's targets through relays"
                 );
             }
             self.blocked.insert(region.clone(), *fault);
         }
 
         for region in before.keys() {
-            tracing::info!(%region, "the problem with the relays of a region has ended");
+            tracing::info!(%region, "relay connectivity to a region has recovered");
         }
     }
 }
@@ -200,7 +200,9 @@ impl RelayProblems {
 /// orchestrator to certify it.
 fn next_step(problem: &RelayProblem, has_joined: bool) -> String {
     if has_joined && problem.fault == RelayFault::NoCertificate {
-        return "start an orchestrator: this node is provisional until one has certified it".into();
+        return "start an orchestrator; this node is provisional until an orchestrator issues its \
+             certificate"
+            .into();
     }
     problem.next_step()
 }

@@ -15,8 +15,8 @@ use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use crate::view::Revocation;
 
 /// The advice for an operator when the server does not speak gRPC.
-pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
-                        gRPC port (7400 by default), not its HTTP port, and no TLS";
+pub const NOT_GRPC: &str = "the server does not speak gRPC; --orchestrator must point to the \
+    orchestrator's gRPC port (7400 by default) without TLS, not to its HTTP port";
 /// The start of tonic's error message for a response without a gRPC status. Only the text
 /// identifies this error, because it has no type or code.
 const NO_GRPC_STATUS: &str = "grpc-status header missing";
@@ -53,12 +53,14 @@ impl FollowFailure {
 
         FollowFailure::transient(match error.kind() {
             io::ErrorKind::ConnectionRefused => format!(
-                "{error}: check that the orchestrator runs and that --orchestrator has its port"
+                "{error}; check that the orchestrator is running and that --orchestrator has the \
+                 correct port"
             ),
             io::ErrorKind::TimedOut => {
-                "no address responds: check --orchestrator, firewalls and routes".to_string()
+                "no response from any address; check --orchestrator, firewalls and routes"
+                    .to_string()
             }
-            _ => format!("{error}: check the host name and the port in --orchestrator"),
+            _ => format!("{error}; check the host name and port in --orchestrator"),
         })
     }
 
@@ -69,16 +71,17 @@ impl FollowFailure {
             _ if is_not_grpc(status) => FollowFailure::permanent(NOT_GRPC),
             Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
             Code::Unauthenticated if has_token => FollowFailure::permanent(
-                "the orchestrator rejected this node's token: --token-file must contain the \
+                "the orchestrator rejected this node's token; --token-file must contain the \
                  orchestrator's token",
             ),
             Code::Unauthenticated => FollowFailure::permanent(
-                "the orchestrator requires a token, and this node has none: set --token-file",
+                "the orchestrator requires a token, but this node has none; set --token-file",
             ),
             Code::Unknown | Code::Internal | Code::Cancelled | Code::Unavailable => {
                 FollowFailure::transient(format!(
-                    "the server closed the connection without an answer ({message}): check that \
-                     --orchestrator has the gRPC port of an orchestrator without TLS"
+                    "the server closed the connection without responding ({message}); check that \
+                     --orchestrator points to the gRPC port of an orchestrator that does not use \
+                     TLS"
                 ))
             }
             _ => FollowFailure::of_stream(status),
@@ -88,8 +91,8 @@ impl FollowFailure {
     /// Explains that the orchestrator no longer accepts this node's certificate.
     pub(crate) fn revoked() -> FollowFailure {
         let failure = FollowFailure::permanent(
-            "an operator revoked the certificate of this node, or retired its cluster key. To let it \
-             in again, make a token with `tradewind join-token --replace` or `--group`, and restart the \
+            "an operator revoked this node's certificate or retired its cluster key. To rejoin, \
+             create a token with `tradewind join-token --replace` or `--group`, and restart the \
              node with --join TOKEN; `tradewind serve` only needs a restart",
         );
         FollowFailure { revocation: Some(Revocation::Serving), ..failure }
@@ -111,8 +114,8 @@ impl FollowFailure {
         match status.code() {
             Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
             Code::FailedPrecondition => FollowFailure::permanent(format!(
-                "the orchestrator refused this node: {message}. Correct --orchestrator, or give \
-                 the node an empty --data directory"
+                "the orchestrator refused this node: {message}. Correct --orchestrator, or start \
+                 the node with an empty --data directory"
             )),
             Code::Aborted => FollowFailure::permanent(format!(
                 "the orchestrator closed the stream: {message}. If two nodes use the same --id, \

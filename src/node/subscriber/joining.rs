@@ -25,7 +25,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a call that consumes a single-use token. It is longer than an orchestrator waits
 /// for its store, because giving up early could leave the token used up and a retry refused.
 const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
-const NO_GROUPS: &str = "this orchestrator is of a release that knows no groups: upgrade it";
+const NO_GROUPS: &str =
+    "this orchestrator runs a release that does not support node groups; upgrade it";
 
 /// A connection to the identity service of one orchestrator.
 pub(crate) struct IdentityClient {
@@ -59,7 +60,7 @@ impl IdentityClient {
         peer_port: Option<OwnAddress>,
     ) -> Result<Self, CallError> {
         let endpoint = Endpoint::from_shared(url.to_owned());
-        let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
+        let endpoint = endpoint.map_err(|_| CallError::Incompatible("invalid URL".to_owned()))?;
 
         let seen = ConnectionFacts::default();
         match endpoint.connect_with_connector(connector.showing(seen.clone())).await {
@@ -132,7 +133,7 @@ fn renewal_error(status: &Status) -> CallError {
 }
 
 fn timeout_error(_: tokio::time::error::Elapsed) -> CallError {
-    CallError::Unavailable("it did not answer the request in time".to_owned())
+    CallError::Unavailable("the orchestrator did not respond in time".to_owned())
 }
 
 fn certificates(sent: &[Bytes]) -> Vec<CertificateDer<'static>> {

@@ -272,7 +272,7 @@ impl OrchestratorClients {
         match answer.await.ok()? {
             Ok(answer) => Purged::from_message(answer.into_inner()).ok(),
             Err(status) => {
-                tracing::debug!(%status, "the orchestrator did not take a purge");
+                tracing::debug!(%status, "failed to forward a purge to the orchestrator");
                 None
             }
         }

@@ -84,10 +84,11 @@ async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
                 used,
                 limit,
                 allowed,
-                "memory is short: shrinking the cache; raise --max-memory or lower --cache-memory"
+                "shrinking the cache because memory is low; raise --max-memory or lower \
+                 --cache-memory"
             );
         } else if allowed == configured {
-            tracing::info!(used, limit, "the cache may use all of --cache-memory again");
+            tracing::info!(used, limit, "restored the cache limit to --cache-memory");
         }
         in_background(store, move |store| store.restrict(allowed)).await;
     }

@@ -38,7 +38,7 @@ impl LevelsFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(
                 path = %path.display(), %error,
-                "cannot read what clients have used of rate limits; the file will be replaced"
+                "failed to read the saved rate limit state; the file will be replaced"
             ),
         }
 
@@ -101,7 +101,7 @@ fn write_levels(path: &Path, limiter: &RateLimiter, clock: Clock) {
         && error.kind() != io::ErrorKind::NotFound
     {
         let path = path.display();
-        tracing::warn!(%path, %error, "cannot save what clients have used of rate limits");
+        tracing::warn!(%path, %error, "failed to save the rate limit state");
     }
 }
 

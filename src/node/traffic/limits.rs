@@ -138,7 +138,8 @@ impl NodeLimits {
         let Some(limit) = self.memory_limit() else { return };
         if limit != u64::MAX && os::proc_path("self").is_none() {
             tracing::warn!(
-                "--max-memory limits only the cache and the buffers: a node reads its memory only on Linux"
+                "--max-memory only limits the cache and buffers, because measuring process memory \
+                 is only supported on Linux"
             );
         }
 
@@ -173,12 +174,13 @@ async fn watch(
         // Pass the decision to the traffic threads, and log a change.
         if shedding.memory_is_short(refuse) {
             if refuse {
-                tracing::warn!(used, limit, "memory is short: refusing new requests");
+                tracing::warn!(used, limit, "refusing new requests because memory is low");
             } else {
                 tracing::warn!(
                     used,
                     limit,
-                    "accepting requests again: memory was freed, or refusing no longer freed any"
+                    "accepting requests again because memory has recovered or load shedding is no \
+                     longer freeing any"
                 );
             }
         }

@@ -75,17 +75,17 @@ impl TrafficOptions {
     /// Adds a message for each conflict between options.
     pub(crate) fn check(&self, has_joined: bool, wrong: &mut Vec<String>) {
         if self.listen_tls.is_empty() && self.ports.is_empty() && self.certificates.is_some() {
-            wrong.push("--certificate needs --listen-tls, a port for HTTPS".to_string());
+            wrong.push("--certificate requires an HTTPS port; set --listen-tls".to_string());
         }
         if self.listen_tls.is_empty() && self.http3 {
-            wrong.push("--http3 needs --listen-tls, a port for HTTPS".to_string());
+            wrong.push("--http3 requires an HTTPS port; set --listen-tls".to_string());
         }
         if self.listen_tls.is_empty() && self.redirect_https != HttpsRedirect::Off {
-            wrong.push("--redirect-https needs --listen-tls, a port for HTTPS".to_string());
+            wrong.push("--redirect-https requires an HTTPS port; set --listen-tls".to_string());
         }
 
         if self.listen_relay.is_empty() && self.relay_advertise.is_some() {
-            wrong.push("--relay-advertise needs --relay-listen, the port that it leads to".into());
+            wrong.push("--relay-advertise requires a relay port; set --relay-listen".into());
         }
         if !self.listen_relay.is_empty() && !has_joined {
             wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));
@@ -94,8 +94,8 @@ impl TrafficOptions {
         let lacks_files = self.certificates.as_ref().is_some_and(|all| all.are_of_fleet());
         if !self.listen_tls.is_empty() && lacks_files && !has_joined {
             wrong.push(
-                "--listen-tls needs --certificate: only a node that has joined its fleet (--join TOKEN) \
-                 gets certificates from the orchestrator"
+                "--listen-tls requires --certificate, unless the node joins a fleet (--join \
+                 TOKEN) and gets its certificates from the orchestrator"
                     .to_string(),
             );
         }
@@ -107,7 +107,7 @@ impl TrafficOptions {
         let named: Vec<NamedPort> = self.ports.iter().flat_map(NamedPort::singles).collect();
         if named.len() > PORTS_PER_NODE {
             return Err(format!(
-                "--port opens {} ports, and the limit is {PORTS_PER_NODE}",
+                "--port opens {} ports, but the limit is {PORTS_PER_NODE}",
                 named.len()
             ));
         }
@@ -125,7 +125,8 @@ impl TrafficOptions {
                 named[..index].iter().filter(|it| (&it.name, it.only) != (&port.name, port.only));
             if others.map(|it| &it.address).chain(&ordinary).any(is_same) {
                 return Err(format!(
-                    "--port {port}: another flag of this node has that address; choose another"
+                    "--port {port}: the address is already used by another flag; choose a \
+                     different address"
                 ));
             }
         }
@@ -213,8 +214,8 @@ pub(crate) fn watch_files(
     }
 }
 
-pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the fleet: let the node join, --join TOKEN with a token of \
-     `tradewind join-token`";
+pub(crate) const NEEDS_CERTIFICATE: &str =
+    "requires a fleet certificate; pass --join TOKEN with a token from `tradewind join-token`";
 
 #[cfg(test)]
 mod tests {

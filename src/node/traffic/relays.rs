@@ -262,17 +262,18 @@ fn log_change(known: &KnownRelay, before: RelayState) {
         (before, after) if before == after => {}
         (_, RelayState::Unreachable) => tracing::warn!(
             %relay, %region, %address, cause = known.cause,
-            "a relay is unreachable; other relays of its region take precedence until it answers a probe"
+            "relay is unreachable; preferring other relays in its region until it responds to a \
+             probe"
         ),
         (_, RelayState::Draining) => tracing::info!(
             %relay, %region, %address,
-            "a relay is draining; other relays of its region take precedence"
+            "relay is draining; preferring other relays in its region"
         ),
         (RelayState::Unreachable, _) => {
-            tracing::info!(%relay, %region, %address, "a relay is reachable again");
+            tracing::info!(%relay, %region, %address, "relay is reachable again");
         }
         (RelayState::Draining, _) => {
-            tracing::info!(%relay, %region, %address, "a relay is back in service");
+            tracing::info!(%relay, %region, %address, "relay is back in service");
         }
         (RelayState::Serving | RelayState::Unprobed, _) => {}
     }
@@ -287,10 +288,10 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
     let after = taken(after);
 
     for (region, through) in after.iter().filter(|(region, it)| before.get(*region) != Some(it)) {
-        tracing::info!(region, through, "requests to a region take a detour");
+        tracing::info!(region, through, "routing requests to a region through a detour");
     }
     for region in before.keys().filter(|region| !after.contains_key(*region)) {
-        tracing::info!(region, "requests to a region no longer take a detour");
+        tracing::info!(region, "stopped routing requests to a region through a detour");
     }
 }
 

@@ -119,16 +119,18 @@ impl Bypass {
         match self {
             Bypass::Method => "its method is neither GET nor HEAD",
             Bypass::Body => "it has a body",
-            Bypass::Upgrade => "it asks for an upgrade",
+            Bypass::Upgrade => "it is an upgrade request",
             Bypass::Grpc => "it is a gRPC call",
             Bypass::Override => "a header overrides its URL or its method",
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
-            Bypass::Signed => "its signature covers a part that the cache would change",
+            Bypass::Signed => {
+                "its signature covers a part of the request that the cache would modify"
+            }
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
-            Bypass::SessionCookie => "it has a cookie that `sessionCookies` names",
+            Bypass::SessionCookie => "it has a cookie listed in `sessionCookies`",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
-            Bypass::Provisional => "the node is provisional, and receives no purges",
-            Bypass::HandedOver => "another process has taken over, and receives the purges",
+            Bypass::Provisional => "the node is provisional and does not receive purges",
+            Bypass::HandedOver => "another process has taken over and now receives the purges",
             Bypass::PurgesBehind => "the parent has not yet applied all purges",
         }
     }

@@ -47,7 +47,7 @@ impl Tester {
         };
 
         let url = &*self.upstream(target).known.text;
-        tracing::debug!(rule = self.route.id.as_str(), url, ?finding, "a comparison has ended");
+        tracing::debug!(rule = self.route.id.as_str(), url, ?finding, "comparison probe finished");
         finding
     }
 

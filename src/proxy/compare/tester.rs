@@ -166,7 +166,7 @@ impl Tester {
             via = via.map(tracing::field::display),
             question = self.question.as_str(),
             ?result,
-            "a target was tested"
+            "probed a target"
         );
         result
     }

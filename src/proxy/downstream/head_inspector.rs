@@ -214,7 +214,7 @@ impl Display for Stopped {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Stopped::TooLong => "the request line is too long",
-            Stopped::Unusual => "the request head is to be buffered first",
+            Stopped::Unusual => "the request head must be buffered first",
         })
     }
 }

@@ -105,7 +105,7 @@ impl ConnectionService {
         let pipeline = self.pipeline.clone();
         let respond = move |served: Result<_, ()>| {
             Ok(served.unwrap_or_else(|()| {
-                tracing::error!("serving a request panicked; its client gets a 500");
+                tracing::error!("request handler panicked; responding with 500");
                 reply::failed(RequestFailure::Internal, &pipeline.worker.node, false)
             }))
         };

@@ -91,15 +91,15 @@ pub(crate) fn convert_error<B: Default>(
 /// as INTERNAL, which they do not retry.
 pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
     let (status, message) = match error {
-        BodyError::Late => (DEADLINE_EXCEEDED, "the call took longer than the proxy allows"),
-        BodyError::Idle => (UNAVAILABLE, "the target was silent for longer than the proxy allows"),
+        BodyError::Late => (DEADLINE_EXCEEDED, "the call exceeded the proxy's timeout"),
+        BodyError::Idle => (UNAVAILABLE, "the target exceeded the proxy's idle timeout"),
         BodyError::Exchange(error) if error.is_cancellation() => {
             (CANCELLED, "the target cancelled the call")
         }
         BodyError::Exchange(error) if error.is_malformed() => {
             (INTERNAL, RequestFailure::BadResponse.detail())
         }
-        _ => (UNAVAILABLE, "the target's response broke off"),
+        _ => (UNAVAILABLE, "the target's response was interrupted"),
     };
 
     HeaderMap::from_iter([

@@ -48,12 +48,7 @@ impl AttemptObservation {
         let step = cell.ask_for(attempt, path, selector, &rule.policy.outlier, timeout, stake);
 
         if let Some(HangStep::Ejected(ejected)) = step {
-            log_ejection(
-                route,
-                index,
-                ejected,
-                "has stopped answering, and its requests are still open",
-            );
+            log_ejection(route, index, ejected, "stopped responding to in-flight requests");
         }
         step == Some(HangStep::Compare)
     }
@@ -175,21 +170,19 @@ fn stake_of_ejection(rule: &ActiveRule, index: usize) -> FailoverCost {
 fn evidence(rule: &ActiveRule, index: usize, fault: AttemptFault) -> &'static str {
     let target = &rule.upstreams[index].known;
     if target.endpoint.learned.paths.is_blocked() {
-        return "is not reached over any relay";
+        return "is unreachable through any relay";
     }
 
     let last_error = *target.last_error.locked();
     match (fault, last_error) {
         (AttemptFault::Unreachable | AttemptFault::NoResponse, Some(error)) => error.as_str(),
-        (AttemptFault::Unreachable | AttemptFault::NoResponse, None) => "gives no response",
+        (AttemptFault::Unreachable | AttemptFault::NoResponse, None) => "does not respond",
         (AttemptFault::TimedOut, _) => "does not respond in time",
         (AttemptFault::CutShort, _) => "does not respond before its clients give up",
         (AttemptFault::Unavailable { .. }, _) => {
-            "responds with 502, 503, 504 or gRPC's UNAVAILABLE"
+            "responds with 502, 503, 504 or gRPC status UNAVAILABLE"
         }
-        (AttemptFault::Application, _) => {
-            "responds with server errors, or breaks off its responses"
-        }
+        (AttemptFault::Application, _) => "returns server errors or incomplete responses",
     }
 }
 
@@ -205,7 +198,7 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
         failures = ejected.failures,
         pause_ms = millis(ejected.pause),
         for_all_rules = ejected.is_for_all_rules,
-        "a target is ejected; any other targets take precedence until it passes a trial"
+        "ejected a target; other targets are preferred until it passes a trial"
     );
 }
 

@@ -206,7 +206,7 @@ impl RequestTrace {
 fn error_of(record: &RequestRecord) -> (String, String) {
     match (record.outcome, record.grpc_status) {
         (RecordedOutcome::Truncated, _) => {
-            ("truncated".to_owned(), "the response broke off".to_owned())
+            ("truncated".to_owned(), "the response was truncated".to_owned())
         }
         (_, Some(status)) if record.status < 500 => {
             (format!("grpc_{status}"), format!("gRPC status {status}"))

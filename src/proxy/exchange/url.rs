@@ -30,14 +30,16 @@ impl BadRequest {
     /// The reason as text for the client.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
-            BadRequest::NoHost => "the request has no Host",
-            BadRequest::ManyHosts => "the request has more than one Host",
-            BadRequest::BadHost => "the Host is not a valid authority",
-            BadRequest::BadTarget => "the request target is not acceptable",
-            BadRequest::BadPath => "the path has `..` segments, a fragment or control characters",
-            BadRequest::Blanks => "there are blanks around the value of a field",
-            BadRequest::BadLength => "the length is not one number",
-            BadRequest::BadTransferCoding => "the only transfer coding accepted is chunked",
+            BadRequest::NoHost => "the request has no Host header",
+            BadRequest::ManyHosts => "the request has more than one Host header",
+            BadRequest::BadHost => "invalid Host header",
+            BadRequest::BadTarget => "invalid request target",
+            BadRequest::BadPath => {
+                "the path contains `..` segments, a fragment or control characters"
+            }
+            BadRequest::Blanks => "a header value has leading or trailing whitespace",
+            BadRequest::BadLength => "Content-Length must be a single number",
+            BadRequest::BadTransferCoding => "only chunked transfer encoding is supported",
         }
     }
 }

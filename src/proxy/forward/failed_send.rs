@@ -219,7 +219,7 @@ pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &BodyProgress)
     if let Some(failure) = progress.failure() {
         failure
     } else if broken.is_request_error() {
-        RequestFailure::BadRequest("the request body broke off")
+        RequestFailure::BadRequest("the request body is incomplete")
     } else if matches!(broken, ExchangeError::HeadTooLarge) {
         RequestFailure::HeadTooLarge
     } else if broken.is_malformed() {

@@ -49,9 +49,9 @@ pub(crate) fn exclusion(
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         Some("the method is neither GET nor HEAD")
     } else if sends_data {
-        Some("the request has a body or asks for an upgrade")
+        Some("the request has a body or is an upgrade request")
     } else if may_end_sign_in(parts) {
-        Some("the request may end a sign-in, whose code works only once")
+        Some("the request may be a sign-in callback with a single-use code")
     } else if rule.policy.retry.attempts < 2 {
         Some("retry.attempts is 1")
     } else if rule.upstreams.len() < 2 {
@@ -60,7 +60,7 @@ pub(crate) fn exclusion(
         || visit.target.is_some()
         || connection_auth::is_used(&parts.headers)
     {
-        Some("the request is bound to its target")
+        Some("the request has affinity to one target")
     } else {
         None
     }

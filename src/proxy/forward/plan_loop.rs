@@ -54,13 +54,13 @@ fn log_step(sender: &Sender<'_>, step: &PlanStep) {
             "sending a request"
         ),
         PlanStep::Wait(pause) => {
-            debug!(request_id = request_id(sender), ?pause, "waiting before the next send");
+            debug!(request_id = request_id(sender), ?pause, "waiting before the next attempt");
         }
         PlanStep::AwaitTarget(_) => {
-            debug!(request_id = request_id(sender), "no target takes the request now")
+            debug!(request_id = request_id(sender), "waiting for a target to become available")
         }
         PlanStep::Stop(..) if sender.scope == PlanScope::Attempt => {
-            debug!(request_id = request_id(sender), "a hedged attempt has failed");
+            debug!(request_id = request_id(sender), "hedged attempt failed");
         }
         PlanStep::Stop(reason, failure) => debug!(
             request_id = request_id(sender),
@@ -85,7 +85,7 @@ fn log_failure(sender: &Sender<'_>, failure: &SendFailure) {
         ?blame,
         ?delivery,
         status = status.as_u16(),
-        "a send has failed"
+        "attempt failed"
     );
 }
 

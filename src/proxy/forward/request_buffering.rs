@@ -71,7 +71,7 @@ async fn receive(
             },
         };
         if let Some(Err(_)) = frame {
-            let broken = RequestFailure::BadRequest("the request body broke off");
+            let broken = RequestFailure::BadRequest("the request body is incomplete");
             return Err(body.progress().failure().unwrap_or(broken));
         }
 

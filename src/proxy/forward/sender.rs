@@ -173,7 +173,7 @@ impl<'r> Sender<'r> {
         if let Some(parent) = self.cut_off_parent.take() {
             self.avoid_parent(
                 &parent,
-                "it cannot connect to the target, which answers on another path",
+                "the parent cannot connect to the target, which is reachable over another path",
             );
         }
 

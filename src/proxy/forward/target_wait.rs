@@ -212,7 +212,7 @@ fn join_queue(exchange: &Exchange, route: &Arc<ActiveRoute>) -> oneshot::Receive
 
 /// Tests the targets of a rule until one passes, all requests have left, or the rule is gone.
 async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
-    tracing::debug!(rule = rule.as_str(), "requests wait for a target");
+    tracing::debug!(rule = rule.as_str(), "queuing requests until a target is available");
     let waiting_at_node = loop {
         sleep(TEST_INTERVAL).await;
         let route = worker.routes.load().route(&rule).cloned();
@@ -239,7 +239,7 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
     tracing::debug!(
         rule = rule.as_str(),
         requests = requests.len(),
-        "the wait for a target is over"
+        "stopped waiting for a target"
     );
 
     // Release the requests at even intervals.

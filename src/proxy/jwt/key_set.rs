@@ -16,11 +16,14 @@ pub struct KeySet(Vec<IssuerKey>);
 /// Why a JWKS document contains no usable keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
-    #[error("it is not JSON with a list `keys`")]
+    #[error("invalid JWKS: expected a JSON object with a `keys` array")]
     Malformed,
     /// The document is a valid key set without a usable key. Unlike a malformed document, it shows
     /// that the issuer has withdrawn its earlier keys.
-    #[error("it has no key for signatures with RSA (2048 bits or more), P-256, P-384 or Ed25519")]
+    #[error(
+        "the JWKS has no supported signing key (RSA with at least 2048 bits, P-256, P-384 or \
+         Ed25519)"
+    )]
     NoUsableKey,
 }
 

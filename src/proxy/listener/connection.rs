@@ -320,4 +320,4 @@ async fn serve_http(
 }
 
 const PLAIN_HTTP: RequestFailure =
-    RequestFailure::BadRequest("this port expects HTTPS; begin the URL with https://");
+    RequestFailure::BadRequest("this port expects HTTPS; use an https:// URL");

@@ -154,7 +154,7 @@ async fn postgres_hello(
     }
 
     let name = name.as_deref().unwrap_or("a client without a server name");
-    Err(io::Error::other(format!("no rule with startTls: postgres takes {name}")))
+    Err(io::Error::other(format!("no rule with `startTls: postgres` matches {name}")))
 }
 
 async fn handshake_with_client(
@@ -175,7 +175,7 @@ async fn handshake_with_client(
         && is_unknown(name, identity.as_ref(), port, &worker.routes.load())
     {
         outcomes.handshake(name, false);
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("no rule takes {name}")));
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("no rule matches {name}")));
     }
 
     // Report a missing certificate, and refuse the client unless there is a fallback.
@@ -185,8 +185,8 @@ async fn handshake_with_client(
         LOGGED.call_once(|| {
             tracing::warn!(
                 name,
-                "there is no certificate for a client of HTTPS; `tradewind check` says how this \
-                 fleet gets one"
+                "no certificate is available for an HTTPS connection; run `tradewind check` to \
+                 see how to obtain one"
             )
         });
         if let Some(name) = &name {

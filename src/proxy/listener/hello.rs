@@ -57,7 +57,7 @@ impl ReceivedHello {
             }
         }
 
-        Err(io::Error::new(ErrorKind::InvalidData, "the hello exceeds 64 KiB"))
+        Err(io::Error::new(ErrorKind::InvalidData, "the TLS ClientHello exceeds 64 KiB"))
     }
 
     /// Returns the accepted hello, with which this node can continue the handshake. If rustls has

@@ -29,7 +29,7 @@ pub(super) async fn accept_tls(
     if request != SSL_REQUEST {
         return Err(io::Error::new(
             ErrorKind::InvalidData,
-            "a PostgreSQL client has sent clear text; it needs sslmode=require",
+            "the PostgreSQL client did not request TLS; connect with sslmode=require",
         ));
     }
     stream.write_all(b"S").await

@@ -68,7 +68,7 @@ impl PreparedThread {
         let handle = thread::Builder::new().name("traffic".to_string()).spawn(prepare)?;
         reported
             .recv()
-            .map_err(|_| io::Error::other("a traffic thread has ended at its start"))??;
+            .map_err(|_| io::Error::other("a traffic thread exited during startup"))??;
         Ok(PreparedThread { handle, start })
     }
 

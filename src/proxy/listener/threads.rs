@@ -319,7 +319,7 @@ fn run(
                     tasks.push(tokio::task::spawn_local(accept));
                     endpoints.push(endpoint);
                 }
-                Err(error) => tracing::error!(%error, "a traffic thread cannot serve HTTP/3"),
+                Err(error) => tracing::error!(%error, "failed to start HTTP/3 on a traffic thread"),
             }
         }
 
@@ -448,7 +448,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
                 tokio::task::spawn_local(Box::pin(serving));
             }
             Err(error) => {
-                tracing::warn!(%error, "accepting a connection failed; the node tries again");
+                tracing::warn!(%error, "failed to accept a connection; retrying");
                 pipeline.worker.metrics.connection_outcomes.refused();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }

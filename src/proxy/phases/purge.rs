@@ -92,7 +92,7 @@ async fn issue(exchange: &mut Exchange) -> Result<(), LocalReply> {
 fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, RequestFailure> {
     let url = exchange.url();
     let Ok(host @ HostPattern::Exact(_)) = host_pattern(&url.authority.host) else {
-        return Err(RequestFailure::BadRequest("a purge needs the name of one host"));
+        return Err(RequestFailure::BadRequest("a purge request must specify a single host name"));
     };
 
     let scopes = purge_request::scopes(&url.path, url.uri.query(), &exchange.parts.headers);

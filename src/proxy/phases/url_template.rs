@@ -169,10 +169,10 @@ fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<()
 }
 
 const NO_SEGMENT: RequestFailure = RequestFailure::BadRequest(
-    "a header or query parameter that the rule needs is missing, or is not one segment of a path",
+    "a required header or query parameter is missing or is not a single path segment",
 );
 const INVALID: RequestFailure =
-    RequestFailure::BadRequest("the rule makes no valid URL of this request");
+    RequestFailure::BadRequest("the rule produced an invalid URL for this request");
 
 /// The characters to percent-encode in a plain text value from the request.
 const IN_VALUES: &AsciiSet =

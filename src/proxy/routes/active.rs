@@ -530,7 +530,7 @@ impl Upstream {
     pub fn check_failure(&self) -> Option<String> {
         let failure = self.check.as_ref()?.failure()?;
         Some(if self.has_other_role() {
-            format!("it has another role: {failure}")
+            format!("the target has a different role: {failure}")
         } else {
             failure.to_string()
         })

@@ -296,15 +296,15 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     }
 
     let cause = match used().count() {
-        1 => format!("its target {first} fails"),
-        count => format!("all {count} targets fail, among them {first}"),
+        1 => format!("its target {first} is failing"),
+        count => format!("all {count} targets are failing, including {first}"),
     };
     Some((AuthFault::ServiceDown, cause))
 }
 
 /// Returns a fault if an auth service has stopped answering its calls.
 fn freeze(watch: &ServiceWatch, now: Moment) -> Option<Fault> {
-    let cause = "it has not responded to any request for several seconds";
+    let cause = "the auth service has not responded to any request for several seconds";
     watch.is_frozen(now).then(|| (AuthFault::ServiceDown, cause.to_owned()))
 }
 

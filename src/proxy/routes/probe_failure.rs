@@ -36,7 +36,9 @@ impl fmt::Display for ProbeFailure {
         match self {
             ProbeFailure::Status(status) => write!(f, "status {}", status.as_u16()),
             ProbeFailure::NotServing => f.write_str("the gRPC service does not report SERVING"),
-            ProbeFailure::UnexpectedAnswer => f.write_str("the answer lacks the expected text"),
+            ProbeFailure::UnexpectedAnswer => {
+                f.write_str("the response does not contain the expected text")
+            }
             ProbeFailure::TimedOut(timeout) => write!(f, "no response within {timeout:?}"),
             ProbeFailure::NoResponse(failure) => f.write_str(&failure.cause().replace('_', " ")),
         }

@@ -152,8 +152,8 @@ fn required_rules(route: &ActiveRoute) -> &[RuleId] {
 
 fn log_change(rule: &RuleId, answer: Option<&NotReady>) {
     let Some(NotReady { cause, failed_rule, .. }) = answer else {
-        return tracing::info!(%rule, "the ready rule answers 200 again");
+        return tracing::info!(%rule, "readiness rule is returning 200 again");
     };
     let failed_rule = failed_rule.as_ref().map(RuleId::as_str);
-    tracing::warn!(%rule, cause = cause.as_str(), failed_rule, "the ready rule answers 503");
+    tracing::warn!(%rule, cause = cause.as_str(), failed_rule, "readiness rule is returning 503");
 }

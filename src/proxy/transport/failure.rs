@@ -212,55 +212,56 @@ impl RequestFailure {
             RequestFailure::BadRequest(why) => why,
             RequestFailure::TargetTooLong => "the request target is too long",
             RequestFailure::HeadRejected => "the URL or the headers are too large for the target",
-            RequestFailure::Misdirected => {
-                "the certificate of this connection does not cover the host"
-            }
+            RequestFailure::Misdirected => "this connection's certificate does not cover the host",
             RequestFailure::MethodRefused => "this method is not supported",
             RequestFailure::NoRoute => "no rule matches the request",
             RequestFailure::Loop => {
-                "the request has passed this proxy, or other proxies, too often"
+                "forwarding loop detected: the request has passed through this proxy or other \
+                 proxies too many times"
             }
             RequestFailure::NoTarget => "no target is available",
             RequestFailure::NoAllowedTarget => {
                 "no target is available in the regions that this node may use"
             }
-            RequestFailure::NoRelay => "no relay of the target's region is available",
-            RequestFailure::NameUnknown => "the target's host name has no address",
+            RequestFailure::NoRelay => "no relay is available in the target's region",
+            RequestFailure::NameUnknown => "failed to resolve the target's host name",
             RequestFailure::AddressRefused => "the target's address is not allowed",
             RequestFailure::ConnectRefused => "the connection to the target failed",
             RequestFailure::ConnectTimeout => "the target did not accept a connection in time",
             RequestFailure::TlsFailed => "the TLS handshake with the target failed",
-            RequestFailure::TlsCertificate => "the target's certificate is not valid for it",
-            RequestFailure::NoUpgrade => "the target speaks only HTTP/2, which has no upgrades",
+            RequestFailure::TlsCertificate => "failed to verify the target's certificate",
+            RequestFailure::NoUpgrade => {
+                "the target only supports HTTP/2, which does not allow protocol upgrades"
+            }
             RequestFailure::ConnectionEnded => "the target closed the connection",
-            RequestFailure::Refused => "the target did not process the request; send it again",
+            RequestFailure::Refused => "the target did not process the request; try again",
             RequestFailure::BadResponse => "the target's response is malformed",
-            RequestFailure::HeadTooLarge => "the target's response head is too large",
+            RequestFailure::HeadTooLarge => "the target's response headers are too large",
             RequestFailure::ResponseTimeout => "the target did not respond in time",
             RequestFailure::SlowRequest => "the request did not arrive in time",
-            RequestFailure::TooLarge => "the request body is larger than allowed",
+            RequestFailure::TooLarge => "the request body exceeds the size limit",
             RequestFailure::Overloaded => "the proxy is overloaded",
-            RequestFailure::RuleFull => "the rule's limit of concurrent requests is reached",
+            RequestFailure::RuleFull => "the rule's concurrent request limit has been reached",
             RequestFailure::AuthUnavailable => "authentication is unavailable",
             RequestFailure::ProtectionRejected => {
-                "a rule that protects this request cannot be used here"
+                "a rule that protects this request could not be activated on this node"
             }
             RequestFailure::CertificateNotRequested => {
-                "the request needs a client certificate; connect over TCP with this host as server name (SNI)"
+                "a client certificate is required; connect over TCP with this host as the server \
+                 name (SNI)"
             }
             RequestFailure::PassedThrough => {
-                "this host takes whole connections; connect over TCP with it as server name (SNI)"
+                "this host is proxied at the connection level; connect over TCP with this host as \
+                 the server name (SNI)"
             }
-            RequestFailure::CertificateRefused => "the request needs a valid client certificate",
-            RequestFailure::PurgeDenied => "this client may not purge",
-            RequestFailure::PurgeUnavailable => "this node cannot issue the purge; send it again",
-            RequestFailure::Limited(_) => "too many requests; come again later",
-            RequestFailure::Denied(StatusCode::UNAUTHORIZED) => {
-                "the request needs valid credentials"
-            }
+            RequestFailure::CertificateRefused => "a valid client certificate is required",
+            RequestFailure::PurgeDenied => "this client is not allowed to purge the cache",
+            RequestFailure::PurgeUnavailable => "failed to issue the purge; try again",
+            RequestFailure::Limited(_) => "too many requests; try again later",
+            RequestFailure::Denied(StatusCode::UNAUTHORIZED) => "valid credentials are required",
             RequestFailure::Denied(_) | RequestFailure::Closed => "the request is not allowed",
-            RequestFailure::Aborted => "the rule fails a share of its requests",
-            RequestFailure::Internal => "the proxy has an internal error",
+            RequestFailure::Aborted => "the request was aborted by fault injection",
+            RequestFailure::Internal => "internal proxy error",
         }
     }
 }

@@ -197,8 +197,8 @@ impl TargetName {
                         let name = &*self.key.0;
                         tracing::warn!(
                             name,
-                            "the name of a target has no address any more: its last ones get \
-                             requests only if no other target is available"
+                            "a target's host name no longer resolves; its last known addresses \
+                             are only used if no other target is available"
                         );
                     }
                     return;

@@ -37,10 +37,13 @@ impl PathToTarget<'_> {
         match self.via {
             None => warn!(
                 %url, ip, evidence,
-                "this node cannot connect to a target, and tries the relays of its region"
+                "failed to connect to a target directly; trying the relays in its region"
             ),
             Some(via) => {
-                warn!(%url, ip, %via, evidence, "requests for a target prefer other paths")
+                warn!(
+                    %url, ip, %via, evidence,
+                    "path to a target is failing; preferring other paths"
+                )
             }
         }
     }
@@ -59,8 +62,8 @@ impl PathToTarget<'_> {
         let url = &self.target.address;
         let ip = self.target.ip().map(display);
         match self.via {
-            None => info!(%url, ip, "this node reaches a target directly again"),
-            Some(via) => info!(%url, ip, %via, "a path reaches its target again"),
+            None => info!(%url, ip, "target is directly reachable again"),
+            Some(via) => info!(%url, ip, %via, "path to a target has recovered"),
         }
     }
 

@@ -37,7 +37,7 @@ impl<T: Unpin> RelayStream<T> {
         }
 
         self.revocation = None;
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the relay was revoked"))
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the relay's certificate was revoked"))
     }
 }
 

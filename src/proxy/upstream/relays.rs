@@ -182,7 +182,7 @@ impl Relaying {
         // The certificate itself identifies the node, so the server name is not verified.
         let name = ServerName::try_from("tradewind").map_err(|_| RequestFailure::Internal)?;
         let stream = connector.connect(name, stream).await.map_err(|why| {
-            tracing::debug!(%why, "no TLS with a relay");
+            tracing::debug!(%why, "TLS handshake with a relay failed");
             RequestFailure::TlsFailed
         })?;
 

@@ -131,8 +131,8 @@ impl TargetTls {
             tracing::warn!(
                 %name,
                 %why,
-                "the TLS handshake with a target failed: it needs TLS 1.2 or 1.3, and a certificate \
-                 with an RSA, P-256, P-384 or Ed25519 key, or with TLS 1.3 a P-521 key"
+                "TLS handshake with a target failed; the target must support TLS 1.2 or 1.3 and \
+                 use an RSA, P-256, P-384 or Ed25519 key (or P-521 with TLS 1.3)"
             );
         }
     }
@@ -142,9 +142,9 @@ impl TargetTls {
             tracing::warn!(
                 %name,
                 %why,
-                "refused the certificate of a target: name its CA, or a self-signed \
-                 certificate itself, with --target-ca or the filter targetTls; set serverName if it \
-                 has another name"
+                "failed to verify a target's certificate; add its CA (or the certificate itself, \
+                 if self-signed) with --target-ca or the targetTls filter, and set serverName if \
+                 it was issued for a different name"
             );
         }
     }

@@ -154,8 +154,8 @@ impl FleetPage {
         // A neighbour's state depends on whether it has answered this node lately.
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
-                let next = "check its process and its network".to_owned();
-                let row = row(name, &known.region, "silent", "does not answer this node");
+                let next = "check that the node is running and reachable".to_owned();
+                let row = row(name, &known.region, "silent", "not responding to this node");
                 return NodeEntry { needs_attention: true, next, ..row };
             }
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
@@ -168,8 +168,8 @@ impl FleetPage {
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
             // Without an orchestrator, nothing reports whether such a node is running.
             let (state, detail) = match node.state.as_str() {
-                "gone" => ("gone", "before the orchestrator was lost"),
-                "shut_down" => ("shut_down", "before the orchestrator was lost"),
+                "gone" => ("gone", "as last reported by the orchestrator"),
+                "shut_down" => ("shut_down", "as last reported by the orchestrator"),
                 _ => ("unknown", "not a neighbour of this node"),
             };
             is_other.then(|| row(&name, &node.region, state, detail))
@@ -255,9 +255,10 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
     let mut problems = Vec::new();
 
     if view.is_provisional {
-        let text =
-            "this node is provisional: it has no neighbours, uses no relays and takes no writes";
-        let next = "start an orchestrator, or let this node reach one; it then joins by itself";
+        let text = "this node is provisional, so it has no neighbours, cannot use relays and does \
+            not accept writes";
+        let next =
+            "start an orchestrator or make one reachable; the node will then join automatically";
         problems.push(Finding::new(
             Severity::Warning,
             ProblemKind::Provisional,
@@ -268,8 +269,8 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
 
     if !matches!(rules_file, "none" | "ok") {
         let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
-        let text = format!("the rules file cannot be loaded; {why}");
-        let next = "correct the file; its last valid rules stay in use".to_owned();
+        let text = format!("failed to load the rules file: {why}");
+        let next = "fix the file; the last valid rules remain active until then".to_owned();
         problems.push(Finding::new(Severity::Warning, ProblemKind::RulesFileInvalid, text, next));
     }
 

@@ -81,12 +81,15 @@ impl Purging {
             return;
         }
 
-        tracing::warn!("purges arrive faster than the cache is swept: emptying their hosts");
+        tracing::warn!(
+            "purges are arriving faster than they can be processed; clearing all cache entries \
+             for the affected hosts"
+        );
         self.change(|stamps| stamps.shrink_to(SHRUNK_TABLE_BYTES));
 
         let size = self.read().size();
         if size > SHRUNK_TABLE_BYTES {
-            tracing::warn!("the purges name too many hosts: emptying the cache");
+            tracing::warn!("pending purges affect too many hosts; clearing the whole cache");
             self.empty();
         }
     }

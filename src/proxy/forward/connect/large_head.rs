@@ -66,7 +66,10 @@ impl Sender<'_> {
         connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
-        debug!(bytes = size.bytes(), "a large request head needs an exclusive connection");
+        debug!(
+            bytes = size.bytes(),
+            "using a dedicated connection for a request with large headers"
+        );
         self.attempt.wait_for_node();
 
         let progress = self.attempt.progress;
@@ -171,7 +174,10 @@ impl Sender<'_> {
             return None;
         }
 
-        debug!(bytes = size.bytes(), error = ?broken, "the target rejected a large request head");
+        debug!(
+            bytes = size.bytes(), error = ?broken,
+            "the target rejected a request with large headers"
+        );
         let delivery = RequestDelivery::PossiblyDelivered;
         Some(self.failure(FailureCause::HeadRejected, delivery, RequestFailure::HeadRejected))
     }

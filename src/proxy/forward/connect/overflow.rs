@@ -72,7 +72,7 @@ impl Sender<'_> {
                 rule = self.attempt.route.id.as_str(),
                 url = &*target.text,
                 ip = self.attempt.upstream().replica().map(tracing::field::display),
-                "a target is overloaded; other targets may take the requests that it does not accept"
+                "target is overloaded; excess requests may be sent to other targets"
             );
         }
     }

@@ -134,7 +134,10 @@ impl Sender<'_> {
                 // Avoid this parent, unless the rules have just changed and may not have reached it
                 // yet.
                 if !self.has_new_rules() {
-                    self.avoid_parent(&parent, "it lacks the rule or the target, or is overloaded");
+                    self.avoid_parent(
+                        &parent,
+                        "the parent is overloaded or does not have the rule or target",
+                    );
                 }
                 self.parent_failure(FailureCause::RelayRefused)
             }

@@ -181,7 +181,10 @@ impl<'a> PathWatch<'a> {
         // same way.
         if cause == FailureCause::ResponseTimeout {
             let url = &path.target.address;
-            tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
+            tracing::debug!(
+                %url, via = %relay,
+                "marking a relay path as suspect because a request got no response"
+            );
             return path.failed(PathFailure::NoAnswer, now);
         }
 

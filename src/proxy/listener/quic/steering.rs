@@ -339,7 +339,7 @@ impl AsyncUdpSocket for SteeredSocket {
                 Err(error) => {
                     // Hide the error from quinn, which would end the endpoint while the node still
                     // advertises HTTP/3.
-                    tracing::warn!(%error, "receiving datagrams failed; the node tries again");
+                    tracing::warn!(%error, "failed to receive datagrams; retrying");
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }

@@ -19,9 +19,9 @@ pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
         let number = index + 1;
         match std::str::from_utf8(line).map(read_line) {
             Ok(Ok(user)) if is_complete(&user.hash) => users.push(user),
-            Ok(Ok(_)) => faults.push(format!("line {number}: the hash is cut off or too long")),
+            Ok(Ok(_)) => faults.push(format!("line {number}: the hash is truncated or too long")),
             Ok(Err(flaw)) => faults.push(format!("line {number}: {}", flaw.detail)),
-            Err(_) => faults.push(format!("line {number}: it is not UTF-8")),
+            Err(_) => faults.push(format!("line {number}: invalid UTF-8")),
         }
     }
 
@@ -58,7 +58,7 @@ mod tests {
         let (users, faults) = read(&lines.join(&b'\n'));
         let names: Vec<&str> = users.iter().map(|user| user.name.as_str()).collect();
         assert_eq!(names, ["anna", "ben"]);
-        assert_eq!(faults, ["line 4: a user is NAME:HASH", "line 5: it is not UTF-8"]);
+        assert_eq!(faults, ["line 4: a user is NAME:HASH", "line 5: invalid UTF-8"]);
     }
 
     #[test]
@@ -71,7 +71,7 @@ mod tests {
             let content = format!("a:{hash}:Anna\nb:{short}\nc:{hash} # Carl\nd:{hash}e:{hash}");
             let (users, faults) = read(content.as_bytes());
             assert_eq!((users.len(), faults.len()), (1, 3), "{start}: {faults:?}");
-            assert_eq!(faults[0], "line 2: the hash is cut off or too long");
+            assert_eq!(faults[0], "line 2: the hash is truncated or too long");
         }
     }
 }

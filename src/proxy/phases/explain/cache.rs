@@ -74,7 +74,7 @@ pub(super) fn look_up(
     // Work out the headers that the target would receive, because the key depends on them.
     let mut fields: HeaderMap = request.parts.headers.clone();
     if settings.session_cookies.is_some() && fields.remove(COOKIE).is_some() {
-        let text = "the cookies are removed, because `sessionCookies` names none of them";
+        let text = "the cookies are removed because none of them is listed in `sessionCookies`";
         trace.steps.push(request.step(source, text));
     }
     if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START).0, &fields) {
@@ -106,7 +106,8 @@ pub(super) fn look_up(
     // Go on only at a node, and only if the key does not depend on the user.
     let Some(node) = request.node else { return Ok(()) };
     if !identity.is_empty() {
-        let text = "the entries depend on the user, which only a real request has";
+        let text = "cache entries depend on the authenticated user, which is only known for a real \
+             request";
         trace.steps.push(request.step(source, text).with_result(StepResult::Depends));
         return Ok(());
     }
@@ -155,12 +156,12 @@ fn describe_key(source: &CacheKeyInputs<'_>, credentials: Credentials) -> String
 
     let restriction = match credentials {
         Credentials::None => "",
-        Credentials::Cookie => "; with its cookie, the request stores only shared responses",
+        Credentials::Cookie => "; the request has a cookie, so only shared responses are stored",
         Credentials::Authenticated => {
-            "; with its credentials, the request uses only shared responses"
+            "; the request has credentials, so only shared responses are used"
         }
     };
-    format!("the key consists of {}{restriction}", parts.join(", "))
+    format!("the cache key consists of {}{restriction}", parts.join(", "))
 }
 
 /// Explains the entries under a key, and the latest reason why a response was not stored.
@@ -196,9 +197,9 @@ fn explain_entries(
         node.cache.peek(&key, asked, now, is_member)
     else {
         let text = if entries.is_empty() {
-            "this node has no entry for the key"
+            "this node has no cache entry for this key"
         } else {
-            "no entry suits the request's headers, its credentials and the rule's targets"
+            "no cache entry matches the request's headers and credentials and the rule's targets"
         };
         trace.steps.push(request.step(source, text));
         return Ok(());
@@ -236,7 +237,7 @@ fn explain_last_resort(
             if freshness.may_serve_on_error(now, stale_if_error) =>
         {
             let text = format!(
-                "no target is available, so an entry from {} answers",
+                "no target is available, so a cached response from {} is served",
                 entry.target.address
             );
             Err(request.step(source, text).responds("cache", entry.status))
@@ -266,12 +267,15 @@ fn describe_entry(
 ) -> String {
     let ttl = freshness.ttl_seconds(now);
     let state = if freshness.is_fresh(now) {
-        format!("is fresh for {ttl}s more")
+        format!("is fresh for another {ttl}s")
     } else if let Some(left) = freshness.time_left_on_error(now, stale_if_error) {
         let left = seconds(left);
-        format!("is stale, so it is revalidated; if the targets fail, it answers for {left} more")
+        format!(
+            "is stale and will be revalidated; if the targets fail, it can be served for another \
+             {left}"
+        )
     } else {
-        "is stale, so it is revalidated".to_owned()
+        "is stale and will be revalidated".to_owned()
     };
 
     let mut text = format!(
@@ -282,7 +286,7 @@ fn describe_entry(
     );
 
     if let Some(parent) = &entry.parent {
-        text.push_str(&format!("; it came over the parent {parent}"));
+        text.push_str(&format!("; it was fetched through parent {parent}"));
     }
 
     let tags: Vec<&str> = entry.terms.tags.iter().collect();

@@ -21,17 +21,17 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let spaced = value.replace('+', " ");
         let value = percent_decode_str(&spaced).decode_utf8_lossy();
-        let address = || value.parse().map_err(|_| format!("{value:?} is not an address"));
+        let address = || value.parse().map_err(|_| format!("invalid IP address {value:?}"));
 
         match name {
             "method" => {
                 *request.method_mut() = Method::from_bytes(value.as_bytes())
-                    .map_err(|_| format!("{value:?} is not a method"))?;
+                    .map_err(|_| format!("invalid method {value:?}"))?;
             }
             "url" => url = Some(value.parse::<Uri>().map_err(|_| unreadable(&value))?),
             "header" => {
                 let (name, value) = header(&value)
-                    .ok_or_else(|| format!("the header {value:?} is not NAME: VALUE"))?;
+                    .ok_or_else(|| format!("invalid header {value:?}: expected NAME: VALUE"))?;
                 request.headers_mut().append(name, value);
             }
             "client" => _ = request.extensions_mut().insert(ClientAddress(address()?)),
@@ -41,19 +41,22 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
                 _ = request.extensions_mut().insert(PortName(value.into()))
             }
             "port" => {
-                return Err(format!("{value:?} is not the NAME in a node's --port NAME=ADDRESS"));
+                return Err(format!(
+                    "invalid port name {value:?}: expected the NAME from a node's --port \
+                     NAME=ADDRESS"
+                ));
             }
-            other => return Err(format!("the parameter {other:?} is not known")),
+            other => return Err(format!("unknown parameter {other:?}")),
         }
     }
 
     // Require a URL unless a port is named, because a plain TCP connection has no URL.
     let url = url.or_else(|| request.extensions().get::<PortName>().map(|_| Uri::default()));
-    let url = url.ok_or("the parameter url is missing")?;
+    let url = url.ok_or("the url parameter is required")?;
 
     // A `Host` header overrides the URL's host, as with `curl -H host:… URL`.
     let url = match request.headers_mut().remove(HOST) {
-        Some(host) => with_host(url, &host).ok_or("the Host cannot be read")?,
+        Some(host) => with_host(url, &host).ok_or("invalid Host header")?,
         None => url,
     };
 
@@ -63,10 +66,10 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
 
 fn unreadable(url: &str) -> String {
     if url.is_ascii() {
-        return format!("{url:?} is not a URL such as http://shop.example/path");
+        return format!("invalid URL {url:?}: expected a URL such as http://shop.example/path");
     }
-    "the url has letters that are not ASCII: write the host as browsers send it, such as \
-     xn--mnchen-3ya.example, and encode the path"
+    "the URL contains non-ASCII characters; use Punycode for the host, such as \
+     xn--mnchen-3ya.example, and percent-encode the path"
         .to_owned()
 }
 

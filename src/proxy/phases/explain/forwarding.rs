@@ -45,7 +45,7 @@ pub(super) fn rewrite(
     trace.steps.push(ExplainedStep::new(
         "hostHeader",
         Some(request.route),
-        "each target receives its own name as Host",
+        "sets the Host header to each target's own host name",
     ));
     let outgoing = rewritten.unwrap_or_else(|| OutgoingUrl {
         uri: unchanged_path(request.parts).map(Into::into).unwrap_or_default(),
@@ -66,7 +66,8 @@ fn rewrite_by_filter(
     // Refuse a path that could escape from the paths that the rule matches.
     check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
         let text =
-            "a target may read a `..` in this path, and leave the paths that the rule matches";
+            "a target could interpret part of this path as `..` and escape the paths that the \
+             rule matches";
         ExplainedStep::new("path", Some(request.route), text).refuses("invalid", failure)
     })?;
 
@@ -86,7 +87,7 @@ fn rewrite_by_filter(
     let outgoing = outgoing.map_err(|failure| {
         let text = match failure {
             RequestFailure::Denied(_) => {
-                "a header or query parameter would lead it to a protected path"
+                "a header or query parameter would rewrite the request to a protected path"
             }
             other => other.detail(),
         };
@@ -114,13 +115,15 @@ pub(super) fn answer_without_targets(request: &RoutedRequest<'_>, trace: &mut Tr
     Err(match &request.route.rule.action {
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => return Ok(()),
         Action::Ready(_) => report_readiness(request, trace),
-        Action::Respond(respond) => fixed("respond", respond, "the proxy responds itself"),
+        Action::Respond(respond) => fixed("respond", respond, "the proxy responds directly"),
         Action::Maintenance(respond) if respond.status == 503 => {
-            fixed("maintenance", respond, "the host is in maintenance")
+            fixed("maintenance", respond, "the host is in maintenance mode")
         }
-        Action::Maintenance(respond) => {
-            fixed("maintenance", respond, "the proxy responds, whatever other rules the host has")
-        }
+        Action::Maintenance(respond) => fixed(
+            "maintenance",
+            respond,
+            "the proxy responds directly, overriding all other rules for the host",
+        ),
         Action::Redirect(rule) => {
             let headers = request.authenticated_headers();
             match request.filler(&headers).redirect(rule) {
@@ -158,10 +161,15 @@ pub(super) fn mirrors(request: &RoutedRequest<'_>, trace: &mut Trace) {
 
         let mut step = request.described(filter.source);
         if filter.does.rule == request.route.id {
-            "copies nothing: a rule never mirrors to itself".clone_into(&mut step.text);
+            "does not mirror the request, because a rule cannot mirror to itself"
+                .clone_into(&mut step.text);
         } else if request.node.is_some() && mirror::receiver(request.routes, filter.does).is_none()
         {
-            step.text = format!("copies nothing: no rule {} forwards requests", filter.does.rule);
+            step.text = format!(
+                "does not mirror the request, because rule {} is missing or does not forward \
+                 requests",
+                filter.does.rule
+            );
         }
         trace.steps.push(step);
     }
@@ -211,10 +219,10 @@ pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -
         let step = |text: String| ExplainedStep::new("limits", Some(level), text);
         let requests = plural(limit, "request");
         if level.payload.stats.in_flight.load(Relaxed) >= limit {
-            let text = format!("the limit of {requests} at once is reached");
+            let text = format!("the concurrency limit of {requests} has been reached");
             return Err(step(text).refuses("limits", RequestFailure::RuleFull));
         }
-        trace.steps.push(step(format!("allows {requests} at once at each node")));
+        trace.steps.push(step(format!("limits concurrency to {requests} per node")));
     }
 
     edit_headers(request, &request.filters().request, trace);
@@ -236,10 +244,10 @@ pub(super) fn choose_target(
         let pools = pools.join(" or ");
         let text = match request.node {
             Some(_) => format!(
-                "no target is available: no rule adds one to pool {pools}, or this node rejects the \
-                 rule that does"
+                "no target is available: no rule adds a target to pool {pools}, or this node \
+                 rejected the rule that does"
             ),
-            None => format!("no target is available: no rule adds one to pool {pools}"),
+            None => format!("no target is available: no rule adds a target to pool {pools}"),
         };
         return step(text).refuses(TARGETS, RequestFailure::NoTarget).with_next("tradewind check");
     }
@@ -253,23 +261,23 @@ pub(super) fn choose_target(
         let left_out = known.iter().filter_map(|target| target.level?.err());
         if let Some(why) = left_out.clone().next() {
             let text = match left_out.count() {
-                count if count == known.len() => format!("every target is left out: {why}"),
+                count if count == known.len() => format!("all targets are excluded: {why}"),
                 count => format!(
-                    "no target is available: balance.regions leaves {count} out at this node, and each \
-                     other one fails its health check or has weight 0"
+                    "no target is available: balance.regions excludes {count} on this node, and \
+                     the rest are failing health checks or have weight 0"
                 ),
             };
             return step(text).refuses(TARGETS, RequestFailure::NoAllowedTarget);
         }
 
-        let text = "no target is available: each one fails its health check or has weight 0";
+        let text = "no target is available: all targets are failing health checks or have weight 0";
         return step(text.to_owned()).refuses(TARGETS, RequestFailure::NoTarget);
     }
 
     // Describe how a target is chosen.
     let policy = match rule.balance {
         Balance::Latency => "by latency",
-        Balance::LeastRequests => "by the fewest requests in progress",
+        Balance::LeastRequests => "by least active requests",
         Balance::RoundRobin => "in turn",
         Balance::First => "in their order",
         Balance::Hash(_) => "by a hash",
@@ -283,7 +291,7 @@ pub(super) fn choose_target(
     };
 
     if known.iter().any(|target| target.level.is_some()) {
-        text.push_str(", from the first level that has an available one");
+        text.push_str(", from the first level with an available target");
     }
     step(with_sticky_cookie(request, text)).decides(TARGETS)
 }
@@ -306,15 +314,15 @@ pub(super) fn hedging(request: &RoutedRequest<'_>) -> Option<ExplainedStep> {
     let delay = rule.upstreams.iter().filter_map(|it| hedging.delay(&it.known.cell)).min();
     let groups: BTreeSet<_> = rule.upstreams.iter().map(|it| it.set).collect();
 
-    let copies = "sends a copy to a second target if the response is late";
+    let copies = "sends a hedged request to a second target if the response is slow";
     let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
-        (Some(reason), _) => format!("sends no copy, because {reason}"),
+        (Some(reason), _) => format!("does not hedge, because {reason}"),
         _ if groups.len() == rule.upstreams.len() => {
-            "sends no copy, because no two targets have the same `group` or weight".to_owned()
+            "does not hedge, because no two targets have the same `group` or weight".to_owned()
         }
         (None, Some(delay)) => match hedging.obstacle() {
-            Some(reason) => format!("sends no copy at present, because {reason}"),
-            None => format!("{copies}, at present after {} ms", delay.as_millis()),
+            Some(reason) => format!("does not currently hedge, because {reason}"),
+            None => format!("{copies}, currently after {} ms", delay.as_millis()),
         },
         (None, None) => format!("{copies}, once the node has seen {MIN_RESPONSES} responses"),
     };
@@ -331,7 +339,11 @@ fn with_sticky_cookie(request: &RoutedRequest<'_>, by_policy: String) -> String 
     let now = request.node.map_or(Moment::START, |node| node.clock.now());
     let (visit, tag) = rule.visit(&request.parts.headers, now);
     let Some(index) = visit.target else {
-        let why = if visit.has_cookie { ", which names no target of the rule now" } else { "" };
+        let why = if visit.has_cookie {
+            ", which no longer refers to one of the rule's targets"
+        } else {
+            ""
+        };
         return format!("{by_policy}, and sets the cookie `{cookie}`{why}");
     };
 
@@ -342,11 +354,14 @@ fn with_sticky_cookie(request: &RoutedRequest<'_>, by_policy: String) -> String 
 
     if request.node.is_none() {
         format!(
-            "sends the request to {target}, which the cookie `{cookie}` names, if the node uses it"
+            "sends the request to {target}, selected by the cookie `{cookie}`, if the node is \
+             using that target"
         )
     } else if rule.keeps_client(index, now) {
-        format!("sends the request to {target}, which the cookie `{cookie}` names")
+        format!("sends the request to {target}, selected by the cookie `{cookie}`")
     } else {
-        format!("{by_policy}, because the cookie `{cookie}` names {target}, which is not in use")
+        format!(
+            "{by_policy}, because the cookie `{cookie}` refers to {target}, which is not in use"
+        )
     }
 }

@@ -76,11 +76,11 @@ fn why(found: &Explanation) -> String {
         ("invalid", None) => {
             let why = &found.verdict.step.text;
             let status = found.verdict.status_code().unwrap_or(0);
-            return format!("rejected before a rule is looked up, {why}: {status}");
+            return format!("rejected with status {status} before rule matching: {why}");
         }
         (_, None) => "no rule matches this request: 404",
         ("maintenance", _) => "maintenance takes precedence over all other rules of the host",
-        ("rejected", _) => "it would protect the request, and this node rejects it",
+        ("rejected", _) => "this rule would protect the request, but this node rejected the rule",
         _ => "the first match by host, path, method, scheme, headers, query, home and age",
     };
     text.to_owned()

@@ -71,7 +71,7 @@ fn text(place: &ExplainedLocality) -> String {
     let distance = figure(cost.est - cost.svc, place.is_distance_assumed);
 
     let mut text = match cost.svc {
-        0.0 => format!("has not answered yet, and is {distance} ms away"),
+        0.0 => format!("has not responded yet and is {distance} ms away"),
         _ => format!("takes {service} + {distance} ms"),
     };
 
@@ -79,12 +79,12 @@ fn text(place: &ExplainedLocality) -> String {
         text += &format!(" with {}", plural(open_requests as usize, "open request"));
     }
     if cost.stall > 1.0 {
-        text += ", and hangs";
+        text += ", and is stalled";
     } else if cost.total - cost.err > 1.5 * cost.est {
         text += ", and more requests would queue";
     }
     if cost.err >= 1.0 {
-        text += &format!(", plus {:.0} ms for its errors", cost.err);
+        text += &format!(", plus {:.0} ms as an error penalty", cost.err);
     }
 
     text
@@ -112,6 +112,6 @@ mod tests {
         };
         assert_eq!(said(410.2, 0.5, 3, false), "takes 410 + 0.5 ms with 3 open requests");
         assert_eq!(said(205.0, 250.0, 0, true), "takes 205 (default) + 250 (default) ms");
-        assert_eq!(said(0.0, 0.0, 0, true), "has not answered yet, and is 0 (default) ms away");
+        assert_eq!(said(0.0, 0.0, 0, true), "has not responded yet and is 0 (default) ms away");
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn describe(
                 let names = parents.iter().map(|it| format!("{} in {}", it.node, it.region));
                 format!("goes to the parent {}", names.collect::<Vec<_>>().join(", or else to "))
             }
-            Err(reason) => format!("uses no parent, because {}", explanation(reason)),
+            Err(reason) => format!("does not use a parent cache, because {}", explanation(reason)),
         };
 
         if paths.len() < MAX_PATHS && !paths.iter().any(|(known, _)| *known == path) {
@@ -54,14 +54,15 @@ fn explanation(reason: NoParent) -> &'static str {
     match reason {
         NoParent::Off => "the filter has `parent: none`",
         NoParent::NoneInRegion => {
-            "no region that `parent`, `via` and `balance.regions` allow has one; \
-             start nodes there with --relay-listen"
+            "there is none in the regions allowed by `parent`, `via` and `balance.regions`; start \
+             nodes there with --relay-listen"
         }
-        NoParent::OtherRegion => "`parent` names a region that cannot reach the target (`via`)",
-        NoParent::Unmeasured => "no parent has measured its distance to the target yet",
-        NoParent::Detour => "the way over the nearest one is a detour from this node",
+        NoParent::OtherRegion => "`parent` specifies a region that cannot reach the target (`via`)",
+        NoParent::Unmeasured => "no parent has measured its latency to the target yet",
+        NoParent::Detour => "going through the nearest parent would be a detour for this node",
         NoParent::Unavailable => {
-            "those of the region are unreachable, are draining or refuse the target; see this node's log"
+            "the region's parents are unreachable, draining or refusing the target; see this \
+             node's log"
         }
     }
 }

@@ -26,17 +26,18 @@ pub(super) fn check_passthrough(request: &RoutedRequest<'_>, trace: &mut Trace) 
 
     let step = |text: String| ExplainedStep::new(carried.filter(), Some(request.route), text);
     if let Some((site, filter)) = policy.closed_by(request.asked) {
-        let text =
-            format!("closes the connection, because the {filter} of site `{site}` needs a request");
+        let text = format!(
+            "closes the connection, because the {filter} of site `{site}` requires an HTTP request"
+        );
         return Err(step(text)
             .refuses("access", RequestFailure::Closed)
             .with_next("tradewind check"));
     }
 
     let text = match carried {
-        Carried::Tls => "passes the whole TLS connection through, whatever its requests are",
-        Carried::Tcp => "forwards every connection of the port, whatever its protocol is",
-        Carried::TerminatedTls => "terminates TLS, and forwards the whole connection",
+        Carried::Tls => "passes the whole TLS connection through without inspecting its requests",
+        Carried::Tcp => "forwards every connection on the port, regardless of protocol",
+        Carried::TerminatedTls => "terminates TLS and forwards the whole connection",
     };
     trace.steps.push(step(text.to_owned()));
     Ok(())
@@ -59,8 +60,8 @@ pub(super) fn check_access(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
             Some(reply) => return Err(verdict_of(request, source, &reply, reason)),
             None if is_cors => {}
             None => trace.steps.push(match reason {
-                Some(reason) => request.step(source, format!("lets the request in: {reason}")),
-                None => request.step(source, "does nothing: it would lead to the same URL"),
+                Some(reason) => request.step(source, format!("allows the request: {reason}")),
+                None => request.step(source, "does not redirect, because the URL would not change"),
             }),
         }
     }
@@ -89,9 +90,8 @@ fn verdict_of(
         (LocalReply::Response(response), _) if response.headers().contains_key(LOCATION) => {
             step("redirects to".into()).redirects(response)
         }
-        (LocalReply::Response(response), _) => {
-            step("answers the preflight".into()).responds("preflight", response.status())
-        }
+        (LocalReply::Response(response), _) => step("responds to the preflight request".into())
+            .responds("preflight", response.status()),
     }
 }
 
@@ -119,14 +119,15 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
         let client = limit.client(&received);
         let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
         let Some(wait) = wait else {
-            let text = format!("counts toward a limit of {rate}");
+            let text = format!("counts towards a limit of {rate}");
             trace.steps.push(request.step(filter.source, text));
             continue;
         };
 
         // The limit is reached, so refuse the request unless this is a dry run.
         let quota = rate_limit::quota(limit.limit, wait);
-        let text = format!("the client has used up its {rate}, and has to wait {} s", quota.wait);
+        let text =
+            format!("the client has reached the limit of {rate} and must wait {} s", quota.wait);
         let step = request.step(filter.source, text);
         if !limit.is_dry_run {
             return Err(step.refuses("rateLimit", RequestFailure::Limited(quota)));
@@ -162,26 +163,30 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
                 )
             }
             PendingVerification::Certificate if request.url.scheme == "http" => {
-                let step = step("needs a client certificate, which plain HTTP cannot have".into());
+                let step = step(
+                    "requires a client certificate, which is not possible over plain HTTP".into(),
+                );
                 let verdict = step.refuses(AUTHENTICATION, RequestFailure::CertificateRefused);
-                return Err(verdict.with_next("explain the URL with https:// instead"));
+                return Err(verdict.with_next("run `explain` with an https:// URL instead"));
             }
             PendingVerification::Certificate => (
-                "needs a client certificate, which `explain` does not verify".into(),
+                "requires a client certificate, which `explain` does not verify".into(),
                 "the client has a valid certificate".into(),
             ),
             PendingVerification::Password if lacks_source => (
-                "this node cannot read the password file, so only the users in the rule get in"
+                "this node cannot read the password file, so only users listed in the rule can \
+                 authenticate"
                     .into(),
-                "the password is right".into(),
+                "the password is correct".into(),
             ),
             PendingVerification::Password => (
-                "checks the password, which `explain` does not".into(),
-                "the password is right".into(),
+                "requires a valid password, which `explain` does not verify".into(),
+                "the password is correct".into(),
             ),
-            PendingVerification::Token => {
-                ("verifies the token, which `explain` does not".into(), "the token is valid".into())
-            }
+            PendingVerification::Token => (
+                "requires a valid token, which `explain` does not verify".into(),
+                "the token is valid".into(),
+            ),
             PendingVerification::Approval(service) => {
                 let id = &service.id;
                 let known = request.node.map(|node| targets::targets(service, node.clock.now()));
@@ -190,8 +195,9 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
                     return Err(unavailable(step(text)));
                 }
 
-                let text = format!("asks the auth service `{id}`; a refusal goes to the client");
-                (text, format!("the auth service `{id}` approves"))
+                let text =
+                    format!("calls the auth service `{id}` and returns any denial to the client");
+                (text, format!("the auth service `{id}` allows the request"))
             }
         };
 
@@ -213,7 +219,7 @@ fn refusal(
             return unavailable(step(format!("this node cannot read the password file `{file}`")));
         }
         (AuthMethod::Token(_), AuthFailure::KeysUnavailable) => {
-            return unavailable(step("this node has no keys of the token's issuer".into()));
+            return unavailable(step("this node has no keys for the token's issuer".into()));
         }
         (AuthMethod::Forward(forward), _) => {
             let text = format!("the auth service `{}` is not a rule with targets", forward.rule);
@@ -223,13 +229,14 @@ fn refusal(
             ("needs a password".to_owned(), ANY_PASSWORD.to_owned())
         }
         (AuthMethod::Basic(_) | AuthMethod::Certificate(_), _) => (
-            "needs a password, and `authorization` holds no Basic credentials".to_owned(),
+            "needs a password, but the `authorization` header does not contain Basic credentials"
+                .to_owned(),
             ANY_PASSWORD.to_owned(),
         ),
         (AuthMethod::Token(token), _) => token_needed(&token.source),
     };
 
-    let next = format!("to see what follows authentication, add the header `{example}`");
+    let next = format!("to see the steps after authentication, add the header `{example}`");
     step(text)
         .refuses(AUTHENTICATION, RequestFailure::Denied(StatusCode::UNAUTHORIZED))
         .with_next(next)

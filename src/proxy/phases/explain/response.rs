@@ -92,7 +92,7 @@ fn replace_error(request: &RoutedRequest<'_>, failure: RequestFailure, trace: &m
 
     let mut pages = request.filters().errors.sourced(&request.input);
     if let Some(filter) = pages.find(|it| it.applies && it.does.page(&error).is_some()) {
-        let text = format!("has the error page for {}", error.status.as_u16());
+        let text = format!("provides the error page for status {}", error.status.as_u16());
         trace.steps.push(ExplainedStep { text, ..request.described(filter.source) });
     }
 }
@@ -102,8 +102,11 @@ fn compress(request: &RoutedRequest<'_>, trace: &mut Trace) {
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return };
 
     let text = match AcceptEncoding::of(&request.parts.headers).best(filter.does.codings()) {
-        Some(coding) => format!("compresses a suitable response with {}", coding.name()),
-        None => "compresses nothing: `accept-encoding` names none of its codings".to_owned(),
+        Some(coding) => format!("compresses eligible responses with {}", coding.name()),
+        None => {
+            "does not compress, because `accept-encoding` lists none of the configured encodings"
+                .to_owned()
+        }
     };
     trace.steps.push(request.step(filter.source, text));
 }

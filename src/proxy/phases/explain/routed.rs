@@ -97,7 +97,7 @@ impl<'r> RoutedRequest<'r> {
             && let MatchEvidence::Met { reading: Some(path), .. } =
                 evidence::possibly(when, self.asked)
         {
-            text.push_str(&format!(" (`when` holds for the path read as `{path}`)"));
+            text.push_str(&format!(" (`when` matches if the path is interpreted as `{path}`)"));
         }
 
         ExplainedStep { text, ..self.described(source) }

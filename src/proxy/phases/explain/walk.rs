@@ -110,12 +110,15 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
         }
         None => {
             let (text, assumption) = if certificates.are_on_demand() {
-                ("asks the fleet to order one", "the fleet orders a certificate on demand")
+                ("so it asks the fleet to order one", "the fleet orders a certificate on demand")
             } else {
-                ("clients that verify it fail", "the client does without a valid certificate")
+                (
+                    "so clients that verify certificates cannot connect",
+                    "the client does not require a valid certificate",
+                )
             };
             trace.assume(assumption.to_owned());
-            let text = format!("the node has no certificate for {host}, and {text}");
+            let text = format!("the node has no certificate for {host}, {text}");
             ExplainedStep::new("tls", None, text).with_result(StepResult::Depends)
         }
     };
@@ -134,10 +137,10 @@ fn before_routing(
 ) -> Flow {
     // Phase: acme::answer_challenge
     if parts.uri.path().starts_with(acme::PATH) {
-        let text =
-            "the node answers the challenge itself if the fleet orders the host's certificate";
+        let text = "the node responds to the ACME challenge itself if the fleet orders the host's \
+             certificate";
         trace.steps.push(ExplainedStep::new("acme", None, text).with_result(StepResult::Depends));
-        trace.assume("the fleet orders no certificate for this host".to_owned());
+        trace.assume("the fleet does not order a certificate for this host".to_owned());
     }
 
     // Phase: admission::admit
@@ -159,12 +162,14 @@ fn before_routing(
         && !is_for_passed_host(routes, url)
     {
         let step = ExplainedStep::new("--redirect-https", None, "the node redirects plain HTTP to");
-        return Err(step.redirects(&response).with_next("explain the URL with https:// instead"));
+        return Err(step
+            .redirects(&response)
+            .with_next("run `explain` with an https:// URL instead"));
     }
 
     // Phase: local::answer_last_hop
     if local::is_last_hop(parts) {
-        let text = "the node answers OPTIONS itself, because `max-forwards` is 0";
+        let text = "the node responds to OPTIONS itself, because `max-forwards` is 0";
         return Err(ExplainedStep::new("admission", None, text).responds("respond", StatusCode::OK));
     }
 
@@ -176,7 +181,7 @@ fn answer_purge(routes: &Routes, url: &RequestUrl<'_>, asked: &MatchInput<'_>) -
 
     let step = |text: &str| ExplainedStep::new("cache", Some(&route), text);
     if asked.client.is_some_and(|client| purge::allows(&route, client)) {
-        let text = "the client is in `purgeFrom`, so the URL is purged at all nodes";
+        let text = "the client is in `purgeFrom`, so the URL is purged on all nodes";
         return Err(step(text).responds("respond", StatusCode::OK));
     }
 
@@ -186,7 +191,7 @@ fn answer_purge(routes: &Routes, url: &RequestUrl<'_>, asked: &MatchInput<'_>) -
 
 fn check_method(parts: &request::Parts) -> Flow {
     if admission::is_refused_method(&parts.method) {
-        let text = format!("nodes do not serve the method {}", parts.method);
+        let text = format!("the method {} is not supported", parts.method);
         return Err(ExplainedStep::new("admission", None, text)
             .refuses("invalid", RequestFailure::MethodRefused));
     }
@@ -317,8 +322,8 @@ fn before_target(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
 
 fn match_step(route: &ActiveRoute, alternative: usize) -> ExplainedStep {
     let mut text = match route.payload.version {
-        Some(version) => format!("version {} takes the request", version.get()),
-        None => "takes the request".to_owned(),
+        Some(version) => format!("version {} handles the request", version.get()),
+        None => "handles the request".to_owned(),
     };
     if route.rule.alternatives.len() > 1 {
         text.push_str(&format!(", because it matches `match.any[{alternative}]`"));
@@ -339,7 +344,7 @@ fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> ExplainedStep
         String::new()
     };
 
-    ExplainedStep::new("match", Some(route), format!("its protection applies, too{why}"))
+    ExplainedStep::new("match", Some(route), format!("its protection also applies{why}"))
 }
 
 fn no_rule() -> Box<RequestVerdict> {
@@ -348,7 +353,7 @@ fn no_rule() -> Box<RequestVerdict> {
 }
 
 fn of_rejected(rule: RuleId, trace: Trace) -> Explanation {
-    let text = format!("`{rule}` would protect the request, but this node rejects it");
+    let text = format!("`{rule}` would protect the request, but this node rejected that rule");
     let verdict = ExplainedStep::new("match", None, text)
         .refuses("rejected", RequestFailure::ProtectionRejected);
     Explanation { rule: Some(rule), ..ending_with(*verdict.with_next("tradewind check"), trace) }
@@ -392,9 +397,9 @@ fn has_client_address(alternative: &Alternative) -> bool {
     })
 }
 
-const FORWARDED_CLIENT: &str = "the client's address is not taken from `X-Forwarded-For` or `Forwarded` here, \
-                                as it is for a request from a trusted proxy. `--from` is the address of the \
-                                client behind the trusted proxies";
-const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. None is given (`--from`), so no \
-                              `clientAddress` matches, no limit per address is reached, and `peerAddress` \
-                              matches only with `--peer`";
+const FORWARDED_CLIENT: &str = "unlike a real request from a trusted proxy, `explain` does not \
+    take the client's address from `X-Forwarded-For` or `Forwarded`; set `--from` to the address \
+    of the client behind the trusted proxies";
+const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. Without `--from`, \
+    `clientAddress` never matches, per-address limits are never reached, and `peerAddress` only \
+    matches if `--peer` is set";

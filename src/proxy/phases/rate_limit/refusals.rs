@@ -63,7 +63,7 @@ impl LimitRefusals {
             (format!("rule=\"{rule}\",dry_run=\"{is_dry_run}\""), count)
         });
         let help =
-            "Requests that a rate limit of this rule or site refused, or would have refused.";
+            "Requests refused by a rate limit of this rule or site, including dry-run refusals.";
         metric_text::samples("tradewind_rate_limited_requests_total", "counter", help, counts, out);
     }
 }

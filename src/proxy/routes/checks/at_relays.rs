@@ -89,10 +89,7 @@ impl TargetCheck {
 
             path.failed(PathFailure::CheckFails(VERDICT_TTL), now);
             if is_lasting {
-                path.log_failure(
-                    "the health check fails at this relay, and passes at another",
-                    now,
-                );
+                path.log_failure("the health check fails at this relay but passes at another", now);
             }
         }
 
@@ -135,7 +132,10 @@ impl TargetCheck {
         let url = &self.endpoint.address;
         let check = &self.health.probe;
         if changed && down {
-            tracing::warn!(%url, %check, "the target fails its health check at its relays");
+            tracing::warn!(
+                %url, %check,
+                "relays report that the target is failing its health check"
+            );
         } else if changed {
             self.passed(true, now);
             tracing::info!(%url, %check, "relays no longer report that the target is down");

@@ -152,14 +152,17 @@ impl ProbeRound {
         let ip = self.check.endpoint.ip().map(tracing::field::display);
 
         if healthy {
-            tracing::info!(%url, ip, host, %check, "the target passes its health check");
+            tracing::info!(%url, ip, host, %check, "target passed its health check");
         } else if self.check.health.options.selects_role
             && failure.is_some_and(ProbeFailure::is_answer)
         {
-            tracing::info!(%url, ip, host, %check, "the target has another role");
+            tracing::info!(
+                %url, ip, host, %check,
+                "health check reports that the target has a different role"
+            );
         } else {
             let reason = failure.map(tracing::field::display);
-            tracing::warn!(%url, ip, host, %check, reason, "the target fails its health check");
+            tracing::warn!(%url, ip, host, %check, reason, "target failed its health check");
         }
     }
 }

@@ -42,7 +42,8 @@ fn explain_shows_cache_entry_without_leaking_secrets() {
     let proxy = CachingProxy::with(&json!({ "filters": filters }));
     let (action, text) = explained(&proxy, "GET", "/a?id=1&utm=2", "de");
     assert_eq!(action, "targets");
-    for part in ["rule one", "target's host inner", "path /a?id=1,", "header x-api-key", "no entry"]
+    for part in
+        ["rule one", "target's host inner", "path /a?id=1,", "header x-api-key", "no cache entry"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -57,7 +58,7 @@ fn explain_shows_cache_entry_without_leaking_secrets() {
     {
         assert!(text.contains(part), "{part}: {text}");
     }
-    assert!(explained(&proxy, "GET", "/a?id=1", "fr").1.contains("no entry suits"));
+    assert!(explained(&proxy, "GET", "/a?id=1", "fr").1.contains("no cache entry matches"));
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn explain_gives_reason_for_cache_miss() {
     for (method, path, reason) in [
         ("GET", "/cookie", "(set_cookie)"),
         ("GET", "/stale", "is stale"),
-        ("GET", "/stale", "if the targets fail, it answers for "),
+        ("GET", "/stale", "if the targets fail, it can be served for "),
         ("POST", "/", "bypasses"),
     ] {
         let (action, text) = explained(&proxy, method, path, "de");

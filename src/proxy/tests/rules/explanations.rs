@@ -307,12 +307,12 @@ fn explain_attributes_each_step_to_rule_or_site() {
     };
 
     let expected = [
-        "match shop: version 1 takes the request",
-        "access wide: lets the request in: it matches nothing in `deny`",
-        "access all: lets the request in: it matches nothing in `deny`",
-        "basicAuth office: checks the password, which `explain` does not",
+        "match shop: version 1 handles the request",
+        "access wide: allows the request: it matches nothing in `deny`",
+        "access all: allows the request: it matches nothing in `deny`",
+        "basicAuth office: requires a valid password, which `explain` does not verify",
         "rewrite shop: the target receives /X-USER",
-        "limits shop: allows 5 requests at once at each node",
+        "limits shop: limits concurrency to 5 requests per node",
         &format!("targets shop: sends the request to http://{}", harness.target.address),
         "responseHeaders office: sets x-a (a more specific rule or site overrides x-a)",
         "responseHeaders shop: sets x-a",
@@ -322,7 +322,7 @@ fn explain_attributes_each_step_to_rule_or_site() {
     assert!(steps(PLAIN).iter().all(|step| !step.contains("basicAuth")));
 
     let summary = harness.explain(with_password, None).summary();
-    assert_eq!(summary, "if the password is right: the request goes to a target");
+    assert_eq!(summary, "if the password is correct: the request goes to a target");
     let refused = "401 Unauthorized: needs a password: `basicAuth` of the site `office`";
     assert_eq!(harness.summary("/admin"), refused);
 }
@@ -363,12 +363,14 @@ fn explain_has_no_side_effects() {
     let filters = [json!({ "rateLimit": { "rate": "1/day" } }), forward_auth(json!({}))];
     harness.set_rules(&[("shop", json!({ "filters": filters }))]);
     for _ in 0..3 {
-        assert!(harness.summary("/").starts_with("if the auth service `login` approves"));
+        assert!(harness.summary("/").starts_with("if the auth service `login` allows"));
     }
     assert!(harness.service.is_left_alone());
     assert_eq!(status(&harness.send(PLAIN)), 200);
     assert!(
-        harness.summary("/").starts_with("429 Too Many Requests: the client has used up its 1/day")
+        harness
+            .summary("/")
+            .starts_with("429 Too Many Requests: the client has reached the limit of 1/day")
     );
     assert!(harness.limiter.refused().is_empty());
     let notes = |client| harness.explain(TestRequest { client, ..PLAIN }, None).trace.notes.len();
@@ -425,7 +427,7 @@ fn error_bodies_differ_for_401_and_403() {
     let mut harness = ExplainHarness::start();
     let filters = [json!({ "access": { "deny": below("/admin") } }), basic_auth(json!({}))];
     harness.set_rules(&[("shop", json!({ "filters": filters }))]);
-    assert!(harness.send(PLAIN).ends_with("the request needs valid credentials\n"));
+    assert!(harness.send(PLAIN).ends_with("valid credentials are required\n"));
     let denied = harness.send(TestRequest { path: "/admin", ..PLAIN });
     assert!(denied.ends_with("the request is not allowed\n"), "{denied}");
 }

@@ -436,7 +436,7 @@ impl Body for RequestBody {
             progress.failure.set(Some(match error {
                 BodyError::Idle | BodyError::Late => RequestFailure::SlowRequest,
                 BodyError::TooLarge => RequestFailure::TooLarge,
-                _ => RequestFailure::BadRequest("the request body broke off"),
+                _ => RequestFailure::BadRequest("the request body is incomplete"),
             }));
         }
 
@@ -491,10 +491,10 @@ impl std::fmt::Display for BodyError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             BodyError::Exchange(error) => write!(f, "the body is incomplete: {error:?}"),
-            BodyError::Late => f.write_str("the exchange took longer than its timeout"),
-            BodyError::Withheld => f.write_str("the request gets no response"),
-            BodyError::TooLarge => f.write_str("the body is larger than allowed"),
-            BodyError::Idle => f.write_str("the idle timeout of the body elapsed"),
+            BodyError::Late => f.write_str("the exchange exceeded its timeout"),
+            BodyError::Withheld => f.write_str("the request was closed without a response"),
+            BodyError::TooLarge => f.write_str("the body exceeds the size limit"),
+            BodyError::Idle => f.write_str("the body exceeded its idle timeout"),
         }
     }
 }

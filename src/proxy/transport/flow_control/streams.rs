@@ -169,7 +169,7 @@ impl FlowControl {
         if is_within_limits || self.client.is_none() {
             return Ok(());
         }
-        Err(io::Error::new(ErrorKind::InvalidData, "the client ignores the limits of its streams"))
+        Err(io::Error::new(ErrorKind::InvalidData, "the client exceeded its HTTP/2 stream limits"))
     }
 
     /// Calls `send` with the stream id and the increment of each pending window update. Keeps the

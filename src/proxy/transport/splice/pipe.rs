@@ -77,7 +77,10 @@ impl Pipes {
                 Some(ends)
             }
             Err(error) => {
-                tracing::debug!(%error, "no pipe could be opened; large bodies are copied");
+                tracing::debug!(
+                    %error,
+                    "failed to open a pipe; copying large bodies instead of splicing them"
+                );
                 self.refused_at.set(Some(Instant::now()));
                 None
             }

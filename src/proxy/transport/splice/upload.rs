@@ -134,7 +134,7 @@ impl SplicedUpload {
                 Ok(true)
             }
             _ => {
-                tracing::error!("hyper has not passed on a spliced upload as it read it");
+                tracing::error!("internal error: hyper did not deliver a spliced upload unchanged");
                 Err(ExchangeError::Request)
             }
         }

@@ -71,7 +71,10 @@ impl ConnectionPool {
                 let dialled = timeout(OPEN_TIMEOUT, pool.dial(&to, false)).await;
                 let Ok(Ok((OpenedConnection::Http2(mut connection), _))) = dialled else { return };
 
-                tracing::debug!(peer = %to.authority(), "opened a spare connection beside large transfers");
+                tracing::debug!(
+                    peer = %to.authority(),
+                    "opened a spare connection because large transfers are in progress"
+                );
                 connection.is_spare = true;
                 pool.share(&to, *connection);
             }

@@ -149,7 +149,10 @@ impl Entry {
         if silence.is_fatal() {
             self.ask_kernel(watch);
             if silence.after(Duration::ZERO, self.signs(watch)).is_some() {
-                tracing::debug!(addresses = ?watch.addresses, ?silence, "a silent connection is ended");
+                tracing::debug!(
+                    addresses = ?watch.addresses, ?silence,
+                    "closing an unresponsive connection"
+                );
                 cuts::note(Cut::Unresponsive);
                 watch.end();
             }

@@ -102,7 +102,7 @@ impl HashPool {
         let pool = self.clone();
         let thread = std::thread::Builder::new().name("passwords".to_owned());
         if let Err(error) = thread.spawn(move || pool.run(first)) {
-            tracing::warn!(%error, "cannot start a thread to check a password");
+            tracing::warn!(%error, "failed to start a password verification thread");
             self.state().finish(key, host, None);
         }
     }
