@@ -82,10 +82,11 @@ impl ClusterCa {
     fn new(pair: KeyPair, voucher: Voucher<'_>) -> Result<ClusterCa, rcgen::Error> {
         let Voucher { cluster, key, links, vouched } = voucher;
         let statement = statement(cluster, &pair.subject_public_key_info());
-        let former = links.last().zip(vouched);
-        let former =
-            former.filter(|(link, by)| link.old.verifies(Domain::Authority, &statement, by));
-        let signatures = [Some(key.sign(Domain::Authority, &statement)), former.map(|(_, by)| by)];
+        let previous = links.last().zip(vouched);
+        let previous =
+            previous.filter(|(link, by)| link.old.verifies(Domain::Authority, &statement, by));
+        let signatures =
+            [Some(key.sign(Domain::Authority, &statement)), previous.map(|(_, by)| by)];
 
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, "Tradewind authority");

@@ -28,13 +28,13 @@ pub struct Identity {
     /// record at that moment. Comparing it with the time of a revocation record therefore does not
     /// depend on clocks.
     pub issued: WallTime,
-    /// The operators with limited rights whose tokens led to this one, earliest first. Revoking any
-    /// of them also revokes this token. The token itself carries the list, because a store that was
-    /// restored from a backup may lack the token's record.
+    /// The operators with limited permissions whose tokens led to this one, earliest first.
+    /// Revoking any of them also revokes this token. The token itself carries the list, because a
+    /// store that was restored from a backup may lack the token's record.
     pub issuers: Vec<TokenIssuer>,
 }
 
-/// An operator with limited rights, whose token was used to issue another token.
+/// An operator with limited permissions, whose token was used to issue another token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenIssuer {
     pub name: String,

@@ -2,7 +2,7 @@
 //!
 //! Pools and ports are stored among the token's hosts, with a prefix such as `pool:` that no valid
 //! host has. An earlier release reads them as hosts that match nothing, so the token gains no
-//! rights there, and its signatures on writes at nodes stay valid. Such a release cannot issue
+//! permissions there, and its signatures on writes at nodes stay valid. Such a release cannot issue
 //! these entries either, because it validates hosts.
 
 use tradewind_model::rule::pool::PoolName;

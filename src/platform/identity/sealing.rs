@@ -40,7 +40,7 @@ impl SealingKey {
     /// Derives the key that seals the private keys of uploaded certificates. `self` must be the
     /// account key (`for_account`).
     ///
-    /// The key file keeps the account key of each former cluster key, so uploads stay readable
+    /// The key file keeps the account key of each previous cluster key, so uploads stay readable
     /// after a rotation.
     pub fn for_uploads(&self, generation: u64) -> SealingKey {
         let material = [&self.0[..], &generation.to_le_bytes()].concat();

@@ -33,7 +33,7 @@ pub struct Datagrams {
     pub bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
 }
 
-/// The size of the state that a hand-over passes along with the bridge for HTTP/3 datagrams. The
+/// The size of the state that a hot restart passes along with the bridge for HTTP/3 datagrams. The
 /// state is the secret from which both processes derive their keys, followed by the previous
 /// process's generation.
 pub const BRIDGE_STATE: usize = 33;

@@ -27,7 +27,7 @@ pub async fn connect_unseen(address: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(address).await
 }
 
-/// Enables TCP keep-alive probes (RFC 9293, section 3.8.4), so that the kernel ends a connection
+/// Enables TCP keep-alive probes (RFC 9293, section 3.8.4), so that the kernel closes a connection
 /// whose peer does not respond.
 ///
 /// Without probes, a tunnel to a machine that is gone would stay open for ever. The probes do not
@@ -53,13 +53,13 @@ fn set_keep_alive(socket: impl AsFd, after: Duration, interval: Duration, probes
     let _ = sockopt::set_socket_keepalive(&socket, true);
 }
 
-/// Makes the kernel end a connection whose peer leaves sent bytes unacknowledged for too long.
+/// Makes the kernel close a connection whose peer leaves sent bytes unacknowledged for too long.
 ///
 /// Keep-alive probes do not cover this case: they are only sent while no bytes are outstanding, and
 /// the kernel retransmits for a quarter of an hour.
 ///
-/// Use this only for clients. It also ends a connection whose peer stops reading, and a target may
-/// pause for longer.
+/// Use this only for clients. It also closes a connection whose peer stops reading, and a target
+/// may pause for longer.
 pub fn limit_unacknowledged(socket: impl AsFd) {
     os::set_user_timeout(socket.as_fd(), UNACKNOWLEDGED);
 }
@@ -106,7 +106,7 @@ impl From<TcpWaitState> for Unacknowledged {
             TcpWaitState::Acknowledgement(retransmissions) => {
                 Unacknowledged::Bytes(retransmissions.into())
             }
-            // Do not count the last probe, because its answer may still be on its way.
+            // Do not count the last probe, because its acknowledgement may still be in flight.
             TcpWaitState::Window(probes) => Unacknowledged::Bytes(probes.saturating_sub(1).into()),
         }
     }
@@ -126,7 +126,7 @@ pub fn undelivered(socket: &TcpStream) -> u32 {
 }
 
 /// Whether the kernel has ended the connection, for example because keep-alive probes got a reset
-/// or no answer. A read cannot detect this once the peer has sent its FIN.
+/// or no response. A read cannot detect this once the peer has sent its FIN.
 pub fn has_ended(socket: &TcpStream) -> bool {
     socket.peer_addr().is_err()
 }
@@ -168,8 +168,8 @@ const PAUSE_LEASE: Duration = Duration::from_secs(25);
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 /// The interval between unanswered keep-alive probes.
 const PROBE_EACH: Duration = Duration::from_secs(15);
-/// The number of unanswered keep-alive probes that ends a connection, two minutes after its last
-/// segment.
+/// The number of unanswered keep-alive probes after which a connection is closed, two minutes after
+/// its last segment.
 const PROBES: u32 = 4;
 /// The silence before the first probe of [`enable_quick_keep_alive`].
 pub const QUICK_PROBE_AFTER: Duration = Duration::from_secs(10);

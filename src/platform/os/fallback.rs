@@ -16,7 +16,7 @@ use rustix::net::{RecvFlags, sockopt};
 pub const BALANCES_SHARED_PORTS: bool = false;
 
 /// There is no close-on-exec flag for received descriptors, so a child process would inherit the
-/// sockets of a hand-over.
+/// sockets passed during a hot restart.
 pub const CLOSE_RECEIVED_ON_EXEC: RecvFlags = RecvFlags::empty();
 
 /// There is no `/proc`, so the benchmarks do not run.

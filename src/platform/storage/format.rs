@@ -35,11 +35,11 @@ pub fn check_file(path: &Path, known: u8) -> Result<(), NewerFormat> {
         return Err(NewerFormat { found: None, known });
     }
 
-    // A debug build of the database library panics if a file is damaged.
+    // A debug build of the database library panics if a file is corrupt.
     let opened = catch_unwind(AssertUnwindSafe(|| {
         Builder::new().open_read_only(path).ok()?.begin_read().ok()
     }));
-    // Accept a file that cannot be opened, because it is damaged or was not closed cleanly. Opening
+    // Accept a file that cannot be opened, because it is corrupt or was not closed cleanly. Opening
     // it for writing will give a better diagnosis.
     let Ok(Some(transaction)) = opened else { return Ok(()) };
     check(&transaction, known)

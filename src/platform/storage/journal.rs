@@ -2,7 +2,7 @@
 //!
 //! Each record begins with its length and a checksum, which reveal a record that a crash has
 //! truncated. The first write creates the file. Every write reopens it, because two processes use
-//! it during a hand-over. Records are read and written one at a time, so memory use does not grow
+//! it during a hot restart. Records are read and written one at a time, so memory use does not grow
 //! with the file.
 
 use std::fs::{self, File, OpenOptions};
@@ -39,7 +39,7 @@ impl JournalFile {
         JournalFile { path, max_bytes, is_damaged }
     }
 
-    /// Appends records and syncs them. If the file is too large or damaged, it is replaced by the
+    /// Appends records and syncs them. If the file is too large or corrupt, it is replaced by the
     /// records of `all` instead, which have to include the new ones.
     pub fn append(
         &mut self,
@@ -49,7 +49,7 @@ impl JournalFile {
         let size = fs::metadata(&self.path).map_or(0, |file| file.len());
         let must_rewrite = self.is_damaged || size > self.max_bytes;
 
-        // Mark the file as damaged until the write has succeeded, so that a failure causes a
+        // Mark the file as corrupt until the write has succeeded, so that a failure causes a
         // rewrite.
         self.is_damaged = true;
         if must_rewrite {
@@ -81,7 +81,7 @@ fn write_records(file: &mut File, records: impl IntoIterator<Item = Vec<u8>>) ->
     Ok(())
 }
 
-/// Passes records to `take` up to the first damaged record. Returns whether the whole file is
+/// Passes records to `take` up to the first corrupt record. Returns whether the whole file is
 /// intact.
 fn read_records(file: File, mut take: impl FnMut(&[u8])) -> io::Result<bool> {
     let mut reader = BufReader::new(file);

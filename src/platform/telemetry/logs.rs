@@ -36,15 +36,15 @@ const OLD_TARGETS: [(&str, &str); 12] = [
     ("tls", "tradewind_platform::tls"),
 ];
 
-/// Translates the directives of `RUST_LOG` that name a former target. A plain `tradewind` needs no
-/// translation, because targets match by prefix.
+/// Translates the directives of `RUST_LOG` that name an old log target. A plain `tradewind` needs
+/// no translation, because targets match by prefix.
 fn with_current_targets(directives: &str) -> String {
     directives.split(',').map(with_current_target).collect::<Vec<_>>().join(",")
 }
 
 fn with_current_target(directive: &str) -> String {
-    let translated = OLD_TARGETS.iter().find_map(|(former, current)| {
-        let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(former)?;
+    let translated = OLD_TARGETS.iter().find_map(|(previous, current)| {
+        let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(previous)?;
         // Only whole names match, so that `cli::servers` is not taken for `cli::serve`.
         (!rest.starts_with(char::is_alphabetic)).then(|| format!("{current}{rest}"))
     });

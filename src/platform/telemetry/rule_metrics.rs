@@ -62,13 +62,13 @@ struct ExtraCounters {
     /// The counts for HTTP/3 requests, `passthrough` connections and `tcp` connections, in that
     /// order.
     rare: [OnceLock<Box<[Classes; METHODS.len()]>>; 3],
-    /// Attempts at former targets of the rule.
+    /// Attempts at previous targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
     /// The latencies and traffic of the targets without their own histogram.
     exchanges: OnceLock<Arc<Exchanges>>,
-    /// The latencies and traffic of the rule's former targets. Without them, the sum over all
+    /// The latencies and traffic of the rule's previous targets. Without them, the sum over all
     /// targets would fall with each deployment.
-    former_exchanges: OnceLock<Box<Exchanges>>,
+    previous_exchanges: OnceLock<Box<Exchanges>>,
     statuses: StatusCounters,
     site: SiteCounters,
     symptoms: SymptomCounters,
@@ -352,7 +352,7 @@ impl RuleCounters {
                 sum.fetch_add(count, Relaxed);
             }
             if let Some(own) = self.own_exchanges(&at) {
-                self.others().former_exchanges.get_or_init(Box::default).merge(own);
+                self.others().previous_exchanges.get_or_init(Box::default).merge(own);
             }
         }
     }
@@ -388,11 +388,11 @@ impl RuleCounters {
     }
 
     /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
-    pub fn add_stats(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
+    pub fn add_stats(&self, stats: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
         let targets = self.targets.locked();
         for target in targets.list.iter().filter(|target| wanted(&target.address)) {
             if let Some(exchanges) = self.own_exchanges(&target.at) {
-                exchanges.add_to(figures);
+                exchanges.add_to(stats);
             }
         }
     }
@@ -442,14 +442,15 @@ impl RuleCounters {
         if let Some(shared) = self.shared_exchanges() {
             all.merge(shared);
         }
-        if let Some(former) = self.others.get().and_then(|others| others.former_exchanges.get()) {
-            all.merge(former);
+        if let Some(previous) = self.others.get().and_then(|others| others.previous_exchanges.get())
+        {
+            all.merge(previous);
         }
 
         vec![("_all".to_string(), Arc::new(all))]
     }
 
-    /// All counts, former targets included.
+    /// All counts, previous targets included.
     pub(super) fn sums(&self) -> Sums {
         let mut sums = Sums::default();
         self.add_to(&mut sums);
@@ -462,7 +463,7 @@ impl RuleCounters {
         sums.requests[0][0][SERVED] += self.served.load(Relaxed);
 
         // Hold the lock to the end. Otherwise a target that is removed meanwhile could be counted
-        // twice, once here and once as a former target.
+        // twice, once here and once as a previous target.
         let targets = self.targets.locked();
         for target in &targets.list {
             add_counts(&mut sums.attempts, &self.at(&target.at).outcomes);

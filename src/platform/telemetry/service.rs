@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use crate::os;
 
 /// The notification that this process is ready. It includes the process id, which changes with a
-/// hand-over.
+/// hot restart.
 pub fn ready() -> String {
     format!("READY=1\nMAINPID={}", std::process::id())
 }

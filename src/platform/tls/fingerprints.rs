@@ -1,8 +1,8 @@
 //! The fingerprints by which a revoked certificate is recognised.
 //!
-//! A certificate can have two fingerprints, because a fingerprint covers the CA's signature, and
-//! anybody can turn the ECDSA signature (r, s) into the equally valid (r, n - s). Both are checked,
-//! or the holder of a revoked certificate could evade the revocation.
+//! A certificate can have two fingerprints, because a fingerprint covers the CA's signature, and no
+//! key is needed to turn the ECDSA signature (r, s) into the equally valid (r, n - s). Both are
+//! checked, or the holder of a revoked certificate could evade the revocation.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use x509_parser::num_bigint::BigInt;

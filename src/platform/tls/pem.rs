@@ -28,7 +28,7 @@ pub enum PemError {
     Binary,
     /// The block that begins in this line has no end.
     Unfinished { line: usize, label: String },
-    /// The block that begins in this line is damaged.
+    /// The block that begins at this line is not valid base64.
     NotBase64 { line: usize, label: String },
 }
 

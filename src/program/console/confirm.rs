@@ -20,7 +20,7 @@ pub(crate) fn can_ask() -> bool {
     stdin().is_terminal() && stderr().is_terminal()
 }
 
-/// Asks on the terminal, and fails unless the answer is yes.
+/// Asks on the terminal, and fails unless the user confirms.
 pub(crate) fn ask(question: &str) -> Result<(), CommandFailure> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();

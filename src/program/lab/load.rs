@@ -520,7 +520,7 @@ mod tests {
         assert_eq!((even[0].as_millis(), even[9_999].as_millis()), (0, 9_999));
         let some = moments(Arrivals::Random(1_000.0, 1));
         assert!(some.is_sorted());
-        // Of a Poisson process the deviation here is a hundredth.
+        // For a Poisson process, the standard deviation here is 1 %.
         assert!((9_500..10_500).contains(&some[9_999].as_millis()), "{:?}", some[9_999]);
         let together = some.windows(2).filter(|two| two[1] - two[0] < Duration::from_millis(1));
         assert!((6_000..6_600).contains(&together.count()));

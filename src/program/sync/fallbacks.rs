@@ -1,8 +1,8 @@
 //! Chooses fallbacks for rules that the token of `sync` does not allow, or whose port is refused.
 //!
-//! Leaving such a rule out is not enough, because its former version or a more general rule would
-//! serve its requests. Invariant: no write opens requests that the source protects, and none deletes
-//! a pool or an auth service that a remaining rule uses.
+//! Skipping such a rule is not enough, because its previous version or a more general rule would
+//! serve its requests. Invariant: no write opens requests that the source protects, and none
+//! deletes a pool or an auth service that a remaining rule uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,7 +58,7 @@ pub(super) struct CommitPlan {
 /// A planned write, with the stored version of its rule and any refusal.
 struct PlannedWrite<'a> {
     write: ClientWrite,
-    former: Option<&'a Bytes>,
+    previous: Option<&'a Bytes>,
     refusal: Option<RuleRefusal>,
 }
 
@@ -73,7 +73,7 @@ struct Gaps {
 }
 
 impl RuleRefusal {
-    pub(super) fn left_out(why: &str) -> RuleRefusal {
+    pub(super) fn skipped(why: &str) -> RuleRefusal {
         RuleRefusal { why: why.to_owned(), fallback: RuleFallback::Absent }
     }
 
@@ -112,8 +112,8 @@ impl Denied {
         let held: BTreeMap<&str, &Bytes> =
             held.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
         let change = |write: ClientWrite| {
-            let former = held.get(write.id.as_str()).copied();
-            PlannedWrite { write, former, refusal: None }
+            let previous = held.get(write.id.as_str()).copied();
+            PlannedWrite { write, previous, refusal: None }
         };
         let mut changes: Vec<PlannedWrite<'_>> = wanted.into_iter().map(change).collect();
 
@@ -130,7 +130,7 @@ impl Denied {
 
         // Leave the rules that are not due as they are, along with what they still use.
         for change in &mut changes {
-            if !is_due(change.write.data.as_ref().or(change.former)) {
+            if !is_due(change.write.data.as_ref().or(change.previous)) {
                 change.keep(String::new());
             }
         }
@@ -162,7 +162,7 @@ impl Denied {
 
     /// Replaces a denied write by a fallback, and records the affected hosts in `gaps`.
     fn replace(&self, change: &mut PlannedWrite<'_>, gaps: &mut Gaps) {
-        // A denied deletion or pool has no fallback, so its former version stays.
+        // A denied deletion or pool has no fallback, so its previous version stays.
         let id = change.write.id.clone();
         let why = self.why(&id, change.write.data.as_ref());
         let Some((data, rule)) = change.write.data.clone().zip(change.new_rule()) else {
@@ -184,8 +184,9 @@ impl Denied {
             gaps.unguarded.push((id.clone(), RulePorts::of(&rule), denied));
         }
 
-        // If no host is allowed, keep an equally protected former version, or delete the rule.
-        let can_stay = change.previous_rule().is_some_and(|former| protects_alike(&former, &rule));
+        // If no host is allowed, keep an equally protected previous version, or delete the rule.
+        let can_stay =
+            change.previous_rule().is_some_and(|previous| protects_alike(&previous, &rule));
         if allowed.is_empty() {
             return if can_stay {
                 change.keep(why)
@@ -201,7 +202,7 @@ impl Denied {
             return change.set(Some(narrowed), RuleFallback::Narrowed, why);
         }
 
-        // Otherwise a route is closed, unless its former version protects it equally well.
+        // Otherwise a route is closed, unless its previous version protects it equally well.
         let closed =
             closed(&id, &narrowed).filter(|data| !is_site && !can_stay && is_allowed(data));
         if closed.is_some() {
@@ -223,16 +224,16 @@ impl Gaps {
             return;
         }
 
-        let former = change.previous_rule();
+        let previous = change.previous_rule();
         let new = change.new_rule();
         let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
 
         // Keep a stored site or protecting route. The refused rule may be its replacement, so
         // removing it could leave requests unprotected.
-        if let Some(former) = &former
-            && (former.protects() || matches!(former.action, Action::Site))
-            && !new.as_ref().is_some_and(|new| matches_alike(former, new))
-            && let Some(id) = self.denied_within(former).or_else(|| self.unguarded_for(former))
+        if let Some(previous) = &previous
+            && (previous.protects() || matches!(previous.action, Action::Site))
+            && !new.as_ref().is_some_and(|new| matches_alike(previous, new))
+            && let Some(id) = self.denied_within(previous).or_else(|| self.unguarded_for(previous))
         {
             return change.keep(needs(id));
         }
@@ -240,7 +241,7 @@ impl Gaps {
         // A route must not be served without the protection of the refused rule.
         let Some(new) = new.filter(|new| !matches!(new.action, Action::Site)) else { return };
         let Some(id) = self.unguarded_for(&new) else { return };
-        let can_stay = former.is_some_and(|former| protects_alike(&former, &new));
+        let can_stay = previous.is_some_and(|previous| protects_alike(&previous, &new));
         let closed = change.write.data.as_ref().and_then(|data| closed(&change.write.id, data));
         match closed {
             Some(closed) if !can_stay => change.set(Some(closed), RuleFallback::Closed, needs(id)),
@@ -263,7 +264,7 @@ impl Gaps {
 
 impl PlannedWrite<'_> {
     fn is_needed(&self) -> bool {
-        self.write.data.as_ref() != self.former || self.write.version.is_some()
+        self.write.data.as_ref() != self.previous || self.write.version.is_some()
     }
 
     fn set(&mut self, data: Option<Bytes>, fallback: RuleFallback, why: String) {
@@ -274,19 +275,19 @@ impl PlannedWrite<'_> {
 
     fn keep(&mut self, why: String) {
         let fallback =
-            if self.former.is_some() { RuleFallback::Unchanged } else { RuleFallback::Absent };
-        self.set(self.former.cloned(), fallback, why);
+            if self.previous.is_some() { RuleFallback::Unchanged } else { RuleFallback::Absent };
+        self.set(self.previous.cloned(), fallback, why);
     }
 
     fn previous_rule(&self) -> Option<Rule> {
-        route_or_site(self.former?)
+        route_or_site(self.previous?)
     }
 
     fn new_rule(&self) -> Option<Rule> {
         route_or_site(self.write.data.as_ref()?)
     }
 
-    /// Returns the stored route if it remains in force although its source has changed.
+    /// Returns the stored route if it remains active although its source has changed.
     fn outdated_route(&self) -> Option<Rule> {
         if self.refusal.as_ref()?.fallback != RuleFallback::Unchanged {
             return None;
@@ -313,7 +314,7 @@ fn keep_used(changes: &mut [PlannedWrite<'_>]) {
     let used: BTreeSet<&str> =
         routes.iter().flat_map(Rule::pool_names).map(PoolName::as_str).collect();
     for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {
-        let Some(pool) = change.former.filter(|data| RuleVersion::oldest(data).is_pool) else {
+        let Some(pool) = change.previous.filter(|data| RuleVersion::oldest(data).is_pool) else {
             continue;
         };
         if RuleVersion::oldest(pool).named_pools().iter().any(|name| used.contains(name.as_str())) {

@@ -32,7 +32,7 @@ pub(super) enum SyncActivity {
     Listing(&'static str),
     /// Reading the ConfigMaps and Secrets that rules are made from.
     Fetching,
-    /// Removing the rules of a former prefix.
+    /// Removing the rules of a previous prefix.
     Moving,
     /// Making the rules and writing them.
     Updating,

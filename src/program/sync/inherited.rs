@@ -53,7 +53,7 @@ pub(super) struct WantedRule<'a> {
 }
 
 impl InheritedRules {
-    /// Adds the inherited protection to the `wanted` rules. Returns the former rules that must be
+    /// Adds the inherited protection to the `wanted` rules. Returns the previous rules that must be
     /// kept in addition.
     pub(super) fn preserve(
         &mut self,
@@ -67,17 +67,17 @@ impl InheritedRules {
         }
 
         // Take the snapshot if there is none yet, and index its routes by host.
-        let formers = self
+        let previous_rules = self
             .0
             .get_or_insert_with(|| held.iter().filter_map(|it| PreviousRule::of(it)).collect());
         let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
-        for (index, former) in formers.iter().enumerate() {
-            for host in former.route().into_iter().flat_map(hosts) {
+        for (index, previous) in previous_rules.iter().enumerate() {
+            for host in previous.route().into_iter().flat_map(hosts) {
                 by_host.entry(host).or_default().insert(index);
             }
         }
 
-        // Pair each wanted route with the former routes of its hosts (`beside`), and with those
+        // Pair each wanted route with the previous routes of its hosts (`beside`), and with those
         // that are earlier versions of itself.
         let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
         let mut routes = Vec::new();
@@ -86,39 +86,39 @@ impl InheritedRules {
                 hosts(one.rule).filter_map(|it| by_host.get(&it)).flatten().copied().collect();
             let has_moved = |it: &PreviousRule| !ids.contains(&it.id) && it.is_at_other_port(one);
             let has_port = |it: &PreviousRule| it.route().and_then(port_of) == port_of(one.rule);
-            beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
+            beside.retain(|it| has_port(&previous_rules[*it]) || has_moved(&previous_rules[*it]));
 
             let mut versions = beside.clone();
             versions.retain(|it| {
-                has_moved(&formers[*it])
-                    || formers[*it].route().is_some_and(|it| shares_path(it, one.rule))
+                has_moved(&previous_rules[*it])
+                    || previous_rules[*it].route().is_some_and(|it| shares_path(it, one.rule))
             });
 
             // An earlier version is explained if the route still has all of its protection.
             for index in &versions {
-                let former = &mut formers[*index];
-                former.was_seen = true;
-                former.is_explained =
-                    former.is_explained || with_protection(one, &former.data, true).is_none();
+                let previous = &mut previous_rules[*index];
+                previous.was_seen = true;
+                previous.is_explained =
+                    previous.is_explained || with_protection(one, &previous.data, true).is_none();
             }
             routes.push((one, versions, beside));
         }
 
-        // Add the protection of the former routes that are not explained.
+        // Add the protection of the previous routes that are not explained.
         for (one, versions, beside) in routes {
             // A new path inherits from all routes of its host, as it may take requests from any.
             let is_same_route = !versions.is_empty();
             let inherited_from = if is_same_route { versions } else { beside };
-            for former in inherited_from.into_iter().map(|index| &formers[index]) {
-                if !former.is_explained
-                    && let Some(data) = with_protection(one, &former.data, is_same_route)
+            for previous in inherited_from.into_iter().map(|index| &previous_rules[index]) {
+                if !previous.is_explained
+                    && let Some(data) = with_protection(one, &previous.data, is_same_route)
                 {
                     one.data = data;
                 }
             }
         }
 
-        remaining(formers, input, wanted)
+        remaining(previous_rules, input, wanted)
     }
 }
 
@@ -135,7 +135,7 @@ impl PreviousRule {
         })
     }
 
-    /// Whether `wanted` is the same route as this former rule, but at another port.
+    /// Whether `wanted` is the same route as this previous rule, but at another port.
     fn is_at_other_port(&self, wanted: &WantedRule<'_>) -> bool {
         let before = self.route().and_then(port_of);
         let after = port_of(wanted.rule);
@@ -149,20 +149,20 @@ impl PreviousRule {
     }
 }
 
-/// The former rules that the translation lacks, and that may still be needed.
+/// The previous rules that the translation lacks, and that may still be needed.
 fn remaining(
-    formers: &mut [PreviousRule],
+    previous_rules: &mut [PreviousRule],
     input: &InputState,
     wanted: &[WantedRule<'_>],
 ) -> Vec<(RuleId, Bytes)> {
     let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
     let routed: BTreeSet<&HostPattern> = wanted.iter().flat_map(|it| &it.rule.hosts).collect();
-    for former in formers.iter_mut().filter(|it| it.route().is_none()) {
-        former.was_seen |= ids.contains(&former.id);
+    for previous in previous_rules.iter_mut().filter(|it| it.route().is_none()) {
+        previous.was_seen |= ids.contains(&previous.id);
     }
 
     // Find the auth services that inherited filters may still call.
-    let filters = formers
+    let filters = previous_rules
         .iter()
         .filter(|it| !it.is_explained)
         .flat_map(PreviousRule::route)
@@ -171,19 +171,19 @@ fn remaining(
         filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
 
     // Keep pools without their addresses, and rules that are in use or may merely be unreadable.
-    let kept = |former: &PreviousRule| {
-        let Some(rule) = &former.rule else {
-            return without_addresses(&former.id, &former.data).map(|it| it.data);
+    let kept = |previous: &PreviousRule| {
+        let Some(rule) = &previous.rule else {
+            return without_addresses(&previous.id, &previous.data).map(|it| it.data);
         };
         let is_hidden = input.hides_ingresses
-            || input.hides_routes && !former.id.as_str().contains(".ingress.");
-        let is_used = auth_services.contains(&former.id)
+            || input.hides_routes && !previous.id.as_str().contains(".ingress.");
+        let is_used = auth_services.contains(&previous.id)
             || !is_route(rule) && rule.hosts.iter().any(|it| routed.contains(it));
-        (is_hidden || is_used).then(|| former.data.clone())
+        (is_hidden || is_used).then(|| previous.data.clone())
     };
 
-    let unseen = formers.iter().filter(|it| !it.was_seen && !ids.contains(&it.id));
-    unseen.filter_map(|former| Some((former.id.clone(), kept(former)?))).collect()
+    let unseen = previous_rules.iter().filter(|it| !it.was_seen && !ids.contains(&it.id));
+    unseen.filter_map(|previous| Some((previous.id.clone(), kept(previous)?))).collect()
 }
 
 fn is_route(rule: &Rule) -> bool {
@@ -202,18 +202,19 @@ fn shares_path(one: &Rule, other: &Rule) -> bool {
     one.alternatives.iter().any(|own| other.alternatives.iter().any(|it| plain(it) == plain(own)))
 }
 
-/// Returns `new` with the protection that only `former` has, or `None` if no protection is missing.
+/// Returns `new` with the protection that only `previous` has, or `None` if no protection is
+/// missing.
 ///
-/// If the combined rule is invalid, or `new` has lost TLS to its targets, `former` is returned. If
-/// `former` is another route or at another port, `new` is closed instead.
-fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
+/// If the combined rule is invalid, or `new` has lost TLS to its targets, `previous` is returned.
+/// If `previous` is another route or at another port, `new` is closed instead.
+fn with_protection(new: &WantedRule<'_>, previous: &Bytes, is_same_route: bool) -> Option<Bytes> {
     let after = rule_data_to_json(&new.data).ok()?;
-    let before = rule_data_to_json(former).ok()?;
+    let before = rule_data_to_json(previous).ok()?;
 
     // Never switch a route from TLS to plain text.
     let can_stay = is_same_route
-        && RuleVersion::oldest(former).ports() == RuleVersion::oldest(&new.data).ports();
-    let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
+        && RuleVersion::oldest(previous).ports() == RuleVersion::oldest(&new.data).ports();
+    let fallback = || if can_stay { Some(previous.clone()) } else { closed(new.id, &new.data) };
     if is_same_route && uses_tls(&before) && !uses_tls(&after) {
         return fallback();
     }
@@ -239,8 +240,9 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
 
     for mut filter in list(&before["filters"]).iter().cloned() {
         let Some(kind) = kinds.iter().find(|kind| !filter[**kind].is_null()) else { continue };
-        // Any filter of the same kind replaces the former one, except for `access`. The former list
-        // may come from the controller's settings, and then applies beside the route's own.
+        // Any filter of the same kind replaces the previous one, except for `access`. The previous
+        // list may come from the controller's settings, and then applies in addition to the route's
+        // own list.
         let is_access = *kind == "access";
         let replaces =
             |own: &Value| own[kind] == filter[kind] || !is_access && !own[kind].is_null();
@@ -256,7 +258,7 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
         return None;
     }
     let combined = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
-    Some(combined.map(|rule| rule.data).or_else(fallback).unwrap_or_else(|| former.clone()))
+    Some(combined.map(|rule| rule.data).or_else(fallback).unwrap_or_else(|| previous.clone()))
 }
 
 fn has_filter(data: &Value, kind: &str) -> bool {

@@ -26,7 +26,7 @@ impl PredecessorPods {
     /// Waits until none of the pods is ready.
     ///
     /// Gives up if the pods cannot be listed. Old and new replicas may then undo each other's rules
-    /// for a while, which is better than rules that nobody updates.
+    /// for a while, which is better than leaving the rules without updates.
     pub(crate) async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {

@@ -81,7 +81,7 @@ pub(crate) struct PrefixWriter {
     releases: Releases,
     refusals: RefusalTracker,
     inherited: InheritedRules,
-    /// The task that removes former prefixes. It is started after the first commit.
+    /// The task that removes previous prefixes. It is started after the first commit.
     moving: JoinSet<()>,
     /// The time of the last full comparison and write, and the version that the owner's marker rule
     /// (`mark`) had after it.
@@ -309,7 +309,7 @@ impl PrefixWriter {
             written = self.write(import, CommitScope::All).await;
         }
 
-        // After the first success, start to remove the rules of former prefixes.
+        // After the first success, start to remove the rules of previous prefixes.
         if written.is_ok() && self.moving.is_empty() {
             self.moving.spawn(previous_prefixes::remove(self.shared.clone()));
         }
@@ -429,7 +429,7 @@ impl PrefixWriter {
         let published = held.iter().filter_map(|it| Some((it.id.as_str(), it.data.as_ref()?)));
         self.releases.keep_published(import, &published.collect());
         self.releases.warn_of_closed(import, &self.shared);
-        let left_out = self.releases.left_out(import);
+        let skipped = self.releases.skipped_rules(import);
 
         let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
         let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
@@ -442,10 +442,10 @@ impl PrefixWriter {
             held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
         let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
         let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept);
-        let wanted = wanted.filter(|(id, _)| !left_out.contains_key(id)).collect();
+        let wanted = wanted.filter(|(id, _)| !skipped.contains_key(id)).collect();
 
         let mut plan = self.refusals.denied.plan(self.differences(wanted, &own), held, is_due);
-        plan.refused.extend(left_out);
+        plan.refused.extend(skipped);
         plan
     }
 
@@ -491,7 +491,7 @@ impl PrefixWriter {
     pub(super) async fn published(&mut self) -> Result<PublishedRules, CommandFailure> {
         let mut documents = self.documents().await?;
         // If the prefix is new, as after a change of `--prefix`, take the stored input from this
-        // source's former prefix.
+        // source's previous prefix.
         if !documents.contains_key(self.mark.id.as_str()) && !self.is_in_outage() {
             let SharedPrefix { client, text, source, .. } = &self.shared;
             let markers = client
@@ -519,7 +519,7 @@ impl PrefixWriter {
         Ok(client.list(&self.shared.text).await?.into_iter().filter_map(document).collect())
     }
 
-    /// Whether all connected nodes have the newest rules in force.
+    /// Whether the newest rules are active on all connected nodes.
     pub(crate) async fn is_active(&self) -> Result<bool, CommandFailure> {
         let client = &self.shared.client;
         let state = while_answering(client, self.nodes.is_some(), client.propagation(0, "")).await;

@@ -18,32 +18,32 @@ use super::prefix::SharedPrefix;
 use crate::console::client::{ClientWrite, FetchedRule};
 use crate::console::failure::CommandFailure;
 
-/// The pause after the first search for former prefixes. In most clusters, it is long enough for
+/// The pause after the first search for previous prefixes. In most clusters, it is long enough for
 /// the current prefix to upload its certificates.
 const FIRST_PAUSE: Duration = Duration::from_secs(3);
-/// The pause between later searches for former prefixes. A replica that still uses a former prefix
-/// rewrites its rules within this time, so the next search finds them.
+/// The pause between later searches for previous prefixes. A replica that still uses a previous
+/// prefix rewrites its rules within this time, so the next search finds them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(40);
 
 /// An older prefix of this source that shares routes with the current prefix.
 pub(super) struct PreviousPrefix<'a> {
     pub(super) text: &'a str,
     pub(super) rules: Vec<&'a FetchedRule>,
-    /// Whether the current prefix has all routes of this former prefix.
+    /// Whether the current prefix has all routes of this previous prefix.
     pub(super) is_replaced: bool,
 }
 
-/// Deletes the rules and certificates of former prefixes, and repeats until none is left.
+/// Deletes the rules and certificates of previous prefixes, and repeats until none is left.
 pub(super) async fn remove(prefix: SharedPrefix) {
     let mut known = BTreeSet::new();
     for round in 0_u64.. {
         if let Ok(stored) = prefix.client.list("").await {
-            // Delete the rules of each former prefix.
+            // Delete the rules of each previous prefix.
             let found = find(&stored, &prefix.text, &known);
             let mut warnings = Vec::new();
-            for former in &found {
-                known.insert(former.text.to_owned());
-                warnings.extend(former.delete(&prefix).await.err());
+            for previous in &found {
+                known.insert(previous.text.to_owned());
+                warnings.extend(previous.delete(&prefix).await.err());
             }
 
             // Report failures only from the second round on. The first may fail merely because
@@ -56,11 +56,11 @@ pub(super) async fn remove(prefix: SharedPrefix) {
             }
 
             // Remove the certificates of the prefixes whose rules are gone.
-            for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
-                if let Err(failure) = remove_uploads(former, &prefix).await {
+            for previous in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
+                if let Err(failure) = remove_uploads(previous, &prefix).await {
                     tracing::warn!(
                         why = failure.summary(),
-                        "failed to remove the certificates of the previous prefix {former}"
+                        "failed to remove the certificates of the previous prefix {previous}"
                     );
                 }
             }
@@ -75,9 +75,9 @@ pub(super) async fn remove(prefix: SharedPrefix) {
     }
 }
 
-/// Removes a former prefix's certificates for names that the current prefix has uploaded too.
+/// Removes a previous prefix's certificates for names that the current prefix has uploaded too.
 /// Otherwise they would take precedence over a renewed certificate that expires sooner.
-async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), CommandFailure> {
+async fn remove_uploads(previous: &str, prefix: &SharedPrefix) -> Result<(), CommandFailure> {
     let held = prefix.client.certificates().await?.uploads;
     let of = |text: &str| {
         let start = format!("{text}secret/");
@@ -85,14 +85,14 @@ async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Comma
     };
 
     let own: BTreeSet<&String> = of(&prefix.text).map(|row| &row.name).collect();
-    for row in of(former).filter(|row| own.contains(&row.name)) {
+    for row in of(previous).filter(|row| own.contains(&row.name)) {
         prefix.client.remove_uploads(&row.source, std::slice::from_ref(&row.name)).await?;
     }
     Ok(())
 }
 
-/// Finds the former prefixes of the prefix `own`. Prefixes in `known` are treated as older, even if
-/// their rules have since been written again.
+/// Finds the previous prefixes of the prefix `own`. Prefixes in `known` are treated as older, even
+/// if their rules have since been written again.
 pub(super) fn find<'a>(
     all: &'a [FetchedRule],
     own: &str,

@@ -177,8 +177,8 @@ async fn denial(
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
         Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
-        // An invalid write is no denial. The orchestrator checks rights before validity, so the
-        // token has allowed it.
+        // An invalid write is not a denial. The orchestrator checks permissions before validity, so
+        // the token has allowed it.
         Err(failure) if failure.is_usage() || failure.is_configuration() => Ok(None),
         Err(failure) => Err(failure),
     }

@@ -194,7 +194,7 @@ impl Releases {
 
     /// The rules that are left out because the fleet lacks named ports. They cannot even be written
     /// closed, because they would then apply at the ordinary ports.
-    pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, RuleRefusal> {
+    pub(super) fn skipped_rules(&self, import: &Import) -> BTreeMap<RuleId, RuleRefusal> {
         let why = "named ports and TCP require the current version on the orchestrator and all \
             nodes; upgrade them, or remove decommissioned nodes with `tradewind forget`";
         let is_excluded = |one: &&Imported| {
@@ -202,11 +202,11 @@ impl Releases {
                 && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
         };
         let rules = import.rules.iter().filter(is_excluded);
-        rules.map(|one| (one.rule.id.clone(), RuleRefusal::left_out(why))).collect()
+        rules.map(|one| (one.rule.id.clone(), RuleRefusal::skipped(why))).collect()
     }
 
     /// Returns the reason if a rule must be closed, because it has no form that the whole fleet
-    /// supports. Rules in `left_out` are not closed.
+    /// supports. Rules in `skipped_rules` are not closed.
     fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
         if self.lacks(PORTS_FORMAT) && port_of(rule).is_some() {
             return None;

@@ -413,7 +413,8 @@ mod tests {
         str::from_utf8(cut(text)).unwrap().to_string()
     }
 
-    /// Of one that may be anything.
+    /// Reads a header value that may contain any bytes. Returns an empty string unless it is
+    /// visible ASCII.
     fn read_visible(text: &[u8]) -> String {
         let value = HeaderValue::from_bytes(cut(text)).unwrap();
         value.to_str().unwrap_or_default().to_string()

@@ -35,10 +35,10 @@ impl Default for Exchanges {
 }
 
 impl Exchanges {
-    /// Adds the target's latencies and response counts to `figures`.
-    pub fn add_to(&self, figures: &mut Figures) {
-        figures.latencies += &self.latencies();
-        figures.responses += &self.responses();
+    /// Adds the target's latencies and response counts to `stats`.
+    pub fn add_to(&self, stats: &mut Figures) {
+        stats.latencies += &self.latencies();
+        stats.responses += &self.responses();
     }
 
     /// Records the time from a request's head to the target's response.

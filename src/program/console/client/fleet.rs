@@ -281,13 +281,13 @@ impl FleetStatus {
     }
 }
 
-/// Updates a node's revision and rejected rules with what a neighbour has seen of it (a sighting).
-/// That is newer than the node's own last report.
+/// Updates a node's revision and rejected rules from a neighbour's indirect report, which is newer
+/// than the node's own last report.
 fn with_indirect_report(mut node: NodeStatus) -> NodeStatus {
-    if let Some(sighting) = &node.sighting {
+    if let Some(indirect_report) = &node.sighting {
         let report = node.report.get_or_insert_default();
-        report.active = sighting.position;
-        report.rejected.clone_from(&sighting.rejected);
+        report.active = indirect_report.position;
+        report.rejected.clone_from(&indirect_report.rejected);
     }
     node
 }

@@ -71,14 +71,14 @@ impl OrchestratorClient {
         .await
     }
 
-    /// Lists the cluster keys, and the holders of credentials that former keys have certified.
+    /// Lists the cluster keys, and the holders of credentials that previous keys have certified.
     pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.list_keys(self.request(proto::ListKeysRequest {}));
         self.ask("failed to list cluster keys", answer).await
     }
 
-    /// Invalidates the credentials that former cluster keys have certified. Returns the number of
+    /// Invalidates the credentials that previous cluster keys have certified. Returns the number of
     /// newly retired keys.
     pub(crate) async fn retire_keys(&self) -> Result<u32, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());

@@ -27,7 +27,7 @@ pub(crate) struct ClientWrite {
     pub(crate) expected: Option<u64>,
     /// The version number that the rule is to get, if it should jump beyond the next one.
     pub(crate) version: Option<u64>,
-    /// The rule's former id. A separate write deletes the rule with that id.
+    /// The rule's previous id. A separate write deletes the rule with that id.
     pub(crate) renamed_from: Option<RuleId>,
 }
 
@@ -395,12 +395,12 @@ pub(super) fn write_messages(
             None => rule_write::Kind::Delete(write.id.to_string()),
         };
 
-        let former = write.renamed_from.as_ref().map(ToString::to_string);
+        let previous = write.renamed_from.as_ref().map(ToString::to_string);
         messages.push(proto::RuleWrite {
             kind: Some(kind),
             expected_version: write.expected,
             version: write.version,
-            renamed_from: former.unwrap_or_default(),
+            renamed_from: previous.unwrap_or_default(),
         });
     }
 

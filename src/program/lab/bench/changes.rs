@@ -151,7 +151,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
 
     // Fail if a request, a WebSocket or a change was lost.
     let sum =
-        |figure: fn(&PhaseResults) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
+        |metric: fn(&PhaseResults) -> usize| rounds.iter().flatten().map(metric).sum::<usize>();
     let failed = sum(|phase| phase.errors);
     let stale = sum(|phase| phase.stale);
     let what = format!(
@@ -322,8 +322,8 @@ fn print(what: &str, rounds: &[&[PhaseResults; 4]]) {
     };
 
     for (name, which) in [("quiet", 0), ("changes", 1), ("changes elsewhere", 2), ("quiet", 3)] {
-        let of = |figure: &dyn Fn(&PhaseResults) -> f64| {
-            MedianRange::of(rounds.iter().map(|round| figure(&round[which])))
+        let of = |metric: &dyn Fn(&PhaseResults) -> f64| {
+            MedianRange::of(rounds.iter().map(|round| metric(&round[which])))
         };
         let quiet = |round: &[PhaseResults; 4]| (p99(&round[0]) + p99(&round[3])) / 2.0;
         let ratio = MedianRange::of(rounds.iter().map(|round| p99(&round[which]) / quiet(round)));

@@ -35,7 +35,7 @@ pub(super) async fn run(
     followers.wait_for(1, begun).await?;
 
     // Change one rule in each round, and time its propagation.
-    let mut figures = [const { Vec::new() }; 4];
+    let mut stats = [const { Vec::new() }; 4];
     for round in 1..=rounds {
         let write = ClientWrite::all_of(&rule(round % rules.max(1), round))?;
         let begun = Instant::now();
@@ -45,12 +45,12 @@ pub(super) async fn run(
         let revision = position.map_or(0, |at| at.revision.0);
         let [p50, p99, last] = followers.wait_for(revision, begun).await?;
         let round = [p50, p99, last, answered];
-        for (all, figure) in figures.iter_mut().zip(round) {
-            all.push(figure);
+        for (all, metric) in stats.iter_mut().zip(round) {
+            all.push(metric);
         }
     }
 
-    let [p50, p99, last, answered] = figures.each_mut().map(|all| median(all));
+    let [p50, p99, last, answered] = stats.each_mut().map(|all| median(all));
     say!("{count} followers in this process, {rules} rules, medians of {rounds} rounds:");
     say!("p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write answered {answered:.1} ms");
     say!("load {} at the end", load());

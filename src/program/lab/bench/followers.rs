@@ -263,7 +263,7 @@ impl SimulatedNode {
 }
 
 /// Polls the fleet's outline (a short form of the fleet document) over a separate connection, as a
-/// real node does while nobody has its dashboard open.
+/// real node does while its dashboard is not open.
 async fn fetch_outlines(url: String) -> Result<(), AnyError> {
     let endpoint = Endpoint::from_shared(url)?;
     let mut held = FleetOutline::default();

@@ -130,12 +130,12 @@ impl Process {
         self.kill();
     }
 
-    /// Sums `figure` over the process and all of its descendants.
-    fn sum_over_tree(&self, figure: impl Fn(u32) -> f64) -> f64 {
+    /// Sums `metric` over the process and all of its descendants.
+    fn sum_over_tree(&self, metric: impl Fn(u32) -> f64) -> f64 {
         let mut left = vec![self.child.id()];
         let mut sum = 0.0;
         while let Some(pid) = left.pop() {
-            sum += figure(pid);
+            sum += metric(pid);
             let children = format!("{pid}/task/{pid}/children");
             let text = os::read_proc(&children).unwrap_or_default();
             left.extend(text.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));

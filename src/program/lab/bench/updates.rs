@@ -1,7 +1,7 @@
 //! Measures many updates in a fleet of real processes: the bytes and the CPU time per update, and
 //! the time until all nodes have the last update.
 //!
-//! The figures per update include the fleet's background usage, which the row "idle" shows.
+//! The stats per update include the fleet's background usage, which the row "idle" shows.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -159,12 +159,12 @@ impl UpdatesFleet {
         let count = if rate == 0 { lasted } else { updates as f64 };
         let [received, sent, cpu, to_peers, node_cpu] =
             std::array::from_fn(|at| (after[at] - before[at]) / count);
-        let figures = format!("{received:8.2} {sent:8.2} {cpu:8.2} {to_peers:13.2} {node_cpu:8.2}");
+        let stats = format!("{received:8.2} {sent:8.2} {cpu:8.2} {to_peers:13.2} {node_cpu:8.2}");
         let achieved = count / written.duration_since(begun).as_secs_f64().max(seconds.into());
 
         Ok(match rate {
-            0 => format!("{:>9} {figures}", "idle"),
-            _ => format!("{achieved:9.0} {figures} {converged:20.0}"),
+            0 => format!("{:>9} {stats}", "idle"),
+            _ => format!("{achieved:9.0} {stats} {converged:20.0}"),
         })
     }
 

@@ -48,7 +48,8 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), CommandFailure> {
 /// Starts the fleet, and runs it until a signal arrives. With `--check`, verifies the fleet and
 /// exits instead.
 ///
-/// A signal ends the process at once: nobody needs the data of a demo, so no node is shut down.
+/// A signal terminates the process immediately. The demo's data is disposable, so the nodes are not
+/// shut down gracefully.
 fn run_demo(arguments: &DemoArguments) -> Result<(), CommandFailure> {
     logs::begin("error");
     let directory = std::env::temp_dir().join(format!("tradewind-demo-{}", std::process::id()));

@@ -31,7 +31,7 @@ pub(super) struct DemoTarget {
     pub(super) region: String,
     /// The name that appears in the target's responses.
     name: String,
-    /// Milliseconds added to every answer.
+    /// Milliseconds added to every response.
     slowness: Arc<AtomicU64>,
     /// Whether the target refuses connections, as if its process had ended.
     is_cut: Arc<watch::Sender<bool>>,

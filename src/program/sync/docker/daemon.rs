@@ -290,7 +290,7 @@ const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// The maximum number of further events in a batch, so that a stream of events cannot delay an
 /// update for long.
 const MAX_BATCH: usize = 10;
-/// How often the rules are compared even without an event, in case somebody has edited them.
+/// How often the rules are compared even without an event, in case an operator has edited them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the rules are compared while no orchestrator answers, so that routes are written soon
 /// after it returns.

@@ -33,7 +33,7 @@ struct EntranceSelection {
     served: BTreeSet<String>,
     /// The entrances that the last update did not serve. They are not chosen automatically when
     /// they become the only entrance.
-    left_out: BTreeSet<String>,
+    excluded: BTreeSet<String>,
 }
 
 impl Entrances {
@@ -79,7 +79,7 @@ impl Entrances {
     /// Whether Gateways or ingress classes exist but none is served. The published rules should
     /// then be read again, because another replica may have chosen one in the meantime.
     pub(super) fn is_undecided(&self) -> bool {
-        let is_open = |it: &EntranceSelection| it.served.is_empty() && !it.left_out.is_empty();
+        let is_open = |it: &EntranceSelection| it.served.is_empty() && !it.excluded.is_empty();
         is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
     }
 
@@ -147,17 +147,17 @@ impl EntranceSelection {
             }
         }
 
-        // At the start, keep what is already published, unless the flags leave no doubt.
+        // At the start, keep what is already published, unless the flags are unambiguous.
         if is_first && !is_clear && !names.is_empty() {
             self.served.extend(&(&published() & names) - marked);
         }
 
         // Without flags, serve a sole entrance, unless it was left out before.
         if flags.is_empty() && names.len() == 1 {
-            self.served.extend(&(names - &self.left_out) - marked);
+            self.served.extend(&(names - &self.excluded) - marked);
         }
 
-        self.left_out = names - &self.served;
+        self.excluded = names - &self.served;
         self.served.intersection(names).cloned().chain(unknown).collect()
     }
 }

@@ -76,7 +76,7 @@ pub(super) fn is_served(name: &str, gateways: &Gateways) -> bool {
 /// Returns the `Accepted` condition for a Gateway that this fleet does not serve, and for its
 /// routes. Another fleet that serves the Gateway overwrites it. Returns `None` if the Gateway is
 /// known to belong to another release of the chart.
-pub(super) fn left_out(verdict: &GatewayVerdict) -> Option<RouteCondition> {
+pub(super) fn exclusion_condition(verdict: &GatewayVerdict) -> Option<RouteCondition> {
     match &verdict.obstacle {
         Some(GatewayObstacle::OtherRelease) => None,
         Some(unlisted @ GatewayObstacle::UnlistedClass(_)) => {

@@ -9,7 +9,7 @@ use tradewind_import::kubernetes::{
 };
 
 use super::gateway_choice::{
-    SHARED_ADDRESS, is_excluded, is_unclaimed, left_out, shared_address, was_not_chosen,
+    SHARED_ADDRESS, exclusion_condition, is_excluded, is_unclaimed, shared_address, was_not_chosen,
 };
 use super::listener_status::{ListenerStatusContext, PENDING, programmed};
 use super::outcome::SyncOutcome;
@@ -52,7 +52,7 @@ pub(super) fn add_patches(
             // and would restore it.
             continue;
         } else if is_unclaimed(gateway, &outcome.gateways)
-            && let Some(condition) = left_out(verdict)
+            && let Some(condition) = exclusion_condition(verdict)
         {
             let conditions = [("Accepted", condition.clone()), ("Programmed", condition)];
 

@@ -151,8 +151,8 @@ impl VerdictInputs<'_> {
             .then_some(GatewayObstacle::OutdatedService)
     }
 
-    /// The Gateways that have been served at the shared address. A published route alone is no evidence,
-    /// because it may have just moved to a private Gateway.
+    /// The Gateways that have been served at the shared address. A published route alone does not
+    /// prove this, because it may have just moved to a private Gateway.
     fn were_shared(&self) -> BTreeSet<String> {
         let Some(recorded) = &self.cluster.published.input.shared_gateways else {
             return self.were_shared_by_status();

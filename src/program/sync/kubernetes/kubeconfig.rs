@@ -195,13 +195,13 @@ impl KubeconfigSection<Value> {
         mut self,
     ) -> Result<KubeconfigSection<T>, CommandFailure> {
         let checked = Checked::<T>::read(self.content.take());
-        let Some(flaw) = checked.flaws.first() else {
+        let Some(invalid) = checked.flaws.first() else {
             return Ok(KubeconfigSection { file: self.file, content: checked.into_inner() });
         };
 
-        let failure = self.wrong(&match flaw.path.strip_prefix('.') {
+        let failure = self.wrong(&match invalid.path.strip_prefix('.') {
             None => "not a valid kubeconfig".to_owned(),
-            Some(key) if flaw.is_unknown => {
+            Some(key) if invalid.is_unknown => {
                 format!("unknown key {key}, which could affect the connection or the identity used")
             }
             Some(key) => format!("the value of {key} has the wrong type"),

@@ -13,7 +13,7 @@ use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
 use tradewind_import::kubernetes::{Cluster, RouteCondition, RouteParent, RouteState};
 
 use super::acceptance::{Acceptance, ClosedRules};
-use super::gateway_choice::left_out;
+use super::gateway_choice::exclusion_condition;
 use super::outcome::SyncOutcome;
 use super::patch::{Patch, conditions_patch, merged};
 use super::{features, gateway_classes, gateway_status, policy_status};
@@ -95,7 +95,7 @@ fn route_parents(
     // An unserved Gateway gets a provisional entry, which the fleet that serves it replaces.
     for (gateway, reference) in &state.unserved {
         if !entries.iter().any(|known| known.parent_ref == json!(reference))
-            && let Some(accepted) = left_out(choices.verdict(gateway))
+            && let Some(accepted) = exclusion_condition(choices.verdict(gateway))
         {
             let parent = RouteParent {
                 reference: reference.clone(),

@@ -50,9 +50,9 @@ impl Translator {
         }
 
         // Record the Service that a changed EndpointSlice belonged to.
-        let former =
+        let previous =
             change.key().and_then(|(kind, namespace, name)| cluster.get(kind, namespace, name));
-        self.services.extend(former.and_then(|it| it.service_of_slice()));
+        self.services.extend(previous.and_then(|it| it.service_of_slice()));
 
         match change {
             ObjectChange::Put(slice) if slice.key.0 == "EndpointSlice" => {
@@ -60,7 +60,7 @@ impl Translator {
                 Due::Endpoints
             }
             ObjectChange::Removed(key) if key.0 == "EndpointSlice" => Due::Endpoints,
-            ObjectChange::Put(object) if former.is_some_and(|it| it.has_same_input(object)) => {
+            ObjectChange::Put(object) if previous.is_some_and(|it| it.has_same_input(object)) => {
                 Due::Statuses
             }
             // Ignore the empty lists that a kind which is not installed keeps producing.

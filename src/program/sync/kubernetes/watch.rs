@@ -136,8 +136,8 @@ pub(super) async fn watch(
             continue;
         }
 
-        // Carry on without a forbidden optional kind. Of these, only Secrets are reported as a
-        // failure.
+        // Continue without an optional kind that is forbidden. This is reported as a failure only
+        // for Secrets.
         let goes_on = need != Need::Always && is_forbidden;
         if goes_on {
             let _ = watcher.changes.send(ObjectChange::Forbidden(kind)).await;

@@ -88,14 +88,14 @@ fn unreadable_secret_or_policy_keeps_previous_auth_and_tls() {
         [json!({ "basicAuth": { "users": ["anna:$apr1$k7Zq2mPx$cK0/xSoEJjE9sGyaZusti1"] } })];
     let closed = [json!({ "access": deny_all() })];
     let pool = |name: &str| json!({ "targets": [{ "pool": name }] });
-    for (former, new, expected) in [
+    for (previous, new, expected) in [
         (route("old", &passwords), route("new", &closed), route("new", &passwords)),
         (route("old", &[]), route("new", &closed), route("new", &closed)),
         (pool("k/a/b/443/https/b.internal"), pool("k/a/b/443"), pool("k/a/b/443/https/b.internal")),
         (pool("k/a/b/80"), pool("k/a/b/443"), pool("k/a/b/443")),
     ] {
         let input = InputState { is_incomplete: true, ..InputState::default() };
-        let data = after(&mut InheritedRules::default(), &input, &former, Some(new.clone()));
-        assert_eq!(data, stored("a", &expected).data, "{former} {new}");
+        let data = after(&mut InheritedRules::default(), &input, &previous, Some(new.clone()));
+        assert_eq!(data, stored("a", &expected).data, "{previous} {new}");
     }
 }

@@ -158,8 +158,8 @@ fn route_moved_to_denied_port_leaves_default_ports() {
 fn route_keeps_protection_on_new_port_despite_incomplete_source() {
     let with_tls = "targets: [{ url: 'https://web' }]";
     let input = InputState { is_incomplete: true, hides_routes: true, ..InputState::default() };
-    for (former, expected) in [(PROTECTED, "192.0.2.0/24"), (with_tls, "403")] {
-        let held = rules(&[("admin", "a.test", former), ("hidden", "a.test", OPEN)]);
+    for (previous, expected) in [(PROTECTED, "192.0.2.0/24"), (with_tls, "403")] {
+        let held = rules(&[("admin", "a.test", previous), ("hidden", "a.test", OPEN)]);
         let held = Vec::from_iter(held.iter().map(stored));
         let moved = format!("match: {{ ports: [in], hosts: [a.test] }}, {OPEN}");
         let (new_id, data) = rules(&[("admin.at-in", "", &moved)]).pop_first().unwrap();

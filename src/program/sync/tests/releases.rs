@@ -83,13 +83,13 @@ tcp:
     let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
 
     assert!(import.rules.iter().all(needs_ports));
-    assert!(Releases::default().left_out(&import).is_empty());
+    assert!(Releases::default().skipped_rules(&import).is_empty());
 
     let unknown = FormatSupport { is_known: false, asked_at: Instant::now() };
     let older = Releases { answers: [(PORTS_FORMAT, unknown)].into(), ..Releases::default() };
-    let left_out = older.left_out(&import);
+    let skipped = older.skipped_rules(&import);
     let mut written = Vec::new();
-    for one in import.rules.iter().filter(|one| !left_out.contains_key(&one.rule.id)) {
+    for one in import.rules.iter().filter(|one| !skipped.contains_key(&one.rule.id)) {
         let data = older.data_of(one, SourceKind::Docker);
         assert!(
             RuleVersion::oldest(&data).outline().unwrap().format < PORTS_FORMAT,
@@ -99,7 +99,7 @@ tcp:
         written.push(one.rule.id.as_str());
     }
     assert_eq!(written, ["tcp-db", "entry-point-web"]);
-    assert_eq!(left_out.len(), 2);
+    assert_eq!(skipped.len(), 2);
 }
 
 #[test]
@@ -201,13 +201,13 @@ tcp:
 
     let moved = translate(&text.replace("db:1", "db:2"));
     older.keep_published(&moved, &held);
-    assert!(older.left_out(&moved).is_empty());
+    assert!(older.skipped_rules(&moved).is_empty());
     assert_eq!(older.data_of(&moved.rules[0], SourceKind::Docker), moved.rules[0].rule.data);
 
     // With this filter, the older node would close every host.
     let protected = translate(&text.replace("middlewares: []", "middlewares: [office]"));
     older.keep_published(&protected, &held);
-    assert_eq!(older.left_out(&protected).len(), 1);
+    assert_eq!(older.skipped_rules(&protected).len(), 1);
 }
 
 #[test]

@@ -357,7 +357,7 @@ fn refused_port_affects_only_its_listener_and_parent_status() {
     let mut outcome = outcome(&cluster, &mapping("internal", 80), "");
     outcome
         .refused
-        .insert(outcome.import.rules[1].source_at_port(), RuleRefusal::left_out("no node"));
+        .insert(outcome.import.rules[1].source_at_port(), RuleRefusal::skipped("no node"));
     let all = patches(&cluster, &outcome, true, "2026-01-01T00:00:00Z");
     for (path, pointer, expected) in [
         ("/public/", "/listeners/0", "True Accepted"),

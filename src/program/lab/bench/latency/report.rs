@@ -33,12 +33,12 @@ pub(super) fn scenario(
     }
 
     let rows = contenders.iter().zip(all).map(|(contender, runs)| {
-        let of = |figure: fn(&LatencyRun) -> f64| shown(runs.iter().map(figure), 1);
-        let sum = |figure: fn(&LatencyRun) -> usize| runs.iter().map(figure).sum::<usize>();
+        let of = |metric: fn(&LatencyRun) -> f64| shown(runs.iter().map(metric), 1);
+        let sum = |metric: fn(&LatencyRun) -> usize| runs.iter().map(metric).sum::<usize>();
         // Count the runs in which Tradewind had the lower value. Only simultaneous runs are
         // compared, because they suffer the same disturbances.
-        let below = |figure: fn(&LatencyRun) -> f64| {
-            all[0].iter().zip(runs).filter(|(ours, other)| figure(ours) < figure(other)).count()
+        let below = |metric: fn(&LatencyRun) -> f64| {
+            all[0].iter().zip(runs).filter(|(ours, other)| metric(ours) < metric(other)).count()
         };
 
         let mut row = vec![
@@ -74,7 +74,7 @@ pub(super) fn json(
 ) -> Value {
     let proxies = contenders.iter().zip(all).map(|(contender, runs)| {
         let median =
-            |figure: fn(&LatencyRun) -> f64| MedianRange::of(runs.iter().map(figure)).middle;
+            |metric: fn(&LatencyRun) -> f64| MedianRange::of(runs.iter().map(metric)).middle;
         json!({
             "name": contender.name(),
             "meanMs": median(|run| run.mean),

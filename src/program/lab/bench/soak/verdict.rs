@@ -38,8 +38,8 @@ pub(super) fn judge(
     let mut wrong = Vec::new();
 
     // Fit a line to each resource, and check its slope.
-    for (name, figure, limit) in JUDGED {
-        let point = |sample: &ResourceSample| (sample.at.as_secs_f64() / 3600.0, figure(sample));
+    for (name, metric, limit) in JUDGED {
+        let point = |sample: &ResourceSample| (sample.at.as_secs_f64() / 3600.0, metric(sample));
         let points: Vec<(f64, f64)> = second.iter().map(point).collect();
         let Some(Slope { rise, error }) = Slope::through(&points) else {
             wrong.push(format!("{name}: too few samples"));
@@ -69,11 +69,11 @@ pub(super) fn judge(
     Err(format!("the soak test failed: {}", wrong.join(", ")).into())
 }
 
-type Figure = fn(&ResourceSample) -> f64;
+type Metric = fn(&ResourceSample) -> f64;
 
 /// The resources that must not grow, each with the growth per hour that is tolerated as measurement
 /// error.
-const JUDGED: [(&str, Figure, f64); 3] = [
+const JUDGED: [(&str, Metric, f64); 3] = [
     ("memory in MiB", |at| at.resident_mib, MAX_MEMORY_GROWTH),
     ("descriptors", |at| at.descriptors, MAX_DESCRIPTOR_GROWTH),
     ("threads", |at| at.threads, MAX_THREAD_GROWTH),

@@ -16,7 +16,7 @@ use tradewind_model::moment::WallTime;
 use super::assignment::{Holder, Ports};
 
 pub(super) const ANNOTATION: &str = "tradewind.dev/gateway-ports";
-/// How long a freed port is not reassigned, because its former clients may still be connected.
+/// How long a freed port is not reassigned, because its previous clients may still be connected.
 const REUSE_DELAY_MS: u64 = 5 * 60_000;
 
 /// The lease of each spare port, keyed by the port's index.

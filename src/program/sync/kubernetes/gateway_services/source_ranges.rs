@@ -15,7 +15,7 @@ use super::settings::Template;
 pub(super) const ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 pub(super) const FIELD: &str = "loadBalancerSourceRanges";
 /// A source range that admits no client (RFC 5737). It replaces an empty list, which would admit
-/// everybody.
+/// all clients.
 const NOBODY: &str = "192.0.2.0/32";
 
 impl Template {

@@ -27,7 +27,8 @@ struct RandomScenario {
     leaving: String,
     /// The uid of the last Gateway whose Service led to each port, and when that was last seen.
     last_use: BTreeMap<String, (Value, u64)>,
-    /// The Gateway and the route of everything that was ever served at an own address.
+    /// The Gateway and the route of everything that was ever served at a Gateway's dedicated
+    /// address.
     served: BTreeSet<(&'static str, &'static str)>,
 }
 
@@ -143,7 +144,7 @@ impl RandomScenario {
         self.check_ports();
     }
 
-    /// Checks the ports that `sync` has written, also before it has settled.
+    /// Checks the ports that `sync` has written, even before it has settled.
     fn check_ports(&mut self) {
         let now = self.sim.now.0;
         for service in self.sim.documents.values() {
