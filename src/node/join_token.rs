@@ -1,6 +1,6 @@
 //! Reads and inspects the token of `--join`.
 //!
-//! Invariant: no message shows the token, or a value of `--join` that may be a damaged token.
+//! Invariant: no message shows the token, or a value of `--join` that may be a corrupt token.
 
 use std::io::Read;
 use std::path::PathBuf;

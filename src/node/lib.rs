@@ -62,7 +62,7 @@ pub use self::traffic::options::{HttpsRedirect, TrafficOptions};
 /// A running node.
 pub struct Node {
     peer: SocketAddr,
-    /// A second handle of the peer port's socket, to pass to a successor in a hand-over.
+    /// A second handle of the peer port's socket, to pass to a successor in a hot restart.
     peer_socket: std::net::TcpListener,
     messages: mpsc::Sender<DriverMessage>,
     ended: watch::Sender<bool>,

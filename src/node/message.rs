@@ -1,4 +1,4 @@
-//! Messages to the driver: inputs for the engine, and requests that wait for its answer.
+//! Messages to the driver: inputs for the engine, and requests that wait for its response.
 
 use std::sync::Arc;
 use std::time::Duration;

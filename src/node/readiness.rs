@@ -14,7 +14,7 @@ use super::peer_server::{PeerState, not_ready_cause};
 /// How often the health checks that `ready` rules depend on are evaluated.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Keeps the answers of the `ready` rules up to date until the node has `ended`.
+/// Keeps the results of the `ready` rules up to date until the node has `ended`.
 pub(super) fn start(
     server: &ErasedArc<PeerState>,
     ended: &watch::Receiver<bool>,
@@ -30,7 +30,7 @@ pub(super) fn start(
         routes.load().readiness.set_starting();
     }
     routes.load().readiness.set_node_check(move || {
-        // After a hand-over, report ready unless the node was drained with `--keep`. This process
+        // After a hot restart, report ready unless the node was drained with `--keep`. This process
         // drains, but its successor serves the same ports, so a health check must not take the node
         // out of DNS.
         if *replaced.borrow() {

@@ -1,8 +1,8 @@
 //! The traffic path: from a client's connection to a target's, and back.
 //!
-//! Begin with the source of `pipeline.rs`, which lists the [`phases`] of a request. [`listener`] accepts
-//! connections, [`routes`] holds the rules in force, and [`upstream`] connects to targets. Each module
-//! imports only those that are declared after it in `lib.rs`.
+//! Begin with the source of `pipeline.rs`, which lists the [`phases`] of a request. [`listener`]
+//! accepts connections, [`routes`] holds the active rules, and [`upstream`] connects to targets.
+//! Each module imports only those that are declared after it in `lib.rs`.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 

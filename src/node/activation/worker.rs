@@ -112,7 +112,7 @@ impl ActivationWorker {
             }
         };
 
-        // After a move to another cluster, keep the former cluster's id for as long as its rules
+        // After a move to another cluster, keep the previous cluster's id for as long as its rules
         // are in use, so that its cookies stay valid too.
         let ledger = set.former.as_ref().or(set.ledger.as_ref());
         self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
@@ -165,16 +165,16 @@ impl ActivationWorker {
         let in_stages: Vec<RuleId> = in_stages.map(|(id, _)| id.clone()).collect();
 
         // Apply the changes. For rules in a rollout, read the traffic counters before and after.
-        let (refused, mut figures) = {
+        let (refused, mut stats) = {
             let mut routes = self.routes.locked();
             let before: Vec<ObservedTraffic> =
                 in_stages.iter().map(|id| routes.figures(id)).collect();
             let refused = routes.apply(changes);
             // No request uses the new routes yet, so these counters mark the start of the stage.
             let from = in_stages.iter().map(|id| routes.figures(id));
-            let figures: BTreeMap<&RuleId, (ObservedTraffic, ObservedTraffic)> =
+            let stats: BTreeMap<&RuleId, (ObservedTraffic, ObservedTraffic)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
-            (refused, figures)
+            (refused, stats)
         };
 
         // Reject the rules that the table refused, and queue them for a retry.
@@ -196,7 +196,7 @@ impl ActivationWorker {
         // Record the other rules as active.
         for (id, (serving, stage)) in accepted {
             let failed = stage.as_ref().and_then(|stage| stage.failed.clone());
-            self.set_staged(&serving, stage.zip(figures.remove(&id)));
+            self.set_staged(&serving, stage.zip(stats.remove(&id)));
             self.set_active(serving.clone());
             self.note_failure(&serving, failed);
         }

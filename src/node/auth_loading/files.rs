@@ -1,6 +1,6 @@
 //! Watches a password file or a key file, and reloads it when it changes.
 //!
-//! Only the current content of a file applies. If the file is damaged or missing, its earlier users
+//! Only the current content of a file applies. If the file is corrupt or missing, its earlier users
 //! and keys are not kept. An unchanged file costs one `stat` per interval.
 
 use std::fs::{self, File};
@@ -83,7 +83,8 @@ pub(super) fn keys(content: &[u8]) -> LoadOutcome<KeySet> {
     }
 }
 
-/// Loads the file when nobody is writing it. Also returns its metadata from before the load.
+/// Loads the file once it is no longer being written. Also returns its metadata from before the
+/// load.
 async fn load_settled<T: Send + Sync + 'static>(
     path: &Path,
     parse: fn(&[u8]) -> LoadOutcome<T>,

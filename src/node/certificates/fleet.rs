@@ -217,7 +217,7 @@ impl FleetCertificateLoader {
         }
     }
 
-    /// Collects the answers to ACME challenges from the certificate records.
+    /// Collects the responses to ACME challenges from the certificate records.
     fn answers(&self) -> Challenges {
         let mut challenges = Challenges::default();
         for (_, record) in self.records.values() {

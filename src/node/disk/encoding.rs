@@ -131,7 +131,7 @@ fn ledger_from(
 
     let delta = Delta { basis: Basis::Nothing, to, branches, records: list };
     // Verify the ledger without checking that its signing key is trusted. The configured keys may
-    // have changed, so an untrusted key is no sign of damage.
+    // have changed, so an untrusted key does not indicate corruption.
     named_ledger(&delta).map(Some).map_err(DecodeError::Ledger)
 }
 

@@ -1,7 +1,7 @@
 //! Opens and reads the database file, and classifies its errors.
 //!
 //! Opening the file verifies the checksum of every page, and the ledger against its signed head. If
-//! either check fails, the whole file is treated as damaged. Writing is in the `writer` module.
+//! either check fails, the whole file is treated as corrupt. Writing is in the `writer` module.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -83,7 +83,7 @@ impl Files {
         Files { path, open: Box::new(open) }
     }
 
-    /// Opens the database, or creates it if it is missing. A damaged file is renamed and replaced
+    /// Opens the database, or creates it if it is missing. A corrupt file is renamed and replaced
     /// by an empty database.
     pub(super) fn open_or_replace(&self) -> Result<(Database, DatabaseContent), OpenError> {
         let why = match self.open_and_load() {
@@ -154,7 +154,7 @@ fn load(database: &Database) -> Result<DatabaseContent, OpenError> {
     Ok(DatabaseContent { state, fallback: encoding::fallbacks(table(FALLBACK)?) })
 }
 
-/// An unused name in the same directory for a damaged file.
+/// An unused name in the same directory for a corrupt file.
 pub(super) fn free_name(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     (1..)

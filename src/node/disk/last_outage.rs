@@ -22,7 +22,7 @@ pub(crate) struct LastOutage {
 }
 
 impl LastOutage {
-    /// Reads the stored outage. A missing or damaged file means that there was none.
+    /// Reads the stored outage. A missing or corrupt file means that there was none.
     pub(crate) fn read(data: &Path) -> LastOutage {
         let path = data.join("outage.json");
         let gap = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());

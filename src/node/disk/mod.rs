@@ -5,7 +5,7 @@
 //!
 //! - If a write fails, the node logs the error once, shows it in its status, and retries until a
 //!   write succeeds. It keeps serving meanwhile.
-//! - A damaged file is renamed, with an error in the log, and the node starts with an empty state.
+//! - A corrupt file is renamed, with an error in the log, and the node starts with an empty state.
 //! - A directory that is deleted while the node runs is created again.
 //! - A directory of another program or of a later release is not touched.
 
@@ -57,7 +57,7 @@ pub(crate) struct Disk {
     pending: Arc<Mutex<PendingWrites>>,
     /// Wakes the thread. The channel has a capacity of one, because a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
-    trouble: LastError,
+    last_error: LastError,
     directory: Arc<Path>,
 }
 
@@ -103,11 +103,11 @@ struct PendingWrites {
     end: Option<oneshot::Sender<()>>,
 }
 
-/// Steps of a hand-over to another process.
+/// Steps of a hot restart.
 enum Lending {
     /// Close the database so that the other process can open it.
     Lend(oneshot::Sender<()>),
-    /// The hand-over failed: open the database again.
+    /// The hot restart failed: open the database again.
     TakeBack,
 }
 
@@ -137,7 +137,7 @@ impl Disk {
         lent
     }
 
-    /// Opens the database again after a failed hand-over.
+    /// Opens the database again after a failed hot restart.
     pub(crate) fn take_back(&self) {
         self.add(|pending| pending.lending = Some(Lending::TakeBack));
     }
@@ -151,8 +151,8 @@ impl Disk {
     }
 
     /// Returns the error while writes to the data directory are failing.
-    pub(crate) fn trouble(&self) -> Option<Arc<String>> {
-        self.trouble.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
+    pub(crate) fn last_error(&self) -> Option<Arc<String>> {
+        self.last_error.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
     }
 
     fn add(&self, request: impl FnOnce(&mut PendingWrites)) {
@@ -174,7 +174,7 @@ pub(crate) fn open(
 /// Whether a running process has the database of this directory open.
 pub(crate) fn is_in_use(directory: &Path) -> bool {
     let open = || redb::Builder::new().open_read_only(directory.join(DATABASE)).map(drop);
-    // A debug build of the database library panics where a file is damaged.
+    // A debug build of the database library panics where a file is corrupt.
     matches!(std::panic::catch_unwind(open), Ok(Err(redb::DatabaseError::DatabaseAlreadyOpen)))
 }
 
@@ -217,12 +217,12 @@ fn open_with(
         .map_err(unusable("read or store the key in"))?;
 
     // Set up the writer, and start its thread.
-    let trouble = LastError::default();
+    let last_error = LastError::default();
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(PendingWrites::default()));
     let data_directory =
         DataDirectory::new(directory, key.clone()).map_err(unusable("read the metadata of"))?;
-    let mut writer = DiskWriter::new(files, data_directory, store, &loaded, trouble.clone());
+    let mut writer = DiskWriter::new(files, data_directory, store, &loaded, last_error.clone());
     if let Some(why) = failure {
         writer.failed(why);
     }
@@ -233,7 +233,7 @@ fn open_with(
         .spawn(move || writer.run(&requests, &wakes, &stored))
         .map_err(unusable("start a thread for"))?;
 
-    let disk = Disk { pending, wake, trouble, directory: directory.into() };
+    let disk = Disk { pending, wake, last_error, directory: directory.into() };
     Ok(OpenedDisk { state: loaded.state, key, fallback: loaded.fallback, disk })
 }
 

@@ -1,4 +1,4 @@
-//! Tests of the data directory: durability, damaged files, refused directories and full disks.
+//! Tests of the data directory: durability, corrupt files, refused directories and full disks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -89,7 +89,7 @@ impl TestDisk {
     /// Waits until a retry succeeds.
     fn wait_for_recovery(&self) {
         let begun = std::time::Instant::now();
-        while self.disk.trouble().is_some() {
+        while self.disk.last_error().is_some() {
             assert!(begun.elapsed() < TIMEOUT, "no retry succeeded");
             std::thread::yield_now();
         }
@@ -475,14 +475,14 @@ fn writes_resume_after_full_disk_recovers() {
     let state = DiskState::default();
     let (mut fixture, _) = open_faulty_disk(directory.path(), &state);
     assert!(fixture.store(&state_with_rules(2), vec![override_of("before")]));
-    assert_eq!(fixture.disk.trouble(), None);
+    assert_eq!(fixture.disk.last_error(), None);
 
     state.full.store(true, SeqCst);
     assert!(
         !fixture.store(&state_with_rules(30), vec![override_of("refused")]),
         "the write is not acknowledged"
     );
-    let why = fixture.disk.trouble().expect("the failure is reported");
+    let why = fixture.disk.last_error().expect("the failure is reported");
     assert!(why.contains("no storage space"), "{why}");
     // Rules keep changing; these states have no ticket.
     let newest = state_with_rules(40);
@@ -520,7 +520,7 @@ fn node_loads_its_state_from_full_disk() {
 
     assert_eq!(found.ledger.as_ref().unwrap().head(), stored.ledger.as_ref().unwrap().head());
     assert_eq!(found.authored.len(), 1);
-    assert!(fixture.disk.trouble().is_some(), "the failure is reported");
+    assert!(fixture.disk.last_error().is_some(), "the failure is reported");
     assert!(!fixture.store(&found, vec![override_of("refused")]));
 
     state.full.store(false, SeqCst);

@@ -33,7 +33,7 @@ use super::{Fallbacks, LastError, Lending, PendingWrites, encoding};
 pub(super) struct DiskWriter {
     files: Files,
     data_directory: DataDirectory,
-    /// The open database. It is `None` during a hand-over, and after a failure until it is
+    /// The open database. It is `None` during a hot restart, and after a failure until it is
     /// reopened.
     store: Option<Database>,
     /// The content of the file after the last successful transaction.
@@ -42,10 +42,10 @@ pub(super) struct DiskWriter {
     /// The newest state that is not stored yet.
     state: Option<Box<StoredState>>,
     fallbacks: BTreeMap<RuleId, Option<(Version, Bytes)>>,
-    trouble: LastError,
+    last_error: LastError,
     retry_at: Instant,
     retry_wait: Duration,
-    /// Whether another process owns the directory because of a hand-over.
+    /// Whether another process owns the directory because of a hot restart.
     lent: bool,
 }
 
@@ -55,7 +55,7 @@ impl DiskWriter {
         mut data_directory: DataDirectory,
         store: Option<Database>,
         loaded: &DatabaseContent,
-        trouble: LastError,
+        last_error: LastError,
     ) -> DiskWriter {
         data_directory.opened(&files.path);
         DiskWriter {
@@ -66,7 +66,7 @@ impl DiskWriter {
             last_fallbacks: loaded.fallback.clone(),
             state: None,
             fallbacks: BTreeMap::new(),
-            trouble,
+            last_error,
             retry_at: Instant::now(),
             retry_wait: FIRST_RETRY,
             lent: false,
@@ -102,7 +102,7 @@ impl DiskWriter {
                 deferred::retry(&self.data_directory.directory);
             }
 
-            // Release the database for a hand-over, or take it back.
+            // Release the database for a hot restart, or take it back.
             match pending.lending {
                 Some(Lending::Lend(done)) => {
                     self.lent = true;
@@ -131,14 +131,14 @@ impl DiskWriter {
 
     /// Records a failed write and schedules the next attempt.
     pub(super) fn failed(&mut self, why: String) {
-        if self.trouble.load().is_none() {
+        if self.last_error.load().is_none() {
             tracing::error!(
                 %why,
                 "failed to save the node's state; retrying (traffic is not affected, but a \
                  restart would load an older state)");
         }
 
-        self.trouble.store(Some(Arc::new(why)));
+        self.last_error.store(Some(Arc::new(why)));
         self.store = None;
         self.retry_at = Instant::now() + self.retry_wait;
         self.retry_wait = (self.retry_wait * 2).min(LONGEST_RETRY);
@@ -167,7 +167,7 @@ impl DiskWriter {
         let result = catch_unwind(AssertUnwindSafe(|| self.write(extra)));
         match result.unwrap_or_else(|_| Err("the database library panicked".to_string())) {
             Ok(()) => {
-                if self.trouble.swap(None).is_some() {
+                if self.last_error.swap(None).is_some() {
                     tracing::info!("saved the node's state after earlier failures");
                 }
                 self.retry_wait = FIRST_RETRY;
@@ -281,7 +281,7 @@ impl DiskWriter {
         transaction: &WriteTransaction,
         state: &StoredState,
     ) -> Result<(), redb::Error> {
-        // A ledger that the node discarded as damaged stays on the disk until a new one replaces
+        // A ledger that the node discarded as corrupt stays on the disk until a new one replaces
         // it.
         let Some(ledger) = &state.ledger else { return Ok(()) };
 

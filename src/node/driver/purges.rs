@@ -152,7 +152,7 @@ impl PurgeEffects {
         self.progress.publish(applied);
     }
 
-    /// Empties the cache when this process stops receiving purges. After a hand-over it still
+    /// Empties the cache when this process stops receiving purges. After a hot restart it still
     /// finishes requests, and must not serve entries that its successor has confirmed as purged.
     pub(super) fn end(&self) {
         self.cache.empty();

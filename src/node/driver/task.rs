@@ -455,7 +455,7 @@ impl NodeDriver {
     fn local_alarm(&self) -> Option<String> {
         let missing =
             self.problems.rules_missing.as_ref().map(|why| format!("rules are missing: {why}"));
-        let disk = || Some(format!("failed to save state to disk: {}", self.disk.trouble()?));
+        let disk = || Some(format!("failed to save state to disk: {}", self.disk.last_error()?));
         missing.or_else(disk).or_else(|| self.problems.of_process.clone())
     }
 }

@@ -83,8 +83,8 @@ impl Renewal {
                 }
             };
             tokio::select! {
-                // Check for the shutdown first, because after a hand-over the new process owns the
-                // membership file.
+                // Check for the shutdown first, because after a hot restart the new process owns
+                // the membership file.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => return,
                 () = check => {}

@@ -36,7 +36,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// By how much each notification extends the start timeout of systemd.
 const START_EXTENSION: Duration = Duration::from_secs(30);
-/// How long a new process tries to join during a hand-over, so that a reload cannot hang.
+/// How long a new process tries to join during a hot restart, so that a reload cannot hang.
 const HOT_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the candidate has joined, however long that takes.
@@ -52,8 +52,8 @@ pub async fn join(
     let progress = JoinProgress::default();
 
     if disk::is_in_use(&options.data) {
-        // This is a hand-over, so leave health checks to the running process. Ask no seeds, because
-        // a node that only a seed has admitted could do less than that process.
+        // This is a hot restart, so leave health checks to the running process. Ask no seeds,
+        // because a node that only a seed has admitted could do less than that process.
         let joined =
             tokio::time::timeout(HOT_RESTART_TIMEOUT, candidate.join(&[], &progress)).await;
         return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));

@@ -1,4 +1,4 @@
-//! Decides whether the program that asks for a hand-over understands the rules that protect this
+//! Decides whether the program that asks for a hot restart understands the rules that protect this
 //! node's hosts.
 //!
 //! A program that does not understand a protecting rule either serves its hosts unprotected or answers
@@ -17,7 +17,7 @@ use crate::activation::RuleState;
 use crate::blocking::run_blocking;
 use crate::peer_server::PeerState;
 
-/// The rule format of 0.2.0, the last release that does not announce its format in a hand-over.
+/// The rule format of 0.2.0, the last release that does not announce its format in a hot restart.
 const FORMAT_OF_0_2: u32 = 6;
 /// How long a program may take to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(3);

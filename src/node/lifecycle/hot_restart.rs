@@ -310,7 +310,7 @@ impl NewProcess {
         Ok(NewProcess { stream, serves_http3, rule_format, side_channel })
     }
 
-    /// Ends the hand-over before any socket is sent, and returns the reason as an error.
+    /// Aborts the hot restart before any socket is sent, and returns the reason as an error.
     pub(crate) fn refuse(self, why: String) -> io::Error {
         if let Some(mut channel) = self.side_channel {
             // The new process may be gone.

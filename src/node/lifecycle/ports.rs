@@ -14,7 +14,7 @@ use crate::options::NodeOptions;
 pub(super) struct ListeningSockets {
     pub(super) listener: TcpListener,
     pub(super) peer: SocketAddr,
-    /// A second handle of the peer port's socket, to pass to a successor in a hand-over.
+    /// A second handle of the peer port's socket, to pass to a successor in a hot restart.
     pub(super) peer_socket: std::net::TcpListener,
     pub(super) sockets: Sockets,
     pub(super) http3: Option<Http3Sockets>,

@@ -1,4 +1,4 @@
-//! Ends a node: gracefully, by a hand-over to another process, or at once.
+//! Stops a node gracefully, through a hot restart, or immediately.
 
 use std::io;
 use std::net::TcpListener;
@@ -30,7 +30,7 @@ pub struct DrainPace {
     pub delay: Duration,
     /// How long requests in progress may take after the node has stopped accepting connections.
     pub shutdown: Duration,
-    /// How long requests in progress may take after a hand-over, when nothing waits for this
+    /// How long requests in progress may take after a hot restart, when nothing waits for this
     /// process to exit.
     pub hand_over: Duration,
 }
@@ -42,7 +42,7 @@ impl Node {
     /// for requests in progress. `hurry` cuts both waits short.
     ///
     /// A process that connects to `handover`, before or during the shutdown, takes over from this
-    /// node. A hand-over also cancels `stopping`.
+    /// node. A hot restart also cancels `stopping`.
     pub async fn serve(
         self,
         handover: Option<&UnixListener>,
@@ -82,19 +82,19 @@ impl Node {
             tokio::select! {
                 () = tokio::time::sleep(pace.delay) => {}
                 () = hurry.cancelled() => {}
-                // Skip the delay after a hand-over, because the other process answers the readiness
-                // probes.
+                // Skip the delay after a hot restart, because the other process answers the
+                // readiness probes.
                 _ = over.wait_for(|over| *over) => {}
             }
 
             let proxy = proxy.locked().take();
             if let Some(proxy) = proxy {
-                let (cause, patience) = if *over.borrow() {
+                let (cause, timeout) = if *over.borrow() {
                     (DrainCause::HandOver, pace.hand_over)
                 } else {
                     (DrainCause::Shutdown, pace.shutdown)
                 };
-                proxy.drain(cause, patience, hurry.clone()).await;
+                proxy.drain(cause, timeout, hurry.clone()).await;
             }
         };
 
@@ -114,10 +114,10 @@ impl Node {
     }
 
     /// Shuts down gracefully without a successor.
-    pub async fn shutdown(self, delay: Duration, patience: Duration, hurry: CancellationToken) {
+    pub async fn shutdown(self, delay: Duration, timeout: Duration, hurry: CancellationToken) {
         let stopping = CancellationToken::new();
         stopping.cancel();
-        let pace = DrainPace { delay, shutdown: patience, hand_over: patience };
+        let pace = DrainPace { delay, shutdown: timeout, hand_over: timeout };
         self.serve(None, pace, &stopping, &hurry).await;
     }
 
@@ -194,5 +194,5 @@ impl HandedOver<'_> {
     }
 }
 
-/// How long a hand-over waits for the database to close.
+/// How long a hot restart waits for the database to close.
 const LEND_DEADLINE: Duration = Duration::from_secs(3);

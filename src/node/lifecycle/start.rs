@@ -362,7 +362,7 @@ async fn open_disk(
 
 /// Longest wait for the first results of health checks.
 const FIRST_CHECKS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a new process without stored rules waits for rules during a hand-over.
+/// How long a new process without stored rules waits for rules during a hot restart.
 const FIRST_RULES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Capacity of the driver's mailbox.
 const MAILBOX_CAPACITY: usize = 4_096;

@@ -141,7 +141,7 @@ fn add_targets(
         places.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
     let place = |target: &ExplainedTarget| place_of.get(&target.address.to_string()).copied();
 
-    // Order the targets by level, then by place, then by cost. The second sort is stable, so it
+    // Order the targets by level, then by locality, then by cost. The second sort is stable, so it
     // keeps the order by cost.
     let mut sorted: Vec<&ExplainedTarget> = targets.iter().collect();
     sorted.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
@@ -284,7 +284,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         entry.relays_disagree = disagreement(&relays, &target.failing_at_relays);
     }
 
-    // Add its pool, its handicaps, a failed health check and its addresses.
+    // Add its pool, its penalty reasons, a failed health check and its addresses.
     if let Some((pool, added_by)) = &target.added_by {
         entry.pool = Some(pool.as_str().to_owned());
         entry.added_by = Some(added_by.as_str().to_owned());

@@ -167,11 +167,11 @@ pub(super) async fn latency_info(
     };
 
     let json = || {
-        let (mut rows, addresses, handicaps) = rows();
+        let (mut rows, addresses, penalty_reasons) = rows();
         rows.retain(|row| named.is_empty() || named.contains(&row.target));
         let places = has_places
             .then(|| localities::of_all_rules(&server.published.load(), server.clock.now()));
-        json::latency_info_to_json(&rows, &addresses, &handicaps, places)
+        json::latency_info_to_json(&rows, &addresses, &penalty_reasons, places)
     };
     json_bytes(server.run_expensive(json).await)
 }

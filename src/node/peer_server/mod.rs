@@ -7,8 +7,8 @@
 //! *view*) that the driver publishes. Writes and digests go to the driver's mailbox.
 //!
 //! - `configuration` reads rules.
-//! - `write` changes rules, with the help of `preconditions` (ETags), `idempotency` (repeated writes),
-//!   `protection` (checks without an orchestrator) and `refusals` (error responses).
+//! - `write` changes rules, with the help of `preconditions` (ETags), `idempotency` (retried
+//!   writes), `protection` (checks without an orchestrator) and `refusals` (error responses).
 //! - `gossip` and `sealing_keys` serve other nodes, and `seed` serves provisional nodes.
 //! - `purges` issues and lists cache purges.
 //! - `status` serves status, health checks, metrics and draining.

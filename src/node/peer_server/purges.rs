@@ -114,7 +114,7 @@ async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, 
 async fn wait_until_applied(server: &PeerState, receipt: Receipt) {
     let mut applied = server.purge_progress.subscribe();
     let waiting = applied.wait_for(|applied| applied.positions.get(receipt.log) >= receipt.number);
-    // A timeout is no error: the orchestrator has accepted the purge, so it will arrive later.
+    // A timeout is not an error: the orchestrator has accepted the purge, so it will arrive later.
     drop(timeout(APPLY_TIMEOUT, waiting).await);
 }
 

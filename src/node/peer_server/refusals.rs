@@ -86,7 +86,7 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
 }
 
 /// Builds the response for a rule that this node's certificate does not allow it to write,
-/// regardless of the caller's rights.
+/// regardless of the caller's permissions.
 pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
     let prefix = if is_drain_rule_id(id.as_str()) { DRAIN_PREFIX } else { id.as_str() };
     let detail = format!(

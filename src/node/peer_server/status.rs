@@ -44,7 +44,7 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
     let (active, not_here, rejected) = server.activator.counts();
     let head = status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
     let behind = if status.behind.is_zero() { 0 } else { millis(status.behind + since) };
-    let disk = server.disk.trouble();
+    let disk = server.disk.last_error();
     let orchestrators = status.orchestrators.iter().map(|(url, time)| KnownOrchestrator {
         url: url.to_string(),
         connect_ms: time.map(|time| time.as_secs_f64() * 1e3),
@@ -270,7 +270,7 @@ fn write_warnings(server: &PeerState, view: &NodeView, text: &mut String) {
     for (url, why) in server.unresolved.load().iter() {
         warn(format!("name: {url}: {why}"));
     }
-    if let Some(why) = server.disk.trouble() {
+    if let Some(why) = server.disk.last_error() {
         warn(format!("disk: failed to save state: {why}"));
     }
 
@@ -344,7 +344,7 @@ fn write_process(server: &PeerState, text: &mut String) {
     // Write the single values, skipping those that are unavailable.
     let limit = server.traffic.ceilings.memory_limit();
     let lost = server.access_log.as_ref().map(|log| log.dropped());
-    let failing = u64::from(server.disk.trouble().is_some());
+    let failing = u64::from(server.disk.last_error().is_some());
     let provisional = u64::from(server.view.load().is_provisional);
     let metrics = [
         ("tradewind_provisional", "gauge", Some(provisional), "1 while the node is provisional."),

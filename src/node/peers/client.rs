@@ -372,7 +372,7 @@ impl PeerClient {
 
             let (response, sent) = self.send_timed(request).await?;
 
-            // Repeat the request if the peer has asked for other credentials instead of answering.
+            // Retry the request if the peer has asked for other credentials.
             let status = response.status();
             let again = self.signer.learn(peer, &credentials, status, response.headers());
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());

@@ -294,8 +294,8 @@ impl FleetPage {
         }
     }
 
-    /// Records the current neighbours. Former neighbours are forgotten unless `keep` is set, as it
-    /// is while the node has no orchestrator.
+    /// Records the current neighbours. Previous neighbours are forgotten unless `keep` is set, as
+    /// it is while the node has no orchestrator.
     fn note_neighbours(&self, keep: bool) {
         let view = self.view.load();
         let mut state = self.state();

@@ -51,7 +51,7 @@ pub(super) fn links(
 
         let cells = rule.cells();
         let cell = cells.of(&known.cell);
-        let handicap = PenaltyReason::of_target(cell, now).map(|it| it.to_string());
+        let penalty = PenaltyReason::of_target(cell, now).map(|it| it.to_string());
         let failure = cell.is_failing().then(|| "the last attempt failed".to_owned());
 
         TargetLink {
@@ -59,7 +59,7 @@ pub(super) fn links(
             latency: latency.unwrap_or_default(),
             age: Duration::from_millis(row.as_ref().map_or(0, |it| it.age_ms)),
             source: row.map_or(LatencySource::Default, |it| it.source).as_str().to_owned(),
-            handicap: handicap.or(failure).unwrap_or_default(),
+            handicap: penalty.or(failure).unwrap_or_default(),
         }
     });
 

@@ -115,7 +115,7 @@ impl OwnCertificates {
         }
         failing.sort_by_key(|host| std::cmp::Reverse(host.failed));
 
-        // A missing certificate is no problem if certificates are issued on demand.
+        // A missing certificate is not a problem if certificates are issued on demand.
         let mut hosts = [failing, uncovered].concat();
         hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());
         let redirects = self.redirects && !hosts.is_empty();

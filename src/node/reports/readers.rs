@@ -88,7 +88,7 @@ mod tests {
         let soon = Moment::START + Duration::from_secs(9);
         readers.wait_until_current(soon, Duration::ZERO);
         assert!(!readers.state().is_outdated);
-        // Nobody updates the view, so this returns because of the timeout.
+        // The view is never updated, so this returns because of the timeout.
         readers.wait_until_current(soon + READER_TIMEOUT, Duration::from_millis(1));
         assert!(readers.state().is_outdated);
     }

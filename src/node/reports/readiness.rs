@@ -1,4 +1,4 @@
-//! The answers of `ready` rules and the drained regions, for the metrics and the dashboard.
+//! The results of `ready` rules and the drained regions, for the metrics and the dashboard.
 
 use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::ledger::rule_set::RuleSet;
@@ -9,7 +9,7 @@ use tradewind_proxy::routes::sites::Routes;
 /// The most `ready` rules that get their own series in the metric `tradewind_ready`.
 const MAX_SERIES: usize = 100;
 
-/// Writes the gauge with the answer of each `ready` rule.
+/// Writes the gauge with the result of each `ready` rule.
 pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
     let answers = routes.readiness.answers(routes).take(MAX_SERIES);
     let series = answers.map(|(id, answer)| (format!("rule=\"{id}\""), u8::from(answer.is_none())));

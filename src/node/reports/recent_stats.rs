@@ -66,7 +66,7 @@ impl RecentStats {
         }
     }
 
-    /// Returns a rule's figures between the last two snapshots, or zeros if they are unknown.
+    /// Returns a rule's stats between the last two snapshots, or zeros if they are unknown.
     pub(crate) fn last_minute(&self, rule: &RuleId) -> ObservedTraffic {
         match (self.older.get(rule), self.newer.get(rule)) {
             (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
@@ -74,7 +74,7 @@ impl RecentStats {
         }
     }
 
-    /// Returns a rule's figures from the last minute or two before its rollout began.
+    /// Returns a rule's stats from the last minute or two before its rollout began.
     pub(crate) fn before(&self, rule: &RuleId, staged: &StagedRuleState) -> ObservedTraffic {
         match self.kept.get(rule) {
             None => staged.before,

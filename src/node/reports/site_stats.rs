@@ -1,10 +1,10 @@
-//! Computes the traffic figures of sites that are in a rollout.
+//! Computes the traffic stats of sites that are in a rollout.
 //!
-//! Requests are counted by rule, and a site serves no request itself. A site's figures are
-//! therefore the sum over the rules for its hosts. If no rule names a host, the rules with a wider
-//! pattern are used.
+//! Requests are counted by rule, and a site serves no request itself. A site's stats are therefore
+//! the sum over the rules for its hosts. If no rule names a host, the rules with a wider pattern
+//! are used.
 //!
-//! A node that does not use the site yet reports these figures too, for comparison. The site's auth
+//! A node that does not use the site yet reports these stats too, for comparison. The site's auth
 //! service is left out, because its 401 and 403 responses are not faults of a target.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ struct StagedSite {
     version: Version,
     /// The hosts and protection of the site's old version, if there is one, and of its new version.
     outlines: Vec<Outline>,
-    /// The figures of the site's hosts before the rollout. `None` until they are first read.
+    /// The stats of the site's hosts before the rollout. `None` until they are first read.
     before: Option<ObservedTraffic>,
     uses_new: bool,
     /// The counters of each rule when it was first read in this stage.
@@ -71,7 +71,7 @@ impl SiteStats {
         self.sites.contains_key(id)
     }
 
-    /// The figures of each site since its stage began here. `staged` is sorted by id.
+    /// The stats of each site since its stage began here. `staged` is sorted by id.
     pub(crate) fn read(
         &mut self,
         routes: &Routes,
@@ -90,7 +90,7 @@ impl SiteStats {
             }
         }
 
-        let figures = self.sites.iter_mut().map(|(id, site)| {
+        let stats = self.sites.iter_mut().map(|(id, site)| {
             // Start counting afresh when this node switches to the site's other version.
             let here = staged.binary_search_by(|(other, _)| other.cmp(id)).ok();
             let uses_new = here
@@ -100,17 +100,17 @@ impl SiteStats {
                 site.from.clear();
             }
 
-            // Add up the figures of the rules that serve the site's hosts.
+            // Add up the stats of the rules that serve the site's hosts.
             let mut rules = site.rules(&index);
             // Requests to the site's hosts that match no rule are counted for the site itself.
             rules.extend(routes.route(id).map(|route| (&route.id, &**route)));
-            site.figures(id, &rules, recent)
+            site.stats(id, &rules, recent)
         });
-        figures.collect()
+        stats.collect()
     }
 }
 
-/// The figures of a rule or site in a rollout, with its outcomes in this stage and before the
+/// The stats of a rule or site in a rollout, with its outcomes in this stage and before the
 /// rollout.
 pub(super) type StageStats = (RolloutFigures, [Outcomes; 2]);
 
@@ -157,7 +157,7 @@ impl StagedSite {
         rules
     }
 
-    fn figures(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> StageStats {
+    fn stats(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> StageStats {
         let before = *self.before.get_or_insert_with(|| {
             let mut sum = ObservedTraffic::default();
             for rule in rules.keys() {
@@ -170,13 +170,13 @@ impl StagedSite {
         // Rules can share a target, whose requests in flight must be counted only once.
         let mut waiting = BTreeMap::new();
         for (rule, route) in rules {
-            let figures = route.observed();
-            now.add(&figures.since(self.from.entry((*rule).clone()).or_insert(figures)));
+            let stats = route.observed();
+            now.add(&stats.since(self.from.entry((*rule).clone()).or_insert(stats)));
             let targets = route.payload.upstreams.iter().map(|upstream| &upstream.known);
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));
         }
 
-        let figures = RolloutFigures {
+        let stats = RolloutFigures {
             rule: id.clone(),
             version: self.version,
             uses_new: self.uses_new,
@@ -184,7 +184,7 @@ impl StagedSite {
             before: before.figures,
             waiting: waiting.values().sum(),
         };
-        (figures, [now.outcomes, before.outcomes])
+        (stats, [now.outcomes, before.outcomes])
     }
 }
 

@@ -65,8 +65,8 @@ pub(super) struct TargetHealth<'a> {
     fallbacks: BTreeSet<&'a TargetAddress>,
 }
 
-/// The indexes of the notable targets in a list: those in trouble, and those whose attempts are
-/// read.
+/// The indexes of the notable targets in a list: those that are unhealthy, and those whose attempts
+/// are read.
 struct List {
     troubled: Vec<usize>,
     closest: OnceCell<Vec<usize>>,
@@ -107,7 +107,7 @@ impl<'a> TargetReader<'a> {
         }
     }
 
-    /// The targets of a rule that have had attempts since the last summary, or are in trouble.
+    /// The targets of a rule that have had attempts since the last summary, or are unhealthy.
     pub(super) fn read(
         &mut self,
         route: &'a ActiveRoute,
@@ -147,7 +147,7 @@ impl<'a> TargetReader<'a> {
         self.lists[&key].clone()
     }
 
-    /// Notes the health of all targets in a list, and returns the indexes of those in trouble.
+    /// Notes the health of all targets in a list, and returns the indexes of the unhealthy ones.
     fn search(&mut self, upstreams: &'a Upstreams) -> Vec<usize> {
         let cells = RuleCells::default();
         let roles = Roles::of(upstreams);
@@ -217,7 +217,7 @@ impl<'a> TargetReader<'a> {
             self.health.errors.entry(address).or_insert(TargetError::Stalled);
         }
 
-        // Report the target only if it had attempts or is in trouble.
+        // Report the target only if it had attempts or is unhealthy.
         (attempts.total() > 0 || state != TargetCondition::Used).then(|| {
             (
                 address.clone(),

@@ -73,7 +73,7 @@ pub(crate) struct Summarizer {
     load: ThreadLoad,
     places: Sampler,
     replicas: ReplicaSummarizer,
-    /// The offset by which the list of rollout figures is rotated, so that the rules take turns.
+    /// The offset by which the list of rollout stats is rotated, so that the rules take turns.
     turn: usize,
     last: Moment,
 }
@@ -146,7 +146,7 @@ impl Summarizer {
 
         let staged = self.node.activator.staged();
         if staged.iter().any(|(_, staged)| staged.uses_new && staged.is_single) {
-            // A rollout is waiting for this node's figures.
+            // A rollout is waiting for this node's stats.
             wanted = MIN_INTERVAL;
         }
         wanted.max(MIN_INTERVAL * (rules / RULES_PER_SECOND))
@@ -190,9 +190,9 @@ impl Summarizer {
         self.turns.needs_rules = allowed.needs_rules;
         self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, &mut outcomes, now);
 
-        for (figures, of_stage) in self.rollouts(&routes, &mut summary.rules) {
-            outcomes.rollouts.push((figures.rule.clone(), of_stage));
-            summary.rollouts.push(figures);
+        for (stats, of_stage) in self.rollouts(&routes, &mut summary.rules) {
+            outcomes.rollouts.push((stats.rule.clone(), of_stage));
+            summary.rollouts.push(stats);
         }
 
         // Add the details that help to diagnose problems.
@@ -245,7 +245,7 @@ impl Summarizer {
                 continue;
             }
 
-            // Add the rule to the totals, and queue its own figures.
+            // Add the rule to the totals, and queue its own stats.
             outcomes.total.add(&new);
             counted.busy.push((new.answered(), route));
             for (_, target) in &targets {
@@ -270,7 +270,7 @@ impl Summarizer {
         counted
     }
 
-    /// Returns the figures of all rules in a rollout, those with requests first. The order rotates
+    /// Returns the stats of all rules in a rollout, those with requests first. The order rotates
     /// with each call, because a summary may not have room for all of them.
     fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageStats> {
         let staged = self.node.activator.staged();
@@ -295,17 +295,17 @@ impl Summarizer {
             }
         }
 
-        let figures =
+        let stats =
             staged.iter().filter_map(|(rule, staged)| self.stage_stats(routes, rule, staged));
 
-        let mut figures: Vec<StageStats> = figures.chain(of_sites).collect();
-        self.turn = (self.turn + ROLLOUTS_PER_TURN) % figures.len().max(1);
-        figures.rotate_left(self.turn);
-        figures.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
-        figures
+        let mut stats: Vec<StageStats> = stats.chain(of_sites).collect();
+        self.turn = (self.turn + ROLLOUTS_PER_TURN) % stats.len().max(1);
+        stats.rotate_left(self.turn);
+        stats.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
+        stats
     }
 
-    /// Returns the figures of one rule in a rollout. Returns `None` for a site, or if `routes` has
+    /// Returns the stats of one rule in a rollout. Returns `None` for a site, or if `routes` has
     /// another version of the rule.
     fn stage_stats(
         &self,
@@ -323,7 +323,7 @@ impl Summarizer {
         let now = route.observed().since(&staged.from);
         let before = self.recent.before(rule, staged);
 
-        let figures = RolloutFigures {
+        let stats = RolloutFigures {
             rule: rule.clone(),
             version: staged.version,
             uses_new: staged.uses_new,
@@ -331,7 +331,7 @@ impl Summarizer {
             before: before.figures,
             waiting,
         };
-        (*version == Some(staged.version)).then_some((figures, [now.outcomes, before.outcomes]))
+        (*version == Some(staged.version)).then_some((stats, [now.outcomes, before.outcomes]))
     }
 
     /// The shortest round trip to a neighbour in each other region.

@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(join_error(&Status::permission_denied("why"), true), refused);
         let of_earlier_release = join_error(&Status::unauthenticated("why"), true);
         assert_eq!(of_earlier_release, CallError::Incompatible(NO_GROUPS.to_owned()));
-        // A store without a majority, a fence, and the 401 of a server that is no orchestrator.
+        // A store without a majority, a fence, and the 401 of a server that is not an orchestrator.
         let not_grpc = Status::unauthenticated("grpc-status header missing, mapped from 401");
         for status in [Status::unavailable(""), Status::failed_precondition(""), not_grpc] {
             assert!(matches!(join_error(&status, false), CallError::Unavailable(_)), "{status}");

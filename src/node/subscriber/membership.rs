@@ -16,13 +16,13 @@ use tradewind_engine::times::TIMES;
 /// Records which orchestrator the node follows, and which belong to another cluster.
 #[derive(Clone)]
 pub(crate) struct Membership {
-    standings: Arc<watch::Sender<BTreeMap<String, OrchestratorStanding>>>,
+    states: Arc<watch::Sender<BTreeMap<String, OrchestratorState>>>,
 }
 
 /// What the latest stream has shown about an orchestrator. A stream that is still opening has shown
 /// nothing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OrchestratorStanding {
+enum OrchestratorState {
     /// The stream is open, and the engine has accepted the orchestrator.
     Followed,
     /// The orchestrator belongs to another cluster.
@@ -45,7 +45,7 @@ pub(super) struct HandshakeProgress {
 
 impl Membership {
     pub(super) fn new() -> Membership {
-        Membership { standings: Arc::new(watch::Sender::new(BTreeMap::new())) }
+        Membership { states: Arc::new(watch::Sender::new(BTreeMap::new())) }
     }
 
     pub(super) fn at(&self, url: &str) -> OrchestratorUrl {
@@ -54,46 +54,43 @@ impl Membership {
 
     /// Returns the `urls` that are not known to belong to another cluster.
     pub(super) fn candidates(&self, urls: &[Arc<str>]) -> Vec<Arc<str>> {
-        let standings = self.standings.borrow();
-        let is_foreign = |url: &str| standings.get(url) == Some(&OrchestratorStanding::Foreign);
+        let states = self.states.borrow();
+        let is_foreign = |url: &str| states.get(url) == Some(&OrchestratorState::Foreign);
         urls.iter().filter(|url| !is_foreign(url)).cloned().collect()
     }
 
     /// The orchestrator that the node follows now.
     pub(super) fn followed(&self) -> Option<String> {
-        followed_in(&self.standings.borrow())
+        followed_in(&self.states.borrow())
     }
 
     /// Returns the orchestrator that the node follows, and waits for a stream if there is none.
     /// Gives up after `TIMES.next_stream`, or once all `urls` are known to belong to another
     /// cluster.
     pub(super) async fn next_followed(&self, urls: &[Arc<str>]) -> Option<String> {
-        let mut standings = self.standings.subscribe();
-        let is_decided = |standings: &BTreeMap<String, OrchestratorStanding>| {
-            followed_in(standings).is_some()
-                || urls
-                    .iter()
-                    .all(|url| standings.get(&**url) == Some(&OrchestratorStanding::Foreign))
+        let mut states = self.states.subscribe();
+        let is_decided = |states: &BTreeMap<String, OrchestratorState>| {
+            followed_in(states).is_some()
+                || urls.iter().all(|url| states.get(&**url) == Some(&OrchestratorState::Foreign))
         };
 
-        let decided = tokio::time::timeout(TIMES.next_stream, standings.wait_for(is_decided)).await;
-        decided.ok()?.ok().and_then(|standings| followed_in(&standings))
+        let decided = tokio::time::timeout(TIMES.next_stream, states.wait_for(is_decided)).await;
+        decided.ok()?.ok().and_then(|states| followed_in(&states))
     }
 
-    fn set(&self, url: &str, standing: Option<OrchestratorStanding>) {
-        self.standings.send_modify(|standings| {
-            match standing {
-                Some(standing) => standings.insert(url.to_owned(), standing),
-                None => standings.remove(url),
+    fn set(&self, url: &str, state: Option<OrchestratorState>) {
+        self.states.send_modify(|states| {
+            match state {
+                Some(state) => states.insert(url.to_owned(), state),
+                None => states.remove(url),
             };
         });
     }
 }
 
-fn followed_in(standings: &BTreeMap<String, OrchestratorStanding>) -> Option<String> {
-    let mut all = standings.iter();
-    all.find(|(_, standing)| **standing == OrchestratorStanding::Followed)
-        .map(|(url, _)| url.clone())
+fn followed_in(states: &BTreeMap<String, OrchestratorState>) -> Option<String> {
+    let mut all = states.iter();
+    all.find(|(_, state)| **state == OrchestratorState::Followed).map(|(url, _)| url.clone())
 }
 
 impl OrchestratorUrl {
@@ -121,20 +118,20 @@ impl HandshakeProgress {
     pub(super) fn accepted(&self) {
         let was_accepted = self.accepted.swap(true, Relaxed);
         if !was_accepted {
-            self.set(Some(OrchestratorStanding::Followed));
+            self.set(Some(OrchestratorState::Followed));
         }
     }
 
-    fn set(&self, standing: Option<OrchestratorStanding>) {
+    fn set(&self, state: Option<OrchestratorState>) {
         let OrchestratorUrl { url, membership } = &self.orchestrator;
-        membership.set(url, standing);
+        membership.set(url, state);
     }
 }
 
 impl Drop for HandshakeProgress {
     fn drop(&mut self) {
         let is_foreign = *self.answered.get_mut() && !*self.accepted.get_mut();
-        self.set(is_foreign.then_some(OrchestratorStanding::Foreign));
+        self.set(is_foreign.then_some(OrchestratorState::Foreign));
     }
 }
 

@@ -187,7 +187,7 @@ async fn connect_and_receive(
         Ok(()) => FollowFailure::transient("the orchestrator closed the stream"),
         Err(status) => {
             if status.code() == Code::FailedPrecondition {
-                // Treat this as the answer of another cluster. The first release refuses nodes of
+                // Treat this as the response of another cluster. The first release refuses nodes of
                 // other clusters this way, without a `Welcome`.
                 receiver.progress.answered();
             }

@@ -5,7 +5,7 @@
 //! Each new connection starts with a health check. If that fails, the write has certainly not been
 //! sent.
 //!
-//! If a sent write gets no answer, its outcome is unknown. It is then retried at the next
+//! If a sent write gets no response, its outcome is unknown. It is then retried at the next
 //! orchestrator that the node follows. The retry has the same write id, so the cluster applies the
 //! write only once.
 

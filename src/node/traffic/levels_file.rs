@@ -49,12 +49,12 @@ impl LevelsFile {
     pub(crate) async fn close(&self) {
         let was_closed = self.is_closed.swap(true, Relaxed);
         if !was_closed {
-            // A disk that hangs must not hold up a hand-over or a shutdown.
+            // A disk that hangs must not hold up a hot restart or a shutdown.
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.save()).await;
         }
     }
 
-    /// Resumes saving after a hand-over has failed.
+    /// Resumes saving after a hot restart has failed.
     pub(crate) fn reopen(&self) {
         self.is_closed.store(false, Relaxed);
     }

@@ -162,8 +162,8 @@ async fn watch(
     loop {
         stalls.read_memory();
         let used = read();
-        // Decide whether to refuse requests. A failed reading is no reason to, because it may only
-        // mean that descriptors have run out.
+        // Decide whether to refuse requests. A failed measurement does not justify that, because it
+        // may only mean that descriptors have run out.
         let refuse = used.is_some_and(|used| {
             if shedding.is_handed_over.load(Relaxed) {
                 stalls.make_room_for_successor(used, limit);

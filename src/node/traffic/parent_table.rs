@@ -35,7 +35,7 @@ pub(crate) struct ParentTable {
     listed: Vec<ListedParent>,
     /// The parents that have left the list, the most recent last. The cache may still hold their
     /// responses.
-    former: VecDeque<Arc<Parent>>,
+    previous: VecDeque<Arc<Parent>>,
     changes: watch::Receiver<Option<Vec<RelayNode>>>,
     /// The id of the next parent that is listed.
     next_id: ParentId,
@@ -73,7 +73,7 @@ impl ParentTable {
             store,
             clock,
             listed: Vec::new(),
-            former: VecDeque::new(),
+            previous: VecDeque::new(),
             wake: Arc::default(),
         }
     }
@@ -114,13 +114,13 @@ impl ParentTable {
             .table
             .store(Arc::new(Parents::new(self.listed.iter().map(|it| it.parent.clone()))));
 
-        self.former.extend(before.into_iter().map(|listed| listed.parent));
+        self.previous.extend(before.into_iter().map(|listed| listed.parent));
         // A parent can be forgotten if it was never connected and no request holds it, because the
         // cache has none of its responses.
-        self.former
+        self.previous
             .retain(|parent| !parent.certificates.is_empty() || Arc::strong_count(parent) > 1);
-        while self.former.len() > limits::PARENTS
-            && let Some(oldest) = self.former.pop_front()
+        while self.previous.len() > limits::PARENTS
+            && let Some(oldest) = self.previous.pop_front()
         {
             self.store.drop_delivered_by(&oldest.node);
         }
@@ -148,7 +148,7 @@ impl ParentTable {
         let listed = self.listed.iter().map(|listed| &listed.parent);
         let is_revoked = |parent: &&Arc<Parent>| !parent.certificates.are_valid();
         let revoked: Vec<Arc<Parent>> =
-            listed.chain(&self.former).filter(is_revoked).cloned().collect();
+            listed.chain(&self.previous).filter(is_revoked).cloned().collect();
 
         for parent in &revoked {
             // Retire the parent first, so that no new fetch from it can refill the cache after the
@@ -160,7 +160,7 @@ impl ParentTable {
                 "a parent cache node was revoked; removing its responses from the cache"
             );
             self.listed.retain(|listed| !Arc::ptr_eq(&listed.parent, parent));
-            self.former.retain(|former| !Arc::ptr_eq(former, parent));
+            self.previous.retain(|previous| !Arc::ptr_eq(previous, parent));
         }
 
         if !revoked.is_empty() {

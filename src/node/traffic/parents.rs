@@ -82,7 +82,8 @@ impl FleetParents {
     }
 }
 
-/// The list in the file; `None` if the file is missing or damaged, as the list can be learned again.
+/// The list in the file; `None` if the file is missing or corrupt, as the list can be learned
+/// again.
 fn read_file(path: &Path) -> Option<Vec<RelayNode>> {
     json::parent_list_from_json(&std::fs::read(path).ok()?).ok()
 }

@@ -79,8 +79,8 @@ impl PathProber {
         let mut ticks = ticks::interval(TICK_INTERVAL);
         loop {
             tokio::select! {
-                // Check for the end first. A process drains after a hand-over, but must not report
-                // the relay as draining, because its successor serves.
+                // Check for the end first. A process drains after a hot restart, but must not
+                // report the relay as draining, because its successor serves.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(Ok((path, result))) = self.probes.join_next() => self.finish(path, result),

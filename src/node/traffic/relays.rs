@@ -295,7 +295,7 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
     }
 }
 
-/// Reads the stored relays. A missing or damaged file yields none, since they can be learned again.
+/// Reads the stored relays. A missing or corrupt file yields none, since they can be learned again.
 fn read_file(path: &Path) -> Vec<RelayNode> {
     let text = std::fs::read(path).unwrap_or_default();
     let stored: Vec<StoredRelay> = serde_json::from_slice(&text).unwrap_or_default();

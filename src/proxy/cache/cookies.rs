@@ -20,7 +20,7 @@ impl RemovedCookies {
     }
 
     /// Drops each `Set-Cookie` that names a removed cookie. The target has treated the client as a
-    /// new visitor, and would otherwise replace the client's cart or session.
+    /// new one, and would otherwise replace the client's cart or session.
     pub(super) fn prevent_overwriting(&self, response: &mut HeaderMap, counters: &CacheCounters) {
         let lines: Vec<HeaderValue> = response.get_all(SET_COOKIE).iter().cloned().collect();
         response.remove(SET_COOKIE);

@@ -129,8 +129,8 @@ impl FetchTable {
         })
     }
 
-    /// Lets a waiter repeat the request of a stalled fetch, and returns the announcer for the
-    /// repetition. All waiters use the response that arrives first.
+    /// Lets a waiter retry the request of a stalled fetch, and returns the announcer for the retry.
+    /// All waiters use the response that arrives first.
     ///
     /// Returns `None` if the fetch has left the table, or if its request was last sent too
     /// recently. The pause grows with each repetition, because the target may only be slow.

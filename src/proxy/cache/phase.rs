@@ -87,7 +87,7 @@ pub(crate) async fn serve(
     }
 
     // Serve a fresh entry, or else take the slow path.
-    let CacheResponse { mut result, target, former_target, status, mut entry, .. } = {
+    let CacheResponse { mut result, target, previous_target, status, mut entry, .. } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
         match keyed.hit(cache, exchange) {
@@ -100,7 +100,7 @@ pub(crate) async fn serve(
     // compressed copies no longer match.
     let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
     let upstream = target.and_then(|target| route.payload.upstreams.get(target));
-    let address = upstream.map(|it| &*it.known.endpoint.address).or(former_target.as_deref());
+    let address = upstream.map(|it| &*it.known.endpoint.address).or(previous_target.as_deref());
     if let (Ok(response), Some(address)) = (&mut result, address)
         && response::adapt(exchange, address, response)
     {

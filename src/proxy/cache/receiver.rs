@@ -34,7 +34,8 @@ const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;
 const MAX_WINDOW_FACTOR: usize = 2;
 /// How long the slowest reader may keep the buffer full before its unread bytes are dropped.
 const MAX_STALL: Duration = Duration::from_secs(5);
-/// After this time, a body that nobody reads is abandoned: it may be a stream without an end.
+/// After this time, a body that no client is reading is abandoned: it may be a stream without an
+/// end.
 const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
 
 /// Receives the body of a fetch after the head has arrived.
@@ -90,7 +91,7 @@ impl BodyReceiver {
                 break;
             }
 
-            // Abandon a long download that nobody reads.
+            // Abandon a long download that no client is reading.
             if begun.elapsed() > MAX_TIME_WITHOUT_READERS
                 && self.body.lock().least_unread().is_none()
             {

@@ -126,7 +126,7 @@ pub(crate) fn member_in_use(
 /// Whether entries from an otherwise unused target may be served in place of a failure. This
 /// applies to:
 /// - a standby
-/// - a former pool member, while the rule's pools have no target for this node
+/// - a previous pool member, while the rule's pools have no target for this node
 pub(crate) fn is_last_resort(
     route: &ActiveRoute,
     set: Option<SetNumber>,

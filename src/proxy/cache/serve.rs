@@ -35,7 +35,7 @@ use crate::transport::failure::RequestFailure;
 /// fetch may turn out to be for another variant, and the second may be purged.
 const MAX_WAITS: usize = 3;
 /// The time without progress after which a fetch is considered stalled. Its waiters then receive a
-/// stale entry if possible, and otherwise one of them repeats the request. The time is capped at a
+/// stale entry if possible, and otherwise one of them retries the request. The time is capped at a
 /// quarter of `timeouts.request`.
 pub(super) const MAX_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -528,10 +528,11 @@ impl<'r> CacheTransaction<'r> {
     fn of_entry(&self, found: FoundEntry, status: CacheStatus) -> CacheResponse {
         let target = request::member(self.route, self.request.set, &found.entry.target);
         let age = found.freshness.age(self.now());
-        let former_target = target.is_none().then(|| Box::new(found.entry.target.address.clone()));
+        let previous_target =
+            target.is_none().then(|| Box::new(found.entry.target.address.clone()));
 
         let delivery = deliver::from_entry(self.exchange, found.entry, age);
-        CacheResponse { former_target, ..CacheResponse::of(delivery, target, status) }
+        CacheResponse { previous_target, ..CacheResponse::of(delivery, target, status) }
     }
 
     fn now(&self) -> Moment {

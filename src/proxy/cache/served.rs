@@ -21,7 +21,7 @@ pub(crate) struct CacheResponse {
     /// The target that produced the response, as an index into the rule's targets.
     pub(crate) target: Option<usize>,
     /// The target that produced the response, if the rule no longer has that target.
-    pub(super) former_target: Option<Box<TargetAddress>>,
+    pub(super) previous_target: Option<Box<TargetAddress>>,
     pub(crate) status: CacheStatus,
     /// The stored entry, if the response carries its whole body.
     pub(super) entry: Option<Arc<CacheEntry>>,
@@ -35,7 +35,7 @@ impl CacheResponse {
         status: CacheStatus,
     ) -> CacheResponse {
         let ClientResponse { response, entry, sliced } = delivery;
-        CacheResponse { result: Ok(response), target, former_target: None, status, entry, sliced }
+        CacheResponse { result: Ok(response), target, previous_target: None, status, entry, sliced }
     }
 
     pub(super) fn of_fetch(
@@ -85,7 +85,7 @@ impl CacheResponse {
         CacheResponse {
             result: Err(failure),
             target: None,
-            former_target: None,
+            previous_target: None,
             status,
             entry: None,
             sliced: None,

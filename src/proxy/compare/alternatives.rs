@@ -1,4 +1,4 @@
-//! Which paths and which other targets a comparison tests.
+//! Which paths and which other targets a comparison probe tests.
 
 use std::ops::Range;
 use std::sync::Arc;

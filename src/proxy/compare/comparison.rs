@@ -20,7 +20,7 @@ use crate::upstream::shared_tests::{Test, TestResult};
 
 /// The age up to which the result of a test is reused.
 const MAX_TEST_AGE: Duration = Duration::from_secs(1);
-/// How often an ejected target is tested for the visitors that wait for it.
+/// How often an ejected target is tested for the clients that wait for it.
 const RETEST_INTERVAL: Duration = Duration::from_secs(2);
 /// The round trips of a test: one each for TCP, TLS and the request.
 const ROUND_TRIPS: f64 = 3.0;
@@ -30,8 +30,8 @@ impl Tester {
     /// `alternatives`.
     ///
     /// `of_path` says how costly it is to change the path. For an unsent request it is cheap, so
-    /// the comparison ends as soon as another path works, without waiting for the second test of
-    /// `via`.
+    /// the comparison probe ends as soon as another path works, without waiting for the second test
+    /// of `via`.
     pub(crate) async fn compare(
         &self,
         target: usize,
@@ -138,7 +138,7 @@ impl Tester {
     }
 }
 
-/// Derives the result of a comparison from the suspect target's own test alone.
+/// Derives the result of a comparison probe from the suspect target's own test alone.
 fn of_suspect(result: TestResult) -> ComparisonResult {
     match result {
         TestResult::Passed => ComparisonResult::SuspectPasses,

@@ -15,8 +15,8 @@ use crate::routes::active::ActiveRoute;
 use crate::upstream::relays::Relay;
 use crate::upstream::silence::{Comparing, ConnectionWatch, OtherWays, WaysKey};
 
-/// The rule, target and path of a connection, for a later comparison. The references are weak,
-/// because an idle connection must not keep a rule and its health checks alive.
+/// The rule, target and path of a connection, for a later comparison probe. The references are
+/// weak, because an idle connection must not keep a rule and its health checks alive.
 struct WaysOfRule {
     worker: rc::Weak<Worker>,
     rule: RuleId,

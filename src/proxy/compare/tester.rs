@@ -202,8 +202,8 @@ impl Tester {
         let special = usual.for_request(self.host().map(|host| url::split_port(host).0), false);
         let endpoint = special.as_deref().unwrap_or(usual);
 
-        // Try HEAD if OPTIONS ends the connection. A proxy in front of the application may close it
-        // for a method that it does not allow.
+        // Try HEAD if the target closes the connection after OPTIONS. A proxy in front of the
+        // application may close it for a method that it does not allow.
         for method in [Method::OPTIONS, Method::HEAD] {
             let request = self.root_request(target, method).body(self.body());
             match probe::send(endpoint, request, &self.worker.pool, drop).await {

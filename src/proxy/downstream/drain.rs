@@ -102,7 +102,7 @@ impl DrainSignal<()> {
         DrainSignal::with_hot_restart_grace(phase, ACCEPT_GRACE)
     }
 
-    /// Like `new`, but the grace period lasts for `grace` if a hand-over causes the drain.
+    /// Like `new`, but the grace period lasts for `grace` if a hot restart causes the drain.
     pub(crate) fn with_hot_restart_grace(
         phase: watch::Receiver<TrafficPhase>,
         grace: Duration,

@@ -34,7 +34,7 @@ pub struct Bounds {
     /// How long a client may stop reading its response, unless the rule allows more.
     pub stalled: Duration,
     /// How long a half-closed tunnel may be silent before it can be closed to make room for a new
-    /// client. Until then, its target is assumed to be working on an answer.
+    /// client. Until then, its target is assumed to be working on a response.
     pub half_closed: Duration,
     /// How long a new connection may take to complete its TLS handshake.
     pub handshake: Duration,
@@ -46,7 +46,7 @@ pub struct Bounds {
     /// The period over which connections are closed while a `ready` rule reports a drain. Each ends
     /// at a random moment, so that the clients do not all arrive at the next region together.
     pub drain_spread: Duration,
-    /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over.
+    /// How long an idle HTTP/1.1 connection stays open for one more request after a hot restart.
     ///
     /// Only a response can announce the close, and a request that races with an unannounced close
     /// is lost. The time is short because the old process no longer receives rule changes.

@@ -164,7 +164,7 @@ impl Client {
             && !self.gateway.is_trusted
     }
 
-    /// The scheme of a request. Without TLS, `https` in the URI is believed only if the peer may be
+    /// The scheme of a request. Without TLS, `https` in the URI is trusted only if the peer may be
     /// a gateway.
     pub(crate) fn scheme(&self, uri: &Uri) -> &'static str {
         let said = self.may_be_gateway && uri.scheme() == Some(&uri::Scheme::HTTPS);

@@ -42,10 +42,10 @@ impl AttemptObservation {
         let rule = &route.payload;
         let index = self.index;
         let (cell, attempt) = self.at_cell(rule);
-        let stake = || stake_of_ejection(rule, index);
+        let cost = || ejection_cost(rule, index);
         let selector = &rule.stats.selector;
         let timeout = rule.policy.timeouts.request;
-        let step = cell.ask_for(attempt, path, selector, &rule.policy.outlier, timeout, stake);
+        let step = cell.ask_for(attempt, path, selector, &rule.policy.outlier, timeout, cost);
 
         if let Some(HangStep::Ejected(ejected)) = step {
             log_ejection(route, index, ejected, "stopped responding to in-flight requests");
@@ -63,10 +63,10 @@ impl AttemptObservation {
         }
     }
 
-    /// Records the client and URL path (`witness`) for which the target has responded.
-    pub(crate) fn witnessed(&mut self, witness: AffectedClient, is_2xx: bool) {
-        self.response = Some((witness, is_2xx));
-        self.attempt.witnessed(witness);
+    /// Records the client and URL path (`client`) for which the target has responded.
+    pub(crate) fn witnessed(&mut self, client: AffectedClient, is_2xx: bool) {
+        self.response = Some((client, is_2xx));
+        self.attempt.witnessed(client);
     }
 
     /// Records that a good response head has arrived.
@@ -127,9 +127,9 @@ impl AttemptObservation {
         match self.response {
             Some(_) if has_failed => doubts.store(true, Relaxed),
             // Only a 2xx shows that the URL path works. A redirect to a sign-in page may only mean
-            // that this target lacks the visitor's session.
-            Some((witness, true)) if outcome == RequestOutcome::Good && doubts.load(Relaxed) => {
-                doubts.store(compare_errors(rule, self.index, witness), Relaxed);
+            // that this target lacks the client's session.
+            Some((client, true)) if outcome == RequestOutcome::Good && doubts.load(Relaxed) => {
+                doubts.store(compare_errors(rule, self.index, client), Relaxed);
             }
             _ => {}
         }
@@ -143,7 +143,7 @@ impl AttemptObservation {
 /// Returns what ejecting a target would cost. The cost is low (`Steering`) only if both hold:
 /// - The target's set has less weight than the other sets together, as with a canary.
 /// - The rule does not bind requests to targets.
-fn stake_of_ejection(rule: &ActiveRule, index: usize) -> FailoverCost {
+fn ejection_cost(rule: &ActiveRule, index: usize) -> FailoverCost {
     let upstreams = &rule.upstreams;
     if upstreams[index].set.is_none() || rule.binds_requests() {
         return FailoverCost::Moving;
@@ -207,13 +207,13 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
 /// Returns whether any errors or departures are still unconfirmed.
 fn compare_errors(rule: &ActiveRule, index: usize, success: AffectedClient) -> bool {
     let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
-    let stake = if is_costly { FailoverCost::Moving } else { FailoverCost::Steering };
+    let cost = if is_costly { FailoverCost::Moving } else { FailoverCost::Steering };
 
     let cells = rule.cells();
     let targets = rule.upstreams.iter().map(|upstream| &upstream.known.cell);
     let mut has_doubts = false;
     for cell in targets.clone().chain(targets.filter_map(TargetCell::name)).map(|it| cells.of(it)) {
-        cell.compare_errors(success, stake);
+        cell.compare_errors(success, cost);
         has_doubts |= cell.doubted_error().is_some() || cell.has_departures();
     }
     has_doubts

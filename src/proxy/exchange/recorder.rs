@@ -327,7 +327,7 @@ impl RequestRecorder {
     pub(super) fn start_over(&self, route: Arc<ActiveRoute>) {
         self.record.borrow_mut().no_retry = None;
         self.route.replace(route);
-        // The last attempt's index refers to the former route, so it is invalidated.
+        // The last attempt's index refers to the previous route, so it is invalidated.
         self.target.set(usize::MAX);
     }
 

@@ -204,7 +204,7 @@ fn without_default_port<'a>(authority: &'a str, scheme: &str) -> &'a str {
 }
 
 /// Refuses what h2 accepts although RFC 9113 forbids it: white space around a value (section
-/// 8.2.1), a path that begins with its query (8.3.1), a length that is no number (8.1.1).
+/// 8.2.1), a path that begins with its query (8.3.1), a length that is not a number (8.1.1).
 pub(crate) fn http2(parts: &request::Parts, presence: HeaderPresence) -> Result<(), BadRequest> {
     if headers::have_surrounding_whitespace(&parts.headers) {
         return Err(BadRequest::Blanks);

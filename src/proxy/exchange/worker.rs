@@ -69,7 +69,7 @@ pub(crate) struct Worker {
     pub(crate) turn: usize,
     /// Whether the thread is draining, so that connections close after the current response.
     pub(crate) draining: Cell<bool>,
-    /// Whether the thread has stopped accepting connections after a hand-over.
+    /// Whether the thread has stopped accepting connections after a hot restart.
     pub(crate) is_handed_over: Cell<bool>,
 }
 

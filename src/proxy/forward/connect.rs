@@ -116,8 +116,8 @@ impl Sender<'_> {
             }
         }
 
-        // Record the round trip for the target, unless it was measured to a parent. That says
-        // nothing about the distance to the target.
+        // Record the round trip for the target, unless it was measured to a parent. That would not
+        // reflect the distance to the target.
         if let Some(round_trip) = round_trip
             && !matches!(self.attempt.path, TargetPath::Parent(_))
         {

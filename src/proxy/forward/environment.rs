@@ -47,8 +47,9 @@ impl Environment for Sender<'_> {
 
     fn is_in_service(&self, target: usize) -> bool {
         let cells = self.attempt.route.payload.cells();
-        let standing = self.upstream(target).availability(&cells, self.exchange.worker.clock.now());
-        matches!(standing, Availability::Ready | Availability::Unknown)
+        let availability =
+            self.upstream(target).availability(&cells, self.exchange.worker.clock.now());
+        matches!(availability, Availability::Ready | Availability::Unknown)
     }
 
     fn shares_locality(&self, one: usize, other: usize) -> bool {

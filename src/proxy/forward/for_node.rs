@@ -49,8 +49,8 @@ pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<u
 
 /// Sends the request, and returns the response and the time spent waiting for the target.
 ///
-/// The request is repeated only after a connection failure, and only if the target has not
-/// processed it or the sending node allows a repeat.
+/// The request is retried only after a connection failure, and only if the target has not processed
+/// it or the sending node allows a retry.
 pub(crate) async fn send(
     exchange: &Exchange,
     route: &Arc<ActiveRoute>,

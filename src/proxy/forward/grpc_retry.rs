@@ -1,6 +1,6 @@
 //! Implements gRFC A6 for retried gRPC calls.
 //!
-//! A retry obeys the server's pushback, which asks for a delay or forbids the retry. It gets only
+//! A retry honours the server's pushback, which asks for a delay or forbids the retry. It gets only
 //! the remaining time, and states the number of previous attempts. The `Plan` decides whether a
 //! call is retried at all.
 

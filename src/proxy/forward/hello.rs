@@ -1,9 +1,9 @@
 //! The attempt for a TLS passthrough connection, which ends when the target answers the
 //! ClientHello.
 //!
-//! The kernel of a frozen target still accepts connections, so only an answer proves that the
+//! The kernel of a frozen target still accepts connections, so only a response proves that the
 //! target works. A ClientHello has no side effects, so it can be sent to another target until the
-//! client has received an answer.
+//! client has received a response.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Sender<'_> {
         };
         let deadline = exchange.head_deadline(exchange.begun());
 
-        // Send the hello, and wait for the answer.
+        // Send the hello, and wait for the response.
         self.attempt.sent(clock.at(begun.into_std()));
         let answer = tokio::select! {
             biased;

@@ -7,7 +7,7 @@ use tradewind_test_support::repository_path;
 
 use super::*;
 
-/// What goes on of bytes that a client sends.
+/// Returns the part of a client's bytes that is forwarded.
 fn sent(bytes: &[u8]) -> String {
     BENCH.with(|bench| String::from_utf8(bench.pass_on(bytes).sent.bytes()).unwrap())
 }

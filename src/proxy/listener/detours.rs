@@ -102,7 +102,7 @@ pub(super) async fn carry(
             _ = phase.wait_for(|phase| *phase != TrafficPhase::Serving) => {
                 // Close a probe tunnel sooner, which makes the other node use new connections for
                 // new requests. Leave time to answer one probe, because this process still accepts
-                // connections during a hand-over.
+                // connections during a hot restart.
                 if is_for_probes {
                     silence = Duration::from_secs(1);
                 }

@@ -38,7 +38,7 @@ pub(super) struct ReceivedHello {
 struct TlsCursor<'b>(&'b [u8]);
 
 impl ReceivedHello {
-    /// Reads until rustls accepts or refuses the bytes. The client gets no answer yet.
+    /// Reads until rustls accepts or refuses the bytes. The client gets no response yet.
     pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ReceivedHello> {
         let mut acceptor = Acceptor::default();
         let mut bytes = Vec::new();

@@ -39,8 +39,8 @@ pub(super) async fn serve_tls(
     // targets, but early data must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
     if is_postgres {
-        // Send the SSLRequest in place of the hello, because its answer shows that a target works.
-        // The hello follows through the tunnel.
+        // Send the SSLRequest in place of the hello, because its response shows that a target
+        // works. The hello follows through the tunnel.
         early.splice(..0, std::mem::replace(&mut hello, SSL_REQUEST.to_vec()));
     }
 

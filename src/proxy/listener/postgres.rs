@@ -1,4 +1,5 @@
-//! How a PostgreSQL client asks for TLS: it sends an SSLRequest, and begins its handshake after the answer.
+//! How a PostgreSQL client asks for TLS: it sends an SSLRequest, and begins its handshake after the
+//! response.
 //!
 //! Invariant: nothing that the client has sent in clear text reaches a target (CVE-2021-23214).
 

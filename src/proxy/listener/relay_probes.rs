@@ -23,7 +23,7 @@ pub(super) async fn answer(
     is_draining: &AtomicBool,
     mut phase: watch::Receiver<TrafficPhase>,
 ) {
-    // The first probe is answered in any phase. During a hand-over the old process still accepts
+    // The first probe is answered in any phase. During a hot restart the old process still accepts
     // connections, and closing one would make the relay look unreachable.
     let mut is_open = answer_one(&mut stream, is_padded, node, is_draining).await;
     while is_open {

@@ -175,7 +175,7 @@ impl ProxyHandle {
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         let fail = |reason| ListenError { address, reason };
 
-        // Duplicate the sockets for a later hand-over, and take the originals for the threads.
+        // Duplicate the sockets for a later hot restart, and take the originals for the threads.
         let sockets = config.sockets.duplicates().map_err(fail)?;
         let rows = std::mem::take(&mut config.sockets.rows);
         let http3 = config.http3.as_ref().map(Http3Sockets::running).transpose().map_err(fail)?;
@@ -237,9 +237,9 @@ impl ProxyHandle {
         self.http3.as_ref()
     }
 
-    /// Stops accepting and waits until all connections have ended, for `patience` at the most or
-    /// until `hurry` is cancelled.
-    pub async fn drain(mut self, cause: DrainCause, patience: Duration, hurry: CancellationToken) {
+    /// Stops accepting and waits until all connections have ended, for at most `timeout` or until
+    /// `hurry` is cancelled.
+    pub async fn drain(mut self, cause: DrainCause, timeout: Duration, hurry: CancellationToken) {
         self.sockets.clear();
         if let Some(http3) = self.http3.take() {
             http3.steering.leave();
@@ -254,7 +254,7 @@ impl ProxyHandle {
             }
         });
 
-        let waiting = tokio::time::timeout(patience, &mut joined);
+        let waiting = tokio::time::timeout(timeout, &mut joined);
         if !matches!(hurry.run_until_cancelled(waiting).await, Some(Ok(_))) {
             let open = self.metrics.connections.get().unsigned_abs();
             self.metrics.cuts.add(Cut::DrainTimeout, open, None);
@@ -455,7 +455,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
         }
     }
 
-    // Record a hand-over, which turns the cache off. Doing so before the end of the grace period
+    // Record a hot restart, which turns the cache off. Doing so before the end of the grace period
     // would send all of that period's traffic to the targets.
     let is_handed_over = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
     pipeline.worker.is_handed_over.set(is_handed_over);

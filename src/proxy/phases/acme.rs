@@ -1,9 +1,9 @@
 //! Answers ACME HTTP-01 challenges, with which a CA checks that a name points to the fleet (RFC
 //! 8555, section 8.3).
 //!
-//! The answer consists of the token in the request and the thumbprint of the account's public key,
-//! which does not change. A node can therefore answer for any order, even while it is cut off from
-//! the orchestrator.
+//! The response consists of the token in the request and the thumbprint of the account's public
+//! key, which does not change. A node can therefore answer for any order, even while it is cut off
+//! from the orchestrator.
 
 use std::collections::HashSet;
 
@@ -55,7 +55,7 @@ pub struct Challenges {
 }
 
 impl Challenges {
-    /// Returns the answer to a challenge, or `None` if it is not for the fleet: the host's target
+    /// Returns the response to a challenge, or `None` if it is not for the fleet: the host's target
     /// may run its own ACME client.
     pub(crate) fn answer(&self, host: &str, token: &str) -> Option<String> {
         let is_own = self.names.contains(host) || token.starts_with(SELF_CHECK);

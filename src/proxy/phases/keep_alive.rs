@@ -60,7 +60,7 @@ pub(crate) fn decide(
     let is_outdated = failure.is_some_and(RequestFailure::needs_own_handshake)
         && exchange.client.server_name() == Some(&exchange.url().authority.host);
     // Also make it reconnect if its port has no rules left. The port may be reassigned to a service
-    // that its former clients must not reach.
+    // that its previous clients must not reach.
     let is_vacant = failure == Some(RequestFailure::NoRoute)
         && exchange.client.port.is_some()
         && !exchange.worker.routes.load().takes_requests(exchange.client.port);
@@ -108,8 +108,8 @@ fn must_close(worker: &Worker, failure: Option<RequestFailure>) -> bool {
     always || worker.draining.get()
 }
 
-/// Whether this response ends its connection because a `ready` rule reports a drain. Otherwise the
-/// client would never ask DNS again, and so would stay at this node.
+/// Whether this response closes its connection because a `ready` rule reports a drain. Otherwise
+/// the client would never ask DNS again, and so would stay at this node.
 #[inline]
 fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
     let Exchange { worker, client, .. } = exchange;

@@ -128,7 +128,7 @@ fn record_denial(exchange: &Exchange) {
 pub(super) fn record(exchange: &Exchange, refusal: LoggedRefusal, by: Option<&RuleId>) {
     let rule = if refusal.cause == RefusalCause::NoRule {
         let url = exchange.url();
-        exchange.worker.routes.load().former.find(&exchange.match_input(&url)).cloned()
+        exchange.worker.routes.load().previous.find(&exchange.match_input(&url)).cloned()
     } else {
         exchange.route.as_ref().filter(|route| !route.is_site()).map(|route| route.id.clone())
     };

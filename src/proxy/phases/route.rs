@@ -16,9 +16,9 @@ use crate::transport::failure::RequestFailure;
 
 /// Finds the rule, and which of its conditional filters apply.
 ///
-/// A request that only a site matches goes on until `require_rule`, so that the site's filters can
-/// answer or count it. A request fails if this node has rejected a rule or site that would protect
-/// it.
+/// A request that only a site matches continues until `require_rule`, so that the site's filters
+/// can answer or count it. A request fails if this node has rejected a rule or site that would
+/// protect it.
 pub(crate) fn find(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let routes = exchange.worker.routes.load();
     let url = exchange.url();

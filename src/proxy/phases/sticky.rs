@@ -20,14 +20,14 @@ pub(crate) fn read_cookie(exchange: &mut Exchange) {
     }
 }
 
-/// Sets the cookie in a target's response, unless the visitor has it already.
+/// Sets the cookie in a target's response, unless the client has it already.
 pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     let Some(route) = &exchange.route else { return };
     let Some(sticky) = route.payload.upstreams.sticky() else { return };
     let Some(target) = exchange.recorder.responding_target() else { return };
     // Set no cookie if the response came through another route, in which the index `target` may
     // mean a different target. That can happen to a cache fetch that has waited. The next response
-    // will bind the visitor.
+    // will bind the client.
     if exchange.recorder.route().is_some_and(|used| !Arc::ptr_eq(used, route)) {
         return;
     }
@@ -39,17 +39,17 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let named_tag = exchange.replica_tag.get();
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
 
-    // Keep the visitor at their usual target if this one was only tried for a comparison, or has
+    // Keep the client at its usual target if this one was only tried for a comparison, or has
     // returned a server error.
     let is_no_better = exchange.recorder.is_comparison.get() || response.status().is_server_error();
     if is_no_better && bound.is_some_and(|own| own != target && rule.keeps_client(own, clock.now()))
     {
-        // Drop this target's cookies, which would replace the visitor's session.
+        // Drop this target's cookies, which would replace the client's session.
         response.headers_mut().remove(SET_COOKIE);
         return exchange.recorder.sticky(StickyResult::Kept);
     }
 
-    // Identify the responding replica, and record whether the visitor has moved.
+    // Identify the responding replica, and record whether the client has moved.
     let is_same_name =
         visit.target.is_some_and(|at| rule.upstreams.replicas_of(at).contains(&target));
     let tag = match response.extensions().get().copied().unwrap_or_else(|| values.tag(target)) {
@@ -66,7 +66,7 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     };
     exchange.recorder.sticky(result);
 
-    // Set the cookie, unless the visitor's cookie is still correct and needs no renewal.
+    // Set the cookie, unless the client's cookie is still correct and needs no renewal.
     let is_old = |max_age| visit.needs_renewal(max_age, clock.wall());
     if is_same_name && named_tag == tag && !sticky.settings.max_age.is_some_and(is_old) {
         return;
@@ -79,6 +79,6 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);
 
-    // Keep the cookie out of shared caches, which would bind all visitors to one target.
+    // Keep the cookie out of shared caches, which would bind all clients to one target.
     make_private(response.headers_mut());
 }

@@ -371,7 +371,7 @@ impl ActiveRule {
         sticky.values.load().read_with_tag(values, |index| self.keeps_client(index, now))
     }
 
-    /// Finds the replica to which a sticky cookie binds its visitor, among the replicas of the
+    /// Finds the replica to which a sticky cookie binds its client, among the replicas of the
     /// target at `index`.
     pub(crate) fn bound_target(
         &self,
@@ -398,15 +398,15 @@ impl ActiveRule {
         let cells = self.cells();
         let row = |upstream: &Upstream| {
             let cell = cells.of(&upstream.known.cell);
-            let standing = match upstream.availability(&cells, now) {
+            let availability = match upstream.availability(&cells, now) {
                 Availability::Down => Availability::Down,
                 _ if cell.is_reported_as_ejected(now) => Availability::Ejected,
-                standing => standing,
+                availability => availability,
             };
 
             Some(AddressLatency {
                 address: upstream.replica()?,
-                state: standing.as_str(),
+                state: availability.as_str(),
                 latency_ms: cell.readings(now).map(|readings| readings.latency_ms),
             })
         };
@@ -465,7 +465,7 @@ impl Upstream {
         candidate
     }
 
-    /// The target's standing for the rule that owns `cells`, such as down or ejected.
+    /// The target's availability for the rule that owns `cells`, such as down or ejected.
     pub fn availability(&self, cells: &RuleCells, now: Moment) -> Availability {
         Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }
             .availability(now)

@@ -19,11 +19,11 @@ use tradewind_routing::matching::table::{Route, Table};
 const RETENTION: Duration = Duration::from_secs(3_600);
 /// The maximum number of remembered rule versions.
 const VERSIONS_MAX: usize = 1_000;
-/// The memory limit for the regular expressions of former versions. A version that does not fit is
-/// not remembered.
+/// The memory limit for the regular expressions of previous versions. A version that does not fit
+/// is not remembered.
 const EXPRESSION_BYTES: usize = 4 << 20;
 
-/// A snapshot of the former rule versions, in which requests are looked up. Cloning it is cheap.
+/// A snapshot of the previous rule versions, in which requests are looked up. Cloning it is cheap.
 #[derive(Clone)]
 pub(crate) struct PreviousRules(Table<PreviousVersion>);
 
@@ -31,7 +31,7 @@ pub(crate) struct PreviousRules(Table<PreviousVersion>);
 pub(super) struct PreviousRulesState {
     rules: PreviousRules,
     /// The keys in the table, the oldest first. They are serial numbers, because a rule can have
-    /// several former versions.
+    /// several previous versions.
     keys: VecDeque<RuleId>,
     serial: u64,
 }
@@ -69,16 +69,16 @@ impl PreviousRulesState {
     /// means that the rule was deleted.
     pub(super) fn replaced<T>(
         &mut self,
-        former: &Route<T>,
+        previous: &Route<T>,
         had_requests: bool,
         next: Option<&Rule>,
     ) {
         let is_same = next.is_some_and(|next| {
-            RulePorts::of(next) == RulePorts::of(&former.rule)
-                && next.hosts == former.rule.hosts
-                && next.alternatives == former.rule.alternatives
+            RulePorts::of(next) == RulePorts::of(&previous.rule)
+                && next.hosts == previous.rule.hosts
+                && next.alternatives == previous.rule.alternatives
         });
-        if is_same || former.is_site() || former.is_maintenance() {
+        if is_same || previous.is_site() || previous.is_maintenance() {
             return;
         }
 
@@ -103,8 +103,8 @@ impl PreviousRulesState {
         let key = RuleId::parse(&self.serial.to_string()).expect("digits are a valid id");
         // Make newer versions look older, because the table prefers the older of two equal rules.
         let created = WallTime(u64::MAX - self.serial);
-        let version = PreviousVersion { rule: former.id.clone(), replaced: Instant::now() };
-        let route = Route::compile(key.clone(), former.rule.clone(), created, |_| version);
+        let version = PreviousVersion { rule: previous.id.clone(), replaced: Instant::now() };
+        let route = Route::compile(key.clone(), previous.rule.clone(), created, |_| version);
         if route.and_then(|route| table.try_insert(Arc::new(route))).is_err() {
             return;
         }

@@ -11,8 +11,8 @@ use crate::transport::failure::RequestFailure;
 pub(crate) enum ProbeFailure {
     Status(StatusCode),
     NotServing,
-    /// The answer to a TCP probe lacks the expected text. The answer is never shown, because it may
-    /// hold secrets.
+    /// The response to a TCP probe lacks the expected text. The response is never shown, because it
+    /// may hold secrets.
     UnexpectedAnswer,
     TimedOut(Duration),
     NoResponse(RequestFailure),

@@ -1,4 +1,4 @@
-//! Computes the answers of this node's `ready` rules, and whether a drain ends the node's
+//! Computes the results of this node's `ready` rules, and whether a drain closes the node's
 //! connections.
 //!
 //! The node's state and its region's drain are read for each check, so that they apply at once. The
@@ -55,7 +55,7 @@ impl Readiness {
         Some(not_ready(NotReadyCause::NoTarget, Some(failed_rule.clone())))
     }
 
-    /// Each `ready` rule of the table with its answer.
+    /// Each `ready` rule of the table with its result.
     pub fn answers<'t>(
         &'t self,
         table: &'t Table<ActiveRule>,

@@ -1,5 +1,5 @@
 //! The state besides the route table that `ready` rules depend on. `readiness` computes their
-//! answers.
+//! results.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -55,7 +55,7 @@ impl Readiness {
     /// Begins the start-up phase: a rule that the first `ready` rules name is considered failed
     /// until one of its targets is usable.
     ///
-    /// Call this before the first request, but not in a hand-over, where the node already has
+    /// Call this before the first request, but not in a hot restart, where the node already has
     /// clients.
     pub fn set_starting(&self) {
         self.is_starting.store(true, Release);

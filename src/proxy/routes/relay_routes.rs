@@ -25,7 +25,7 @@ use crate::routes::health_report::FailingChecks;
 use crate::upstream::endpoint::Endpoint;
 
 /// How long a relay serves a version after it was replaced or deleted. A change reaches the other
-/// nodes within seconds, also without an orchestrator.
+/// nodes within seconds, even without an orchestrator.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The maximum number of replaced versions that are kept for one rule.

@@ -156,12 +156,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn abandoned_call_is_overdue_only_after_two_seconds() {
-        for (patience_ms, is_frozen) in [(1_900, false), (2_100, true)] {
+        for (timeout_ms, is_frozen) in [(1_900, false), (2_100, true)] {
             let (watch, clock) = (ServiceWatch::default(), Clock::new());
             for _ in 0..FROZEN_CALLS {
                 let call = pin!(pending::<Result<(), ()>>());
-                let patience = Duration::from_millis(patience_ms);
-                assert!(tokio::time::timeout(patience, watch.observe(clock, call)).await.is_err());
+                let timeout = Duration::from_millis(timeout_ms);
+                assert!(tokio::time::timeout(timeout, watch.observe(clock, call)).await.is_err());
             }
             assert_eq!(watch.is_frozen(clock.now() + FROZEN_AFTER), is_frozen);
         }

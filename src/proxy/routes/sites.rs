@@ -28,10 +28,10 @@ pub struct Routes {
     protection: ActiveProtection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
     /// The rule versions that were recently deleted, or whose `match` has changed.
-    pub(crate) former: PreviousRules,
+    pub(crate) previous: PreviousRules,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
-    /// The state behind the answers of `ready` rules. All snapshots share it.
+    /// The state behind the results of `ready` rules. All snapshots share it.
     pub readiness: Arc<Readiness>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
@@ -50,7 +50,7 @@ impl Routes {
     pub(super) fn new(
         table: Table<ActiveRule>,
         protection: ActiveProtection,
-        former: PreviousRules,
+        previous: PreviousRules,
         relay_routes: Option<Arc<RelayRoutes>>,
         readiness: Arc<Readiness>,
     ) -> Routes {
@@ -59,7 +59,7 @@ impl Routes {
             table,
             protection,
             within_sites: ArcSwap::default(),
-            former,
+            previous,
             relay_routes,
             readiness,
             published,

@@ -61,7 +61,7 @@ pub struct RouteChange {
 pub struct RoutesState {
     table: Table<ActiveRule>,
     protection: ActiveProtection,
-    former: PreviousRulesState,
+    previous: PreviousRulesState,
     pools: PoolState,
     names: NameState,
     targets: BTreeMap<TargetKey, Weak<KnownTarget>>,
@@ -94,7 +94,7 @@ impl RoutesState {
         let table = Table::new(rand::random());
         let protection = ActiveProtection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
-        let former = PreviousRulesState::new();
+        let previous = PreviousRulesState::new();
 
         RoutesState {
             targets: BTreeMap::new(),
@@ -108,13 +108,13 @@ impl RoutesState {
             published: Arc::new(ArcSwap::from_pointee(Routes::new(
                 table.clone(),
                 protection.clone(),
-                former.rules(),
+                previous.rules(),
                 None,
                 readiness.clone(),
             ))),
             table,
             protection,
-            former,
+            previous,
             pools: PoolState::default(),
             names: NameState::default(),
             is_changing: AtomicBool::new(false),
@@ -191,7 +191,7 @@ impl RoutesState {
             match change.rule {
                 None => {
                     if let Some(removed) = self.table.remove(&change.id) {
-                        self.former.replaced(&removed, has_requests(&removed), None);
+                        self.previous.replaced(&removed, has_requests(&removed), None);
                         self.protection.set_active(&change.id, None);
                         self.names.remove_active(&change.id);
                         self.metrics.forget(&change.id);
@@ -293,7 +293,7 @@ impl RoutesState {
         Routes::new(
             self.table.clone(),
             self.protection.clone(),
-            self.former.rules(),
+            self.previous.rules(),
             self.relay_routes(),
             self.readiness.clone(),
         )
@@ -313,7 +313,7 @@ impl RoutesState {
         let replaced = self.table.route(id).cloned();
         self.table.try_insert(route.clone())?;
         if let Some(replaced) = replaced {
-            self.former.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
+            self.previous.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
         }
 
         self.pools.set_active(id, &written);

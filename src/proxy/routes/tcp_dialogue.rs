@@ -10,9 +10,9 @@ use tradewind_model::rule::CheckOptions;
 use crate::routes::probe_failure::ProbeFailure;
 use crate::transport::failure::RequestFailure;
 
-/// How much of an answer is searched for the expected text.
+/// How much of a response is searched for the expected text.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// How long a check that selects a role waits for more bytes before it considers the answer
+/// How long a check that selects a role waits for more bytes before it considers the response
 /// complete. Twice the time to the first byte is added to it.
 ///
 /// A database replica answers without the expected text, and keeps its connection open. Without
@@ -20,7 +20,7 @@ const MAX_ANSWER_BYTES: usize = 64 << 10;
 const ROLE_SILENCE: Duration = Duration::from_millis(200);
 
 /// Sends `check.send`, and reads until `check.expect` arrives. The caller must limit the wait for
-/// the first byte. The rest of the answer is read until `deadline` at the latest.
+/// the first byte. The rest of the response is read until `deadline` at the latest.
 pub(super) async fn run(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     check: &CheckOptions,
@@ -34,7 +34,7 @@ pub(super) async fn run(
         return Ok(());
     }
 
-    // Wait for the first bytes of the answer.
+    // Wait for the first bytes of the response.
     let mut answer = Vec::with_capacity(4 << 10);
     if !matches!(stream.read_buf(&mut answer).await, Ok(1..)) {
         return Err(ended);

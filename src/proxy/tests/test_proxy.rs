@@ -229,9 +229,9 @@ impl TestProxy {
         rejected
     }
 
-    /// Drains the proxy, and waits up to `patience` for running requests to finish.
-    pub(super) async fn drain(self, patience: Duration) {
-        self.handle.drain(DrainCause::Shutdown, patience, CancellationToken::new()).await;
+    /// Drains the proxy, and waits up to `timeout` for running requests to finish.
+    pub(super) async fn drain(self, timeout: Duration) {
+        self.handle.drain(DrainCause::Shutdown, timeout, CancellationToken::new()).await;
     }
 
     /// Drains on another thread, as after a hot restart. Returns once the listener is closed.

@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of intervals of growth after which a queue is treated as overload and not as a burst.
 const BURST_INTERVALS: u32 = 5;
 /// The ratio of served clients to clients that give up, below which handshakes may be shed. A
-/// single cancellation is no sign of overload, because a few clients always cancel.
+/// single cancellation does not indicate overload, because a few clients always cancel.
 const SERVED_PER_LEAVER: usize = 10;
 /// The waiting time to which the queue is limited while it sheds handshakes.
 const TARGET_WAIT: Duration = Duration::from_millis(500);
@@ -171,13 +171,13 @@ mod tests {
     use super::*;
 
     /// How many milliseconds each served handshake has waited, if one takes a millisecond.
-    fn waits(patience: u64, arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
+    fn waits(timeout: u64, arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
         let start = Instant::now();
         let (mut backlog, mut waits) = (HandshakeBacklog::new(start), Vec::new());
         for now in 0..45_000 {
             (0..arrivals(now)).for_each(|_| backlog.push(now));
             backlog.serve(1, start + Duration::from_millis(now), |came| {
-                let is_waiting = now - came < patience;
+                let is_waiting = now - came < timeout;
                 waits.extend(is_waiting.then_some(now - came));
                 is_waiting
             });
@@ -199,12 +199,13 @@ mod tests {
 
     #[test]
     fn handshake_waits_stay_short_under_sustained_overload() {
-        for (factor, patience) in [(2, 3_000), (2, 10_000), (12, 3_000), (12, 10_000)] {
-            let waits = waits(patience, |_| factor);
-            assert!(waits.len() > 44_990, "{factor} {patience}");
-            // Clients leave after twice their patience at the latest, and the queue then has to drain.
-            let drained = 3 * patience as usize + 2_000;
-            assert!(waits[drained..].iter().all(|wait| *wait <= 501), "{factor} {patience}");
+        for (factor, timeout) in [(2, 3_000), (2, 10_000), (12, 3_000), (12, 10_000)] {
+            let waits = waits(timeout, |_| factor);
+            assert!(waits.len() > 44_990, "{factor} {timeout}");
+            // Clients leave after twice their timeout at the latest, and the queue then has to
+            // drain.
+            let drained = 3 * timeout as usize + 2_000;
+            assert!(waits[drained..].iter().all(|wait| *wait <= 501), "{factor} {timeout}");
         }
     }
 

@@ -83,11 +83,11 @@ pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
 /// The protocol of probes: the relay answers each byte with `PROBE_SERVING` or `PROBE_DRAINING`.
 pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
 /// The protocol of padded probes. A probe is a two-byte length followed by that much padding, which
-/// the relay echoes after its answer.
+/// the relay echoes after its response.
 pub(crate) const RELAY_PADDED_PROBE_ALPN: &[u8] = b"tradewind-relay-padded-probe";
-/// The answer to a probe from a relay that is in service.
+/// The response to a probe from a relay that is in service.
 pub(crate) const PROBE_SERVING: u8 = b's';
-/// The answer to a probe from a relay that is taken out of service.
+/// The response to a probe from a relay that is taken out of service.
 pub(crate) const PROBE_DRAINING: u8 = b'd';
 /// The ALPN name for a detour, which is a tunnel through one relay to a relay of a third region.
 ///

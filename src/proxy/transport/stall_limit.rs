@@ -24,7 +24,7 @@ const BYTES_PER_ALLOWED_STALL: u64 = 8 << 20;
 /// An upper bound for the average memory of a stalled response, including its window and TLS
 /// buffers.
 const MAX_STALL_BYTES: u64 = 1 << 20;
-/// How long a limit on stalls stays in force after the memory last grew. By then the readings show
+/// How long a limit on stalls stays active after the memory last grew. By then the readings show
 /// the freed memory.
 const RELEASE_DELAY: Duration = Duration::from_secs(12);
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::stall_limit::StallLimit;
 use crate::sharded::Sharded;
 
-/// Divides the memory limit to give the share that the old process may keep after a hand-over: a
+/// Divides the memory limit to give the share that the old process may keep after a hot restart: a
 /// quarter. Above that it ends paused responses, because both processes share the limit.
 const HANDED_OVER_DIVISOR: u64 = 4;
 /// The stall duration from which a response is considered paused. A slow client that keeps reading

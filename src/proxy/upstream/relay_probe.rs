@@ -89,7 +89,7 @@ async fn probe_over(
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
         match (ProbeConnection { is_replacement: false, ..kept }).ask(size).await {
             // Retry on a new connection, because the relay may have closed this one, for example in
-            // a hand-over.
+            // a hot restart.
             Err(RequestFailure::ConnectionEnded) => {}
             result => return result,
         }
@@ -141,8 +141,8 @@ impl ProbeConnection {
 }
 
 impl Protocol {
-    /// Sends a probe and waits for the answer. Returns whether the relay is draining, or `None` if
-    /// the protocol cannot report that.
+    /// Sends a probe and waits for the response. Returns whether the relay is draining, or `None`
+    /// if the protocol cannot report that.
     async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, RequestFailure> {
         match self {
             Protocol::Padded(stream) => {
@@ -162,7 +162,7 @@ impl Protocol {
     }
 }
 
-/// Sends a probe and reads an answer with `padding` extra bytes. Returns whether the relay is
+/// Sends a probe and reads a response with `padding` extra bytes. Returns whether the relay is
 /// draining.
 async fn send(
     stream: &mut TlsStream<Box<dyn RelayLink>>,

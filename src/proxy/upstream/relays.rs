@@ -54,7 +54,7 @@ pub struct Relaying {
     pub identity: Option<Arc<dyn NodeIdentity>>,
     /// The addresses at which this node accepts relayed requests.
     pub listen: Vec<SocketAddr>,
-    /// Whether this node is being taken out of service. Its answers to probes report this.
+    /// Whether this node is being taken out of service. Its responses to probes report this.
     pub is_draining: Arc<AtomicBool>,
     /// The number of tunnels that this node carries for each other node. `None` if this node
     /// neither carries nor uses detours.

@@ -63,7 +63,7 @@ impl ClientKeepAlive {
             let was_silent = std::mem::replace(&mut self.frames, frames) == frames;
             if was_silent && self.pinged.is_none() && ping.send_ping(Ping::opaque()).is_ok() {
                 self.pinged = Some(Instant::now());
-                // Poll once, so that the answer wakes this task. The ping itself is sent when the
+                // Poll once, so that the response wakes this task. The ping itself is sent when the
                 // connection is polled next.
                 let _ = ping.poll_pong(cx);
             }

@@ -150,7 +150,7 @@ fn builder(client: &Client, flow_control: &FlowControl, max_streams: u32) -> Bui
         } else {
             cancel_flood(max_streams) as usize
         })
-        .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
+        .max_local_error_reset_streams(Some(flow_control.usage.max_errors))
         .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
         .reset_stream_duration(REMEMBERED_RESETS.1)
         .max_send_buffer_size(SEND_BUFFER_BYTES);
@@ -222,7 +222,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
 
     fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionEnd> {
         loop {
-            if self.flow_control.wear.is_worn() {
+            if self.flow_control.usage.is_worn() {
                 self.go_away();
             }
 
@@ -249,8 +249,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
             };
 
             let open = OpenClientStream::new(&self.streams);
-            // Refuse streams that arrive late after a hand-over, because the rules of this process
-            // may be outdated. h2 itself accepts streams until the client confirms the GOAWAY.
+            // Refuse streams that arrive late after a hot restart, because the rules of this
+            // process may be outdated. h2 itself accepts streams until the client confirms the
+            // GOAWAY.
             let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
             if pipeline.worker.is_handed_over.get()
                 && self.gone_away.is_some_and(|at| at.elapsed() > grace)

@@ -53,7 +53,7 @@ pub(super) fn serve(
     } else {
         let stream = StreamReceiver::new(stream, flow_control, length);
         // Take the stream back later to discard an unread upload, unless another node sends it. A
-        // node copes with a stopped stream, and the bytes would cross regions in vain.
+        // node copes with a stopped stream, and the bytes would cross regions for nothing.
         let stream = if service.client.node().is_some() {
             Lent::for_good(stream)
         } else {

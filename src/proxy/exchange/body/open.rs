@@ -86,7 +86,7 @@ impl OpenBody {
     }
 
     /// Records that this relay has forwarded bytes to the target. The first bytes are the TLS
-    /// hello, and start the wait for the target's answer.
+    /// hello, and start the wait for the target's response.
     pub(super) fn expect_answer(&mut self) {
         if let Some(undecided) = &mut self.undecided
             && !undecided.observation.attempt.is_due()
@@ -97,7 +97,7 @@ impl OpenBody {
         }
     }
 
-    /// Records that the sending node has stopped waiting for the answer to its TLS hello.
+    /// Records that the sending node has stopped waiting for the response to its TLS hello.
     ///
     /// That node waits for `timeouts.connect`, but the network may have used a part of it. The
     /// target has therefore timed out if it had at least half of that time.

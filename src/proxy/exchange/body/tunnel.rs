@@ -35,7 +35,7 @@ use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::TargetStream;
 use crate::upstream::silence::Watched;
 
-/// The answer with which a PostgreSQL server agrees to TLS.
+/// The response with which a PostgreSQL server agrees to TLS.
 const POSTGRES_CONSENT: u8 = b'S';
 /// A TCP target that closes within this time, before bytes have flowed both ways, has probably
 /// rejected its client.
@@ -106,8 +106,8 @@ impl Tunnel {
         self.recorder.activity.clone()
     }
 
-    /// Takes the answer of a PostgreSQL target to the SSLRequest. Returns false unless the target agrees and
-    /// sends nothing else, so that no clear text reaches the client.
+    /// Takes the response of a PostgreSQL target to the SSLRequest. Returns false unless the target
+    /// agrees and sends nothing else, so that no clear text reaches the client.
     pub(crate) fn take_consent_to_tls(&mut self) -> bool {
         if std::mem::take(&mut self.target.1) == [POSTGRES_CONSENT][..] {
             self.open.decide(RequestOutcome::Good);
@@ -273,7 +273,7 @@ impl Running<'_> {
         target: &SharedEnd<'_>,
         client: &SharedEnd<'_>,
     ) -> Result<(), ()> {
-        // Judge the attempt. A relay first has to read the target's answer to the TLS hello.
+        // Judge the attempt. A relay first has to read the target's response to the TLS hello.
         let mut first = Ok(behind_head);
         if self.expects_hello {
             first = target.read().await;
@@ -327,7 +327,7 @@ impl Running<'_> {
     fn judge(&self, first_byte: Option<u8>) {
         let outcome = match self.carried {
             None => return,
-            // At a relay, the first byte is the answer to the sending node's SSLRequest.
+            // At a relay, the first byte is the response to the sending node's SSLRequest.
             Some(Carried::Tls)
                 if first_byte == Some(POSTGRES_CONSENT)
                     && self.open.borrow().answers_postgres() =>

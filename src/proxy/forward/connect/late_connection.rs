@@ -1,8 +1,8 @@
-//! Keeps waiting for a slow connection or TLS handshake until a comparison finds a better option. A
-//! comparison tests the slow target, other paths to it, and other targets.
+//! Keeps waiting for a slow connection or TLS handshake until a comparison probe finds a better
+//! option. A comparison probe tests the slow target, other paths to it, and other targets.
 //!
-//! The comparison starts before the timeout, so that a request can leave a dead target as soon as
-//! the timeout expires.
+//! The comparison probe starts before the timeout, so that a request can leave a dead target as
+//! soon as the timeout expires.
 
 use std::time::Duration;
 
@@ -21,17 +21,18 @@ use crate::exchange::grpc;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
 
-/// How long a comparison takes if the suspected target is nearby and fails its tests.
+/// How long a comparison probe takes if the suspected target is nearby and fails its tests.
 const COMPARISON_TIME: Duration = Duration::from_millis(1_500);
-/// The extra time that a comparison may take if it shares its tests with other comparisons.
+/// The extra time that a comparison probe may take if it shares its tests with other comparison
+/// probes.
 const COMPARISON_MARGIN: Duration = Duration::from_millis(750);
-/// The minimum time between two comparisons for one request.
+/// The minimum time between two comparison probes for one request.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a request has stopped waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitEnd {
-    /// The timeout has expired, and no comparison was needed or possible.
+    /// The timeout has expired, and no comparison probe was needed or possible.
     Timeout,
     /// A fresh connection works, so only the request's connection is stuck.
     NewConnection,
@@ -47,8 +48,8 @@ pub(crate) enum WaitEnd {
 }
 
 impl Sender<'_> {
-    /// Whether the request is allowed to wait beyond `limit` for a comparison, and has enough time
-    /// left.
+    /// Whether the request is allowed to wait beyond `limit` for a comparison probe, and has enough
+    /// time left.
     pub(crate) fn may_outwait(&self, limit: Instant) -> bool {
         let attempt = &self.attempt;
         let deadline = self.exchange.head_deadline(attempt.progress.moved());
@@ -68,10 +69,10 @@ impl Sender<'_> {
         limit: Instant,
         plan: &Plan<'_>,
     ) -> WaitEnd {
-        // Start so that the first comparison ends at about `limit`.
+        // Start so that the first comparison probe ends at about `limit`.
         sleep_until(limit - COMPARISON_TIME).await;
 
-        // Repeat the comparison until it has a result or the request runs out of time.
+        // Repeat the comparison probe until it has a result or the request runs out of time.
         let tester = Tester::new(self.exchange, self.attempt.route, question);
         let comparing = async {
             loop {
@@ -83,7 +84,8 @@ impl Sender<'_> {
             }
         };
 
-        // Give way to other requests only after the first comparison, which may find a standby.
+        // Give way to other requests only after the first comparison probe, which may find a
+        // standby.
         let displaced = self.attempt.worker.until_displaced(limit + COMPARISON_MARGIN);
         let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
         let end = tokio::select! {
@@ -103,7 +105,7 @@ impl Sender<'_> {
 
     /// Handles a connect timeout that a relay has reported. As with a local timeout, the request
     /// waits until tests show which path or target works. `finding` is the result of an earlier
-    /// comparison of the paths.
+    /// comparison probe of the paths.
     pub(crate) async fn outwait_report(
         &mut self,
         failure: SendFailure,
@@ -175,7 +177,7 @@ impl Sender<'_> {
             && !plan.tried().contains(&other)
     }
 
-    /// Runs one comparison. Returns `None` if the request should keep waiting.
+    /// Runs one comparison probe. Returns `None` if the request should keep waiting.
     async fn compare_once(
         &self,
         tester: &Tester,

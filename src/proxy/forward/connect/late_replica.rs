@@ -64,8 +64,8 @@ impl Sender<'_> {
     /// Returns how long the chosen replica is tried alone, or `None` if there must be no race.
     ///
     /// A request that a hash or cookie binds to its replica does not race if it can wait for a
-    /// comparison (see `outwait`). Otherwise its head start covers one lost SYN, so that a lost
-    /// packet does not cost the client its session.
+    /// comparison probe (see `outwait`). Otherwise its head start covers one lost SYN, so that a
+    /// lost packet does not cost the client its session.
     fn head_start(&self, limit: Instant) -> Option<Duration> {
         let exchange = self.exchange;
         let cell = &self.attempt.target().cell;

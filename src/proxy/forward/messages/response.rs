@@ -168,7 +168,7 @@ fn switch_protocols(
         // The tunnel decides the outcome by inspecting the target's answer to the hello.
         attempt.accept_head(at);
     } else {
-        // Count a success now, because how a tunnel ends says nothing about its target.
+        // Count a success now, because how a tunnel ends does not reflect its target's health.
         attempt.finish(RequestOutcome::Good, at);
     }
 

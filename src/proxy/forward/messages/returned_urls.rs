@@ -193,8 +193,8 @@ impl<'r> Mapping<'r> {
 
     /// Maps the URL of a `Location`. `repeated` is the result of `repeated_url`.
     ///
-    /// An HTTPS URL of the target usually becomes an HTTP URL for an HTTP client. If the client would
-    /// then repeat its request, the target meant to send it to HTTPS.
+    /// An HTTPS URL of the target usually becomes an HTTP URL for an HTTP client. If the client
+    /// would then send the same request again, the target meant to send it to HTTPS.
     fn location(&self, url: &str, repeated: Option<&str>) -> Option<String> {
         let mapped = self.url(url)?;
 

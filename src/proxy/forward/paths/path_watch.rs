@@ -71,7 +71,7 @@ impl Sender<'_> {
     }
 
     /// Sends the request, and compares its path with the target's other paths shortly before the
-    /// timeout. Also returns the result of that comparison, if it has ended.
+    /// timeout. Also returns the result of that comparison probe, if it has ended.
     pub(in crate::forward) async fn transmit_beside_other_paths(
         &mut self,
         connection: ConnectionReuse,
@@ -108,8 +108,8 @@ impl Sender<'_> {
         failure: SendFailure,
         mut finding: Option<ComparisonResult>,
     ) -> SendFailure {
-        // A short timeout expires before the comparison has ended. The request is lost on this path
-        // anyway, so it is then enough that another path passes its test first.
+        // A short timeout expires before the comparison probe has ended. The request is lost on
+        // this path anyway, so it is then enough that another path passes its test first.
         let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
         let (target, via) = (self.attempt.index, self.attempt.path.node().cloned());
         if finding.is_none() && tester.paths_to(target).len() > 1 {
@@ -147,7 +147,7 @@ impl<'a> PathWatch<'a> {
                 path.target.learned.paths.set_blockage(None);
             }
             (_, Err(failure)) if matches!(failure.blame, Blame::Connection | Blame::Network) => {}
-            // A comparison has shown that the relay cannot connect to the target.
+            // A comparison probe has shown that the relay cannot connect to the target.
             (
                 Some(relay),
                 Err(SendFailure {

@@ -1,5 +1,5 @@
-//! Forwards datagrams between two processes during a hand-over, in which the new process reads the
-//! sockets and the old process still has connections.
+//! Forwards datagrams between two processes during a hot restart, in which the new process reads
+//! the sockets and the old process still has connections.
 //!
 //! The bridge is a pair of Unix sockets that preserve message boundaries and report when the other
 //! process exits. Each message is a fixed-length head followed by the datagram.

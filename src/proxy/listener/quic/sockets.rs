@@ -85,7 +85,7 @@ impl Http3Sockets {
         Ok(Http3Sockets { rows: rows.into_iter().map(number).collect(), steering })
     }
 
-    /// Duplicates the socket handles for a later hand-over.
+    /// Duplicates the socket handles for a later hot restart.
     pub(crate) fn running(&self) -> io::Result<RunningSockets> {
         let sockets = self.rows.iter().flatten().map(|(_, socket)| socket.try_clone());
         Ok(RunningSockets {

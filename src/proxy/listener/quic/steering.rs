@@ -327,7 +327,7 @@ impl AsyncUdpSocket for SteeredSocket {
             return Poll::Ready(Ok(count));
         }
 
-        // Leave the socket to the next process after a hand-over.
+        // Leave the socket to the next process after a hot restart.
         if self.steering.has_left.load(Relaxed) {
             return Poll::Pending;
         }

@@ -102,7 +102,7 @@ impl CertificateWatch {
             let refuses_at =
                 |time| certificate::decide(settings, &chain.certificates, time).0.is_err();
             // Refuse only if the certificate would also have been refused when the request began.
-            // Otherwise any edit of the filter would end the streams whose certificates have
+            // Otherwise any edit of the filter would close the streams whose certificates have
             // expired meanwhile.
             refuses_at(UnixTime::now()) && refuses_at(request.begun)
         })

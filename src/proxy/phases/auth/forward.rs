@@ -104,7 +104,7 @@ async fn ask_service(
 /// Returns the `rewrite.host` of the auth service's rule.
 ///
 /// A `hostTemplate` is ignored, because it would let the client choose the virtual host that
-/// decides. A default page with the status 200 would then let everybody in.
+/// decides. A default page with the status 200 would then let every client in.
 fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, RequestFailure> {
     let rewrite = subrequest.filters().and_then(|it| it.rewrite.applying(&subrequest.input).next());
     let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
@@ -141,7 +141,7 @@ async fn refusal(
         return grpc_failure(head.status).into();
     }
 
-    // Redirect an unauthenticated visitor to the sign-in page.
+    // Redirect an unauthenticated client to the sign-in page.
     if let Some(page) = &settings.sign_in
         && head.status == StatusCode::UNAUTHORIZED
         && exchange.call.is_none()

@@ -20,7 +20,7 @@ pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
         match std::str::from_utf8(line).map(read_line) {
             Ok(Ok(user)) if is_complete(&user.hash) => users.push(user),
             Ok(Ok(_)) => faults.push(format!("line {number}: the hash is truncated or too long")),
-            Ok(Err(flaw)) => faults.push(format!("line {number}: {}", flaw.detail)),
+            Ok(Err(invalid)) => faults.push(format!("line {number}: {}", invalid.detail)),
             Err(_) => faults.push(format!("line {number}: invalid UTF-8")),
         }
     }

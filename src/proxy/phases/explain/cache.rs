@@ -103,7 +103,7 @@ pub(super) fn look_up(
     let credentials = Credentials::of(&fields, methods.iter().any(|it| it.is_credential()));
     trace.steps.push(request.step(source, describe_key(&key_source, credentials)));
 
-    // Go on only at a node, and only if the key does not depend on the user.
+    // Continue only at a node, and only if the key does not depend on the user.
     let Some(node) = request.node else { return Ok(()) };
     if !identity.is_empty() {
         let text = "cache entries depend on the authenticated user, which is only known for a real \

@@ -61,7 +61,7 @@ pub(crate) struct StepOwner {
 /// What a step does with the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepResult {
-    /// The request goes on.
+    /// The request continues.
     Passes,
     /// The result depends on something that is not checked, such as a password.
     Depends,
@@ -159,7 +159,7 @@ impl Trace {
 }
 
 impl ExplainedStep {
-    /// A step that lets the request go on.
+    /// A step that lets the request continue.
     pub(super) fn new(
         phase: &'static str,
         from: Option<&ActiveRoute>,

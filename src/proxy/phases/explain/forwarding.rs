@@ -175,7 +175,7 @@ pub(super) fn mirrors(request: &RoutedRequest<'_>, trace: &mut Trace) {
     }
 }
 
-/// Explains the answer of a `ready` rule. An orchestrator cannot know whether a node is ready, so
+/// Explains the response of a `ready` rule. An orchestrator cannot know whether a node is ready, so
 /// it assumes that it is.
 fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<RequestVerdict> {
     let RoutedRequest { routes, route, .. } = *request;

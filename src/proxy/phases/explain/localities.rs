@@ -1,5 +1,6 @@
-//! Explains the places that a rule compares by latency: the share of each, and the numbers behind
-//! it. A place consists of the targets of one set and region that are about equally far away.
+//! Explains the localities that a rule compares by latency: the share of each, and the numbers
+//! behind it. A locality consists of the targets of one set and region that are about equally far
+//! away.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +18,16 @@ use crate::routes::sites::Routes;
 /// The maximum number of rules that `of_all_rules` lists.
 const MAX_RULES: usize = 100;
 
-/// The places of a rule, sorted by set and then by distance.
+/// The localities of a rule, sorted by set and then by distance.
 pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
     let explained = explanation(&route.payload, now).places;
-    let mut places: Vec<_> = explained.iter().map(|place| locality_entry(route, place)).collect();
-    places.sort_by(|a, b| a.set.cmp(&b.set).then(a.net_ms.total_cmp(&b.net_ms)));
-    places
+    let mut localities: Vec<_> =
+        explained.iter().map(|locality| locality_entry(route, locality)).collect();
+    localities.sort_by(|a, b| a.set.cmp(&b.set).then(a.net_ms.total_cmp(&b.net_ms)));
+    localities
 }
 
-/// The places of each rule that has recently chosen between several places, by rule id.
+/// The localities of each rule that has recently chosen between several localities, by rule id.
 pub fn of_all_rules(routes: &Routes, now: Moment) -> BTreeMap<String, Vec<PlaceEntry>> {
     let comparing = routes.routes().filter(|it| it.payload.stats.selector.compares_places(now));
     comparing.take(MAX_RULES).map(|route| (route.id.to_string(), of_rule(route, now))).collect()
@@ -36,13 +38,13 @@ pub fn round(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
 
-fn locality_entry(route: &ActiveRoute, place: &ExplainedLocality) -> PlaceEntry {
+fn locality_entry(route: &ActiveRoute, locality: &ExplainedLocality) -> PlaceEntry {
     let upstreams = &route.payload.upstreams;
     let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
-    let first = place.targets[0];
+    let first = locality.targets[0];
     let region = &route.target(first).region;
 
-    let mut targets: Vec<String> = place.targets.iter().map(url).collect();
+    let mut targets: Vec<String> = locality.targets.iter().map(url).collect();
     // The replicas of a DNS name all have the same URL.
     targets.dedup();
 
@@ -50,25 +52,25 @@ fn locality_entry(route: &ActiveRoute, place: &ExplainedLocality) -> PlaceEntry 
         name: if region.is_empty() { url(&first) } else { region.clone() },
         set: upstreams[first].set.map(|_| SetName::of_target(route.target(first)).to_string()),
         targets,
-        share: round(place.share),
-        cost_ms: round(place.cost.total),
-        svc_ms: round(place.cost.svc),
-        net_ms: round(place.cost.est - place.cost.svc),
-        open_requests: place.open_requests,
-        svc_is_default: place.is_time_assumed,
-        net_is_default: place.is_distance_assumed,
-        text: text(place),
+        share: round(locality.share),
+        cost_ms: round(locality.cost.total),
+        svc_ms: round(locality.cost.svc),
+        net_ms: round(locality.cost.est - locality.cost.svc),
+        open_requests: locality.open_requests,
+        svc_is_default: locality.is_time_assumed,
+        net_is_default: locality.is_distance_assumed,
+        text: text(locality),
     }
 }
 
-fn text(place: &ExplainedLocality) -> String {
-    let ExplainedLocality { cost, open_requests, .. } = *place;
+fn text(locality: &ExplainedLocality) -> String {
+    let ExplainedLocality { cost, open_requests, .. } = *locality;
     let figure = |ms: f64, is_default: bool| {
         let decimals = usize::from(ms > 0.0 && ms < 10.0);
         format!("{ms:.decimals$}{}", if is_default { " (default)" } else { "" })
     };
-    let service = figure(cost.svc, place.is_time_assumed);
-    let distance = figure(cost.est - cost.svc, place.is_distance_assumed);
+    let service = figure(cost.svc, locality.is_time_assumed);
+    let distance = figure(cost.est - cost.svc, locality.is_distance_assumed);
 
     let mut text = match cost.svc {
         0.0 => format!("has not responded yet and is {distance} ms away"),

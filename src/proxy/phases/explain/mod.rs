@@ -9,7 +9,7 @@
 //! - `forwarding` explains the phases after authentication.
 //! - `cache` explains the cache key and the stored entries.
 //! - `response` explains the filters that change the response.
-//! - `targets` and `places` explain target selection.
+//! - `targets` and `localities` explain target selection.
 
 mod cache;
 pub mod described_request;

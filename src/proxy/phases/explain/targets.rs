@@ -71,7 +71,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             && own.set == other.set
     };
 
-    let handicaps = PenaltyReason::of_rule(&explained, is_rival);
+    let penalty_reasons = PenaltyReason::of_rule(&explained, is_rival);
     let reductions = PenaltyReason::beside_siblings(&explained, &candidates, is_rival, now);
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
@@ -104,7 +104,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
                 in_flight: of_replicas.iter().map(|replica| replica.in_flight).sum(),
                 ..explained[index]
             },
-            handicap: handicaps[index],
+            handicap: penalty_reasons[index],
             reduced_by: reductions[index],
             check_failure: upstream.check_failure(),
             behind_relay_ms: learned.behind_relay.milliseconds(),

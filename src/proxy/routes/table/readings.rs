@@ -79,8 +79,8 @@ impl RoutesState {
     /// Collects what `find` returns for each target. An address is included only if all its
     /// replicas have a finding.
     ///
-    /// `find` first sees the state that all rules share, and then the own view of each rule that
-    /// has ejected a target.
+    /// `find` first sees the state that all rules share, and then the separate view of each rule
+    /// that has ejected a target.
     fn find_in_cells<T>(
         &self,
         find: impl Fn(Candidate<'_>) -> Option<T>,

@@ -106,8 +106,8 @@ fn rule(data: &Value) -> Rule {
     rule_data_from_json("one", data).unwrap_or_else(|problems| panic!("{problems}")).rule
 }
 
-/// The auth service. It knows bob by a cookie or an API key and anna by her password, and lets
-/// everybody have `/public`.
+/// The auth service. It knows bob by a cookie or an API key and anna by her password, and allows
+/// all clients to access `/public`.
 fn decide(head: &str, stream: &mut TcpStream) -> bool {
     let has_session = field(head, "cookie").is_some_and(|cookie| cookie.contains("session=bob"));
     let answer = if has_session || field(head, "x-api-key") == Some("bob") {

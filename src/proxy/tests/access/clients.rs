@@ -79,7 +79,7 @@ fn basic_auth_admits_only_valid_credentials() {
     }
 }
 
-/// A login service: who has the cookie is anna, others are sent to the login page.
+/// A login service: a client with the cookie is anna, and other clients are sent to the login page.
 fn decides(head: &str, stream: &mut TcpStream) -> bool {
     let answer = match field(head, "cookie") {
         Some("session=7") => "200 OK\r\nremote-user: anna\r\ncontent-length: 2\r\n\r\nok",

@@ -1,4 +1,4 @@
-//! NTLM and Negotiate log in to a connection: nobody else's requests may go over it.
+//! NTLM and Negotiate authenticate a connection, so it must not carry other clients' requests.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Who gets in: authentication, protection and rate limits.
+//! Access control: authentication, protection and rate limits.
 
 mod approvals;
 pub(super) mod auth_proxy;

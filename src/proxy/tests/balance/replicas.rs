@@ -37,7 +37,7 @@ pub(crate) fn servers(answers: &[Answering]) -> (u16, Vec<Origin>) {
     let bind = |_| {
         let first = TcpListener::bind((ip(2), 0)).ok()?;
         let port = first.local_addr().unwrap().port();
-        // Somebody else may have the port at another address.
+        // Another process may be using the port at another address.
         let others =
             (3..).take(answers.len() - 1).map(|last| TcpListener::bind((ip(last), port)).ok());
         Some((port, [Some(first)].into_iter().chain(others).collect::<Option<Vec<_>>>()?))

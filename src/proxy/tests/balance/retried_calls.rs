@@ -179,7 +179,7 @@ fn response_head(proxy: &TestProxy, path: &str, fields: &[(&'static str, &str)])
     })
 }
 
-/// A rule that repeats the calls of this target at one that is `reporting`.
+/// A rule that retries this target's calls at a target that is `reporting`.
 fn reporting_after(failing: SocketAddr, target: &Value) -> Rule {
     let urls = [failing, Http2Origin::start(reporting).address].map(|it| format!("h2c://{it}"));
     let mut rule = rule(urls, target, &json!({ "grpcStatuses": ["UNAVAILABLE"] }));

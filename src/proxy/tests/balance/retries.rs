@@ -25,7 +25,7 @@ fn retried(origins: &[SocketAddr], attempts: u32, on: &[RetryOn]) -> Rule {
     let mut rule = forward(origins);
     rule.retry.attempts = attempts;
     rule.retry.on = on.to_vec();
-    // Nothing but what a test says bounds its repeats.
+    // Only the test's own settings limit its retries.
     rule.retry.budget.min_per_second = 1_000;
     // A target that fails shall not be ejected meanwhile.
     rule.health.outlier.consecutive = 1_000;
@@ -201,8 +201,8 @@ fn retries_are_limited_by_budget() {
     assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);
 }
 
-/// Closes a connection without an answer to its second request, as one that had just been idle for
-/// too long.
+/// Closes a connection without responding to its second request, as if its idle timeout had just
+/// expired.
 fn close_on_second_request(head: &str, stream: &mut TcpStream) -> bool {
     let first = ok(head, stream);
     first && read_until(stream, "\r\n\r\n").is_none()

@@ -18,7 +18,7 @@ use crate::tests::test_proxy::{
 };
 use crate::tests::upstream::targets::{Http2Origin, call};
 
-/// Of the only target: its errors, and the least that it ever took.
+/// Returns the error count and the minimum latency of the only target.
 fn target_stats(proxy: &TestProxy) -> (f64, f64) {
     let rows = proxy.state.latency_rows(proxy.clock.now());
     assert_eq!(rows.len(), 1);

@@ -1,4 +1,4 @@
-//! Simultaneous misses: who shares a fetch, and who must not.
+//! Concurrent misses: which requests share a fetch, and which must not.
 
 use std::io::{Read, Write};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Who answers a `PURGE`. `tests/it/fleet/purges.rs` has the purges that succeed.
+//! Tests whether the node or the target handles a `PURGE`. `tests/it/fleet/purges.rs` has the
+//! purges that succeed.
 
 use serde_json::json;
 

@@ -29,7 +29,7 @@ pub(crate) fn get(uri: &str) -> Request<()> {
     Request::get(uri).version(Version::HTTP_2).body(()).unwrap()
 }
 
-/// Sends a request without a body and waits for the head of the answer.
+/// Sends a request without a body and waits for the head of the response.
 pub(crate) async fn ask(
     sender: &SendRequest<Bytes>,
     request: Request<()>,
@@ -257,8 +257,8 @@ fn literals(fields: &[(&str, &str)]) -> Vec<u8> {
     block
 }
 
-/// The kind of the first frame that ends a stream or the connection, and its error code; of an
-/// answer the first byte of its head.
+/// Returns the type and error code of the first frame that closes a stream or the connection. For a
+/// response, the code is the first byte of its head.
 fn refusal(client: &mut TcpStream) -> (u8, u32) {
     loop {
         let mut head = [0u8; 9];

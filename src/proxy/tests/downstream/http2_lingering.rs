@@ -91,7 +91,7 @@ fn http2_download_completes_during_drain() {
     let metrics = proxy.metrics.clone();
     let mut client = Client::get(&proxy);
     let draining = std::thread::spawn(move || block_on(proxy.drain(TEST_TIMEOUT * 3)));
-    // The second one follows the answer to the node's ping (RFC 9113, section 6.8).
+    // The second one follows the response to the node's ping (RFC 9113, section 6.8).
     client.read_until(GOAWAY);
     client.read_until(GOAWAY);
     client.read_rest();

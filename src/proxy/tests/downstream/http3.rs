@@ -60,8 +60,8 @@ impl Client {
         let tls = QuicClientConfig::try_from(tls_files.client(&["h3"])).unwrap();
         let endpoint = quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let mut config = quinn::ClientConfig::new(Arc::new(tls));
-        // Browsers do the same while they wait. After a move it lets a server find the client again that
-        // has lost the answer to its challenge.
+        // Browsers do the same while they wait. After a migration, this lets the server find the
+        // client again if the response to its challenge was lost.
         let mut transport = quinn::TransportConfig::default();
         transport.keep_alive_interval(Some(Duration::from_secs(1)));
         config.transport_config(Arc::new(transport));

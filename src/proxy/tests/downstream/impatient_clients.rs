@@ -1,4 +1,5 @@
-//! Clients that cancel and pause, and targets with unusual streams, end nobody else's requests.
+//! Clients that cancel and pause, and targets with unusual streams, do not affect other clients'
+//! requests.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -17,7 +17,7 @@ fn trusting() -> Setup {
     Setup { trusted_proxies: vec![Network::parse("127.0.0.1").unwrap()], ..Setup::default() }
 }
 
-/// The answer to a GET with these fields besides Host.
+/// The response to a GET with these fields besides Host.
 fn get(proxy: &TestProxy, path: &str, fields: &str) -> String {
     proxy.raw(&format!("GET {path} HTTP/1.1\r\nhost: shop:81\r\nconnection: close\r\n{fields}\r\n"))
 }

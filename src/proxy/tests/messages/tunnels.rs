@@ -318,7 +318,7 @@ pub(crate) fn echoing(head: &str, stream: &mut TcpStream) -> bool {
     false
 }
 
-/// Agrees, it may be that it says its end, and keeps in mind what was heard at last.
+/// Accepts the upgrade, half-closes the connection for `/quiet`, and records what it finally read.
 fn listens(head: &str, stream: &mut TcpStream) -> bool {
     let _ = stream.write_all(agreement(head).as_bytes());
     if head.contains("/quiet") {
@@ -333,7 +333,7 @@ fn listens(head: &str, stream: &mut TcpStream) -> bool {
     };
     if end.is_ok() {
         ENDS.fetch_add(1, Relaxed);
-        // A reset behind an end is an error that nobody reads.
+        // A reset that follows the end of the stream is an error that no read reports.
         eventually("a reset", || stream.take_error().unwrap().is_some());
     }
     RESETS.fetch_add(1, Relaxed);

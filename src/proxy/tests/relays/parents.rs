@@ -81,7 +81,7 @@ fn relay_setup(region: &str) -> Setup {
     Setup { relaying, ..Setup::default() }
 }
 
-/// A target whose response the request describes, in headers that are no part of the key.
+/// A target whose response the request describes, in headers that are not part of the key.
 fn scripted_response(head: &str, stream: &mut TcpStream) -> bool {
     let told = |name: &str, default: &'static str| field(head, name).unwrap_or(default);
     let (version, tag, age) = (told("x-version", "1"), told("x-tag", "none"), told("x-age", "0"));

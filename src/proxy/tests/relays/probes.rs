@@ -37,7 +37,7 @@ fn relay_probe_reports_name_and_drain_state() {
         let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
         assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
         is_draining.store(true, Relaxed);
-        // With a wrong address, only the kept connection can give an answer.
+        // With a wrong address, only the kept connection can deliver a response.
         let (answer, _) = probe(&fra, "sin", closed_port(), Small, Some(kept)).await.unwrap();
         assert_eq!(answer.is_draining, Some(true));
         let elsewhere = probe(&fra, "iad", address, Large, None).await;

@@ -250,7 +250,7 @@ fn relay_rejects_revoked_node_immediately() {
 }
 
 /// A relay and a node in front of it, for each of the two that may learn that the other one is
-/// revoked. The revoked node itself goes on as before.
+/// revoked. The revoked node itself continues as before.
 fn revocable_pairs(origin: &Origin) -> [(TestProxy, TestProxy, Arc<AtomicBool>); 2] {
     [0, 1].map(|informed| {
         let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());

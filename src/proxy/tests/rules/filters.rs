@@ -1,4 +1,4 @@
-//! Filters that let requests in, respond by themselves, or change responses, as clients and targets see
+//! Filters that allow requests, respond directly, or change responses, as clients and targets see
 //! them.
 
 use std::io::Write;

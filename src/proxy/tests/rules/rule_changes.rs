@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::tests::test_proxy::{Origin, TestProxy, forward, ok, read_until, status};
 
-/// Begins an answer, and ends it when the rest of the request comes.
+/// Begins a response, and ends it when the rest of the request comes.
 fn long(head: &str, stream: &mut TcpStream) -> bool {
     if !head.starts_with("GET /long") {
         return ok("", stream);

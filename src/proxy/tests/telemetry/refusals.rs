@@ -1,4 +1,4 @@
-//! Each refusal is counted and logged with its cause, and with the rule or site that decided.
+//! Each refusal is counted and logged, along with the cause and the rule or site that decided.
 
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;

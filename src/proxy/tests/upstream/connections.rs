@@ -100,7 +100,7 @@ async fn uploading() -> (Connection, MockStream, BodySender) {
     (connection, stream, sender)
 }
 
-/// The status of the answer, if there is one or none can come.
+/// The status of the response, if there is one or none can come.
 async fn poll_status(connection: &mut Connection) -> Option<Result<u16, ExchangeError>> {
     match poll_fn(|cx| Poll::Ready(connection.poll_head(cx, &drop))).await {
         Poll::Ready(answer) => Some(answer.map(|answer| answer.status().as_u16())),

@@ -23,7 +23,7 @@ use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
 
-/// Where an address leads that nobody answers at: its queue is full, so that SYNs are dropped.
+/// Simulates an unresponsive address: the accept queue is full, so SYNs are dropped.
 pub(crate) struct BlackHole {
     _socket: Socket,
     _queued: Vec<TcpStream>,
@@ -42,11 +42,12 @@ impl BlackHole {
     }
 }
 
-/// Of two addresses with one port: the second has a listener, the first is what `make` makes.
+/// Sets up two addresses with the same port. `make` sets up the first, and the second has a
+/// listener.
 fn two<T>(make: impl Fn(SocketAddr) -> Option<T>) -> (T, TcpListener, [IpAddr; 2]) {
     let [first, second] = [2, 1].map(|last| IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)));
     let listening = || TcpListener::bind((second, 0)).unwrap();
-    // Somebody else may have the port at the other address.
+    // Another process may be using the port at the other address.
     let found = std::iter::repeat_with(listening).take(100).find_map(|listener| {
         let port = listener.local_addr().unwrap().port();
         Some((make(SocketAddr::new(first, port))?, listener))

@@ -1,5 +1,5 @@
 //! HTTP/2 connections to targets that close or are dead: which failures count against the target,
-//! and how requests go on.
+//! and how requests continue.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

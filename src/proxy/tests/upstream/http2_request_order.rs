@@ -1,7 +1,7 @@
 //! In which order requests leave for a target that speaks HTTP/2.
 //!
-//! A target may leave with the last request that was whole and never answer those below it. Nobody
-//! can repeat them, as they may have been processed (RFC 9113, section 6.8).
+//! A target may leave with the last request that was whole and never answer those below it. They
+//! cannot be retried, because they may have been processed (RFC 9113, section 6.8).
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

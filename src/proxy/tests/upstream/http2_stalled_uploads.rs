@@ -1,4 +1,4 @@
-//! HTTP/2 targets that stop reading a request body: who ends the request, and when.
+//! HTTP/2 targets that stop reading a request body: which side aborts the request, and when.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -58,7 +58,7 @@ fn rule(origin: &Http2Origin, idle: Duration) -> Rule {
     rule
 }
 
-/// A client that sends more than all buffers on the way take in, and has heard the answer.
+/// A client that sends more than all buffers on the way can hold, and has received the response.
 fn begin(proxy: &TestProxy) -> (TcpStream, JoinHandle<()>) {
     let mut client = proxy.client();
     let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);

@@ -64,7 +64,7 @@ async fn two() -> [(TcpListener, IpAddr); 2] {
     let [old, new] = [2, 3].map(|last| IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)));
     for _ in 0..100 {
         let first = TcpListener::bind((old, 0)).await.unwrap();
-        // Somebody else may have the port at the other address.
+        // Another process may be using the port at the other address.
         if let Ok(second) = TcpListener::bind((new, first.local_addr().unwrap().port())).await {
             return [(first, old), (second, new)];
         }

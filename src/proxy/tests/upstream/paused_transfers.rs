@@ -1,5 +1,5 @@
-//! Downloads and uploads that nobody reads, beside other requests over the same HTTP/2 connection
-//! to a target or a relay.
+//! Downloads and uploads that are not being read, alongside other requests over the same HTTP/2
+//! connection to a target or a relay.
 
 use std::future::poll_fn;
 use std::io::{self, Read, Write};

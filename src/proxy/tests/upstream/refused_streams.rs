@@ -25,7 +25,8 @@ use crate::transport::buffers::Buffers;
 enum Reaction {
     /// Says `ok`.
     Answer,
-    /// Ends the connection in order: the request was above the last stream (RFC 9113, section 6.8).
+    /// Closes the connection gracefully: the request was above the last stream (RFC 9113, section
+    /// 6.8).
     Leave,
     /// Resets the stream with REFUSED_STREAM.
     Refuse,
@@ -321,7 +322,7 @@ fn fails_over_when_target_refuses_every_stream() {
     assert_eq!(well.next().2, b"order", "another one gets all of it");
     assert_eq!(ill.got.try_iter().count(), 4, "after three repeats");
     assert!(proxy.shown().contains("outcome=\"failure\"} 1"), "{}", proxy.shown());
-    // With a single target there is nobody else.
+    // With a single target there is no alternative.
     let proxy = TestProxy::start(ill.rule());
     assert_eq!(status(&post(&proxy, "order")), 502);
 }

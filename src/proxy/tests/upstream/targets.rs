@@ -209,7 +209,8 @@ pub(crate) fn call(path: &str) -> Request<()> {
     request.header("content-type", "application/grpc").header("te", "trailers").body(()).unwrap()
 }
 
-/// Calls `converse`: sends each message after the answer to the one before, and returns what comes last.
+/// Calls `converse`: sends each message after the response to the one before, and returns what
+/// comes last.
 pub(crate) async fn talk(proxy: &TestProxy) -> (String, HeaderMap) {
     let sender = connect(proxy, &h2::client::Builder::new()).await;
     let mut ready = sender.ready().await.unwrap();

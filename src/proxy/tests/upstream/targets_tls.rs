@@ -32,8 +32,9 @@ use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
 
-/// An origin behind TLS that tells the heads it receives; it speaks HTTP/1.1, whatever it offers.
-/// Its answers say the how manieth they are over their connection, and whom that asked for.
+/// An origin behind TLS that reports the request heads it receives. It speaks HTTP/1.1, whichever
+/// protocols it offers. Each response contains its sequence number on the connection, and the
+/// server name that the connection requested.
 struct Origin {
     address: SocketAddr,
     heads: Receiver<String>,
@@ -375,7 +376,8 @@ fn http1_only_target_is_not_offered_http2() {
     probed(proxy, &here, &origin);
 }
 
-/// A target of one connection, which does this once a head is there; and the files to believe.
+/// Starts a target that accepts one connection and runs the given action once a request head
+/// arrives. Also returns the files needed to trust it.
 fn once<T: Send + 'static>(
     directory: &Path,
     does: fn(&mut StreamOwned<ServerConnection, TcpStream>, &str) -> T,

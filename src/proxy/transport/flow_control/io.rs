@@ -188,7 +188,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
                 {
                     buffer.filled_mut()[before + kind_at] = IGNORED_KIND;
                 } else {
-                    this.flow_control.wear.received_empty_frame();
+                    this.flow_control.usage.received_empty_frame();
                 }
             }
         }
@@ -298,7 +298,7 @@ mod tests {
             let mut stream = FlowControlled::to_server(&frames[..], flow_control.clone());
             tokio::io::copy(&mut stream, &mut sink()).await.unwrap();
 
-            assert!(flow_control.wear.is_worn());
+            assert!(flow_control.usage.is_worn());
         }
     }
 

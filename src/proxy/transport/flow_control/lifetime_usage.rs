@@ -1,6 +1,6 @@
 //! Tracks the limits that h2 applies to the whole life of a connection. At such a limit h2 would
-//! end the connection with all its streams, so the connection is replaced gracefully at half of the
-//! limit.
+//! close the connection with all its streams, so the connection is replaced gracefully at half of
+//! the limit.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -75,15 +75,15 @@ mod tests {
     #[test]
     fn connection_is_retired_before_reaching_h2_error_limits() {
         let worn_after = |step: fn(&LifetimeUsage)| {
-            let wear = LifetimeUsage::new(true);
+            let usage = LifetimeUsage::new(true);
             (1..5_000).find(|_| {
-                step(&wear);
-                wear.is_worn()
+                step(&usage);
+                usage.is_worn()
             })
         };
-        assert_eq!(worn_after(|wear| wear.sent_reset(Reason::STREAM_CLOSED)), Some(513));
+        assert_eq!(worn_after(|usage| usage.sent_reset(Reason::STREAM_CLOSED)), Some(513));
         assert_eq!(worn_after(LifetimeUsage::received_empty_frame), Some(51));
-        assert_eq!(worn_after(|wear| wear.opened(MAX_STREAM - 1_000)), Some(1));
-        assert_eq!(worn_after(|wear| wear.sent_reset(Reason::CANCEL)), None);
+        assert_eq!(worn_after(|usage| usage.opened(MAX_STREAM - 1_000)), Some(1));
+        assert_eq!(worn_after(|usage| usage.sent_reset(Reason::CANCEL)), None);
     }
 }

@@ -12,7 +12,7 @@
 //! - `output` replaces the frames with which h2 announces stream windows.
 //! - `cork` joins frames into one write.
 //! - `receiver` reads the body of a stream, and `backlog` joins its small frames.
-//! - `wear` decides when a connection has to be replaced.
+//! - `lifetime_usage` decides when a connection has to be replaced.
 //! - `h2_contract` tests what this module assumes about h2.
 
 mod backlog;

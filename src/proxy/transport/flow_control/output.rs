@@ -59,7 +59,7 @@ impl Output {
             } else if kind == RESET
                 && let Some(code) = payload.first_chunk()
             {
-                flow_control.wear.sent_reset(u32::from_be_bytes(*code).into());
+                flow_control.usage.sent_reset(u32::from_be_bytes(*code).into());
             } else if kind == WINDOW_UPDATE && stream != 0 {
                 rest.copy_within(length.., 0);
                 self.bytes.truncate(self.bytes.len() - length);

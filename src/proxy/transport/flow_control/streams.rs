@@ -59,7 +59,7 @@ pub(crate) fn connection_window(max_streams: u32) -> u32 {
 
 /// The flow control state of one connection.
 pub(crate) struct FlowControl {
-    pub(crate) wear: LifetimeUsage,
+    pub(crate) usage: LifetimeUsage,
     /// Small DATA frames since the last compaction.
     small_frames: Cell<u32>,
     opened: Instant,
@@ -111,7 +111,7 @@ impl FlowControl {
 
     fn with_share(client: Option<Rc<ClientShare>>) -> Rc<FlowControl> {
         Rc::new(FlowControl {
-            wear: LifetimeUsage::new(client.is_some()),
+            usage: LifetimeUsage::new(client.is_some()),
             small_frames: Cell::new(0),
             opened: Instant::now(),
             round_trip: Cell::new(None),
@@ -139,7 +139,7 @@ impl FlowControl {
     }
 
     /// Records a received frame. `payload` is the length of its payload, including `padding`. Fails
-    /// if a client exceeds a limit, which ends its connection.
+    /// if a client exceeds a limit, which closes its connection.
     pub(super) fn received(&self, frame: FrameHead, payload: u32, padding: u32) -> io::Result<()> {
         let mut is_within_limits = true;
         match frame.kind {
@@ -216,7 +216,7 @@ impl FlowControl {
         let mut receiving = self.receiving.borrow_mut();
         // Charge nothing for a stream that is not open, because h2 discards its data.
         let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
-            self.wear.received_late_frame();
+            self.usage.received_late_frame();
             return true;
         };
 
@@ -250,7 +250,7 @@ impl FlowControl {
         // Only a new id opens a stream. On an older stream, HEADERS holds a response or trailers.
         if stream > self.newest.get() {
             self.newest.set(stream);
-            self.wear.opened(stream);
+            self.usage.opened(stream);
             self.receiving.borrow_mut().push(Receiving {
                 stream,
                 credit: BASE_WINDOW,

@@ -434,8 +434,8 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         Poll::Ready(Ok(length > 0))
     }
 
-    /// Sends a tunnel's first bytes and waits for the target's answer, which `into_parts` returns.
-    /// Returns false if the connection ends without an answer.
+    /// Sends a tunnel's first bytes and waits for the target's response, which `into_parts`
+    /// returns. Returns false if the connection ends without a response.
     pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
         self.is_unanswered = true;
         self.remote.watch.wrote();

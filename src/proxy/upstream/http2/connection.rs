@@ -143,7 +143,7 @@ impl Multiplexed {
         streams.unsent_since().is_none_or(|since| since.elapsed() < UNSENT_MAX)
             && !streams.is_going_away()
             && !self.spoilt.get()
-            && !self.flow_control.wear.is_worn()
+            && !self.flow_control.usage.is_worn()
             && !self.remote.is_outdated()
             && self.liveness.is_usable()
             && !self.driver.has_ended()
@@ -225,7 +225,7 @@ fn builder(flow_control: &FlowControl) -> Builder {
         .initial_connection_window_size(connection_window(STREAMS_MAX))
         .max_header_list_size(RESPONSE_HEAD_BYTES as u32)
         .max_send_buffer_size(SEND_BUFFER)
-        .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
+        .max_local_error_reset_streams(Some(flow_control.usage.max_errors))
         .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
         .reset_stream_duration(REMEMBERED_RESETS.1);
     builder

@@ -342,7 +342,7 @@ impl Http2Exchange {
         self.connection.flow_control.round_trip()
     }
 
-    /// Whether the answer to a PING on this connection is overdue.
+    /// Whether the response to a PING on this connection is overdue.
     pub(crate) fn misses_ping(&self) -> bool {
         self.connection.liveness.misses_ping()
     }

@@ -86,7 +86,7 @@ impl ConnectionLiveness {
         self.socket.is_open() && !self.path.is_lost() && self.missed_pings() < LOST_AFTER_MISSES
     }
 
-    /// Whether the answer to a PING is overdue, and nothing else arrives.
+    /// Whether the response to a PING is overdue, and nothing else arrives.
     pub(super) fn misses_ping(&self) -> bool {
         self.missed_pings() > 0
     }
@@ -96,7 +96,7 @@ impl ConnectionLiveness {
         self.socket.missed_acknowledgements() > 0
     }
 
-    /// Ends the connection, and discards what it has not delivered.
+    /// Closes the connection, and discards what it has not delivered.
     pub(super) fn reset(&self) {
         self.socket.reset();
     }

@@ -57,7 +57,7 @@ impl Pings {
             && self.sender.send_ping(Ping::opaque()).is_ok()
         {
             self.awaits_answer = true;
-            // Polling registers this task to be woken by the answer.
+            // Polling registers this task to be woken by the response.
             let _ = self.sender.poll_pong(cx);
         }
     }

@@ -54,7 +54,7 @@ impl ResetHandle {
         polled
     }
 
-    /// Ends the connection, and discards what the kernel has not delivered.
+    /// Closes the connection, and discards what the kernel has not delivered.
     pub(super) fn reset(&self) {
         if let Some(mut stream) = self.stream.take() {
             stream.reset_on_drop();

@@ -114,7 +114,7 @@ impl ConnectionWatch {
     }
 }
 
-/// A fixed comparison result, for connections whose finding is known in advance.
+/// A fixed comparison probe result, for connections whose finding is known in advance.
 impl OtherWays for ComparisonResult {
     fn compare(&self) -> Comparing {
         Box::pin(std::future::ready(*self))

@@ -19,7 +19,7 @@ use crate::upstream::path::NetworkPath;
 use crate::upstream::remote::Remote;
 use crate::upstream::stream::TargetStream;
 
-/// The two ends of a watched connection, all of whose comparisons have this finding.
+/// The two ends of a watched connection, whose comparison probes all have this finding.
 fn connected(learned: &Arc<Learned>, finding: ComparisonResult) -> (Watched, std::net::TcpStream) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();

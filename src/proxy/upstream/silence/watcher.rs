@@ -49,7 +49,7 @@ struct Entry {
     unanswered: Unacknowledged,
 }
 
-/// The comparison state shared by silent connections with the same `WaysKey`.
+/// The comparison probe state shared by silent connections with the same `WaysKey`.
 #[derive(Default)]
 struct Comparisons {
     is_running: Cell<bool>,
@@ -144,7 +144,7 @@ impl Entry {
         }
         watch.silence.replace(Some(Box::new(silence)));
 
-        // End a hopeless connection, but ask the kernel again first, because its last answer may be
+        // Close a dead connection, but ask the kernel again first, because its last report may be
         // out of date.
         if silence.is_fatal() {
             self.ask_kernel(watch);
@@ -230,7 +230,7 @@ impl Entry {
 }
 
 impl Comparisons {
-    /// Starts the next comparison unless one is running, and returns the latest result.
+    /// Starts the next comparison probe unless one is running, and returns the latest result.
     fn keep_comparing(self: &Rc<Self>, watch: &ConnectionWatch) -> Option<ComparisonResult> {
         self.is_needed.set(true);
 

@@ -1,4 +1,4 @@
-//! Purges, writes and sweeps, also while fetches run.
+//! Purges, writes and sweeps, including during fetches.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;

@@ -88,7 +88,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         }
 
         loop {
-            // End the tunnel if a new client needs its slot.
+            // Close the tunnel if a new client needs its slot.
             if self.listed.as_ref().is_some_and(|listed| listed.poll_ended(cx).is_ready()) {
                 cuts::note(Cut::HalfClosed);
                 return Poll::Ready(Silent::Displaced);
@@ -132,7 +132,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
             return Some(Silent::Expired);
         }
 
-        // Go on only for a half-closed tunnel that has delivered everything.
+        // Continue only for a half-closed tunnel that has delivered everything.
         let has_bytes = undelivered > 0 || up.is_writing.get() || down.is_writing.get();
         if has_bytes || !self.was_half_closed {
             return None;
