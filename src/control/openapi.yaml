@@ -4,8 +4,8 @@ info:
   version: "1"
   license: { name: Apache 2.0, identifier: Apache-2.0 }
   description: |
-    The HTTP endpoints of nodes and orchestrators. The tags of an operation say who serves it, and `/openapi.json` at a
-    server has only its own. Programs write rules through the orchestrator's gRPC API, or at any node.
+    The HTTP endpoints of nodes and orchestrators. An operation's tags show which of them serves it. Each server's
+    `/openapi.json` lists only its own endpoints. To write rules, use the orchestrator's gRPC API or any node.
 
     Clients must ignore unknown fields, and expect new values in fields such as `kind` and `state`. Times are
     milliseconds since 1970, shares range from 0 to 1, and binary fields are base64.
@@ -13,8 +13,8 @@ servers:
   - { url: "http://127.0.0.1:7500", description: The peer port of a node }
   - { url: "http://127.0.0.1:7401", description: The HTTP port of an orchestrator }
 tags:
-  - { name: node, description: "Served at the peer port of every node, also while no orchestrator runs." }
-  - { name: orchestrator, description: Served at the HTTP port of an orchestrator. }
+  - { name: node, description: "Served on the peer port of every node, even while no orchestrator is running." }
+  - { name: orchestrator, description: Served on the HTTP port of an orchestrator. }
 # A fleet on loopback needs no token.
 security: [{ token: [] }, {}]
 paths:
@@ -22,15 +22,15 @@ paths:
     get:
       operationId: listConfiguration
       tags: [node]
-      summary: Read the rules that a node uses
+      summary: Get a node's active rules
       description: |
-        With `since`, the response is the signed delta instead. Nodes ask for it with `Accept:
+        If `since` is set, returns a signed delta instead. Nodes request it with `Accept:
         application/x-protobuf`.
       parameters:
         - { name: rule, in: query, schema: { type: array, items: { type: string } },
-            description: "Only these rules, at most 256." }
+            description: "Return only these rules (at most 256)." }
         - { name: since, in: query, schema: { type: string },
-            description: "EPOCH:REVISION. 0:0 asks for the whole ledger." }
+            description: "The position to start from, as EPOCH:REVISION. Use 0:0 for the whole ledger." }
         - { $ref: "#/components/parameters/IfNoneMatch" }
       responses:
         "200":
@@ -44,10 +44,10 @@ paths:
     post:
       operationId: writeConfiguration
       tags: [node]
-      summary: Write several rules, all or none
+      summary: Write several rules atomically
       description: |
-        The node passes the write on to an orchestrator. If it reaches none, it writes overrides, which spread from
-        node to node. A 422 lists every problem of the rules. After a 504, repeat the request with the same
+        The node forwards the write to an orchestrator. If none is reachable, it writes overrides, which propagate
+        between nodes. A 422 response lists all validation errors. After a 504, retry the request with the same
         Idempotency-Key.
       parameters:
         - { $ref: "#/components/parameters/DryRun" }
@@ -65,11 +65,11 @@ paths:
           application/json: { schema: { type: object, additionalProperties: { $ref: "#/components/schemas/WrittenRule" } } }
       responses:
         "200":
-          description: The write is active at this node.
+          description: The write is active on this node.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         "202":
-          description: The write was made, but is not active at this node after 5 s.
+          description: The write was accepted, but did not become active on this node within 5 s.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -77,9 +77,9 @@ paths:
     get:
       operationId: getRule
       tags: [node]
-      summary: Read one rule
+      summary: Get a rule
       description: |
-        The 404 for a deleted rule has its `version` and `retired: true`.
+        For a deleted rule, the 404 response includes its `version` and `retired: true`.
       parameters:
         - { $ref: "#/components/parameters/Rule" }
         - { $ref: "#/components/parameters/IfNoneMatch" }
@@ -94,9 +94,9 @@ paths:
     post:
       operationId: writeRule
       tags: [node]
-      summary: Write one rule
+      summary: Create or update a rule
       description: |
-        It works like a write of several rules.
+        Behaves like `POST /v1/configuration` with a single rule.
       parameters:
         - { $ref: "#/components/parameters/Rule" }
         - { $ref: "#/components/parameters/DryRun" }
@@ -114,18 +114,18 @@ paths:
           application/json: { schema: { $ref: "#/components/schemas/WrittenRule" } }
       responses:
         "200":
-          description: The write is active at this node.
+          description: The write is active on this node.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         "202":
-          description: The write was made, but is not active at this node after 5 s.
+          description: The write was accepted, but did not become active on this node within 5 s.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         default: { $ref: "#/components/responses/Problem" }
     delete:
       operationId: deleteRule
       tags: [node]
-      summary: Delete one rule
+      summary: Delete a rule
       parameters:
         - { $ref: "#/components/parameters/Rule" }
         - { $ref: "#/components/parameters/DryRun" }
@@ -139,11 +139,11 @@ paths:
         - { $ref: "#/components/parameters/Force" }
       responses:
         "200":
-          description: The write is active at this node.
+          description: The write is active on this node.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         "202":
-          description: The write was made, but is not active at this node after 5 s.
+          description: The write was accepted, but did not become active on this node within 5 s.
           content:
             application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -153,7 +153,7 @@ paths:
       tags: [node]
       summary: Compare rule versions with a node
       description: |
-        A node that receives a digest from a peer fetches what it lacks from the address in `from`. In a fleet with
+        A node that receives a digest from a peer fetches any missing changes from the address in `from`. In a fleet with
         certificates, an operator gets only the comparison.
       requestBody:
         required: true
@@ -161,7 +161,7 @@ paths:
           application/json: { schema: { $ref: "#/components/schemas/Digest" } }
       responses:
         "200":
-          description: What each side lacks.
+          description: The changes that each side is missing.
           content:
             application/json: { schema: { $ref: "#/components/schemas/DigestReply" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -169,11 +169,11 @@ paths:
     get:
       operationId: getLatencies
       tags: [node]
-      summary: Read a node's latencies to its targets
+      summary: Get a node's latencies to its targets
       parameters:
         - { name: target, in: query, schema: { type: array, items: { type: string } },
-            description: "Only the targets with these URLs." }
-        - { name: places, in: query, schema: { type: boolean }, description: "Adds the places of the rules." }
+            description: "Return only the targets with these URLs." }
+        - { name: places, in: query, schema: { type: boolean }, description: "Include each rule's localities." }
       responses:
         "200":
           description: The latencies.
@@ -186,7 +186,7 @@ paths:
       tags: [node]
       summary: List a node's neighbours
       parameters:
-        - { name: short, in: query, schema: { type: boolean }, description: "Only address, node and region." }
+        - { name: short, in: query, schema: { type: boolean }, description: "Return only the address, node and region." }
       responses:
         "200":
           description: The neighbours.
@@ -197,10 +197,10 @@ paths:
     get:
       operationId: getStatus
       tags: [node]
-      summary: Read the state of a node
+      summary: Get a node's status
       responses:
         "200":
-          description: The state.
+          description: The node's status.
           content:
             application/json: { schema: { $ref: "#/components/schemas/NodeStatus" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -208,10 +208,10 @@ paths:
     get:
       operationId: watchNode
       tags: [node]
-      summary: Watch the state of a node change
+      summary: Stream changes to a node's status
       responses:
         "200":
-          description: Server-sent events, each a JSON object whose `event` says what has happened.
+          description: Server-sent events, each a JSON object whose `event` field gives the event type.
           content:
             text/event-stream: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -221,14 +221,14 @@ paths:
       tags: [node]
       summary: Watch a node's requests
       description: |
-        Requests beyond `rate` are reported as `{"skipped": 7}`.
+        Requests that exceed `rate` are only counted, for example as `{"skipped": 7}`.
       parameters:
         - { name: rule, in: query, schema: { type: string } }
         - { name: host, in: query, schema: { type: string } }
-        - { name: client, in: query, schema: { type: string }, description: "An address or a network." }
-        - { name: status, in: query, schema: { type: string }, description: "Such as 404 or 5xx." }
+        - { name: client, in: query, schema: { type: string }, description: "A client IP address or CIDR range." }
+        - { name: status, in: query, schema: { type: string }, description: "A status code or class, such as 404 or 5xx." }
         - { name: rate, in: query, schema: { type: integer, minimum: 0 },
-            description: "Lines per second: 20 by default, and at most 1,000." }
+            description: "The maximum number of lines per second (default 20, at most 1,000)." }
       responses:
         "200":
           description: Server-sent events, each a line of the access log.
@@ -241,7 +241,7 @@ paths:
       tags: [node]
       summary: Take this node out of service
       parameters:
-        - { name: keep, in: query, schema: { type: boolean }, description: "The drain survives restarts." }
+        - { name: keep, in: query, schema: { type: boolean }, description: "Keep the node drained across restarts." }
       responses:
         "200":
           description: The node reports that it is not ready.
@@ -263,26 +263,26 @@ paths:
     get:
       operationId: getFleet
       tags: [node, orchestrator]
-      summary: Read the fleet document
+      summary: Get the fleet document
       description: |
-        It has everything that the dashboard shows. Its lists are limited, so `list` selects from all rules, nodes
-        or targets.
+        The document contains everything that the dashboard shows. Its lists are truncated; use `list` to query
+        all rules, nodes or targets.
       parameters:
         - { name: list, in: query, schema: { type: string, enum: [rules, nodes, targets] } }
         - { name: search, in: query, schema: { type: string },
-            description: "Rules by id, action, host, path, target, pool or filter. Nodes by name, [region], group, condition or version. Targets by URL, region, state or fault." }
+            description: "Searches rules by id, action, host, path, target, pool or filter; nodes by name, [region], group, condition or version; and targets by URL, region, state or fault." }
         - { name: sort, in: query, schema: { type: string },
-            description: "name, requests, failed or p99; refused for rules; region or state for nodes and targets; revision for nodes. A leading - reverses it." }
+            description: "The sort key: name, requests, failed or p99. Rules also support refused, nodes and targets support region and state, and nodes support revision. Prefix with - for descending order." }
         - { name: name, in: query, schema: { type: string },
-            description: "One entry. A rule then has all its filters, a node its links and addresses, and a target up to 200 rules." }
+            description: "Return a single entry with extra detail: all filters for a rule, links and addresses for a node, or up to 200 rules for a target." }
         - { name: period, in: query, schema: { type: string, enum: [15m, 1h, 6h, 24h] },
-            description: "Adds the history of the rule or node that name selects." }
-        - { name: rule, in: query, schema: { type: string }, description: "Only the targets of this rule." }
-        - { name: region, in: query, schema: { type: string }, description: "Only the targets in this region." }
+            description: "Include this much history for the rule or node selected by `name`." }
+        - { name: rule, in: query, schema: { type: string }, description: "Return only the targets of this rule." }
+        - { name: region, in: query, schema: { type: string }, description: "Return only the targets in this region." }
         - { name: state, in: query, schema: { type: string, enum: [ok, draining, slow, ejected, unreachable] },
-            description: "Only the targets in this state." }
+            description: "Return only the targets in this state." }
         - { name: limit, in: query, schema: { type: integer, minimum: 0, maximum: 50000 },
-            description: "How many targets are listed; 200 by default." }
+            description: "The maximum number of targets to list (default 200)." }
       responses:
         "200":
           description: The document, or the first entries of one list.
@@ -296,7 +296,7 @@ paths:
       summary: Watch the fleet document
       responses:
         "200":
-          description: A server-sent event with the document each second.
+          description: Server-sent events, one per second, each containing the document.
           content:
             text/event-stream: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -306,24 +306,24 @@ paths:
       tags: [node, orchestrator]
       summary: Explain what would happen to a request
       description: |
-        - `verdict` has the outcome as `text`, the `status` of the node's own response (0 for a closed connection),
-          whether the request is `forwarded` to the choice of a target, and the deciding rule or site (`from`).
-        - `steps` are the phases in their order. The `result` of each is `passes`, `depends`, `refuses`, `responds`
-          or `skipped`. `notes` say what the explanation does not know.
-        - `rule` is `null` if none matches, and `rejected` lists the host's other rules. `sites`, `settings` and
+        - `verdict` contains the outcome as `text`, the `status` of the node's own response (0 for a closed
+          connection), whether the request reaches target selection (`forwarded`), and the deciding rule or site (`from`).
+        - `steps` lists the processing phases in order. The `result` of each is `passes`, `depends`, `refuses`, `responds`
+          or `skipped`. `notes` lists what the explanation could not determine.
+        - `rule` is `null` if no rule matches, and `rejected` lists the host's other rules. `sites`, `settings` and
           `protectedBy` list the sites, what they set, and further protection that applies.
-        - With a rule, `action` is `targets`, or else `access`, `close`, `preflight`, `rateLimit`, `authentication`,
+        - If a rule matches, `action` is one of `targets`, `access`, `close`, `preflight`, `rateLimit`, `authentication`,
           `rewrite`, `cache`, `limits`, `redirect`, `respond`, `maintenance`, `ready`, `invalid` or `rejected`.
-        - A node adds the rule's `targets` and `places` with their shares, even if the request does not reach them.
-          `reducedBy`, `leftOut` and `checkFailure` say why a target gets fewer requests or none. An orchestrator
-          adds where recent requests went (`regions`).
+        - A node adds the rule's `targets` and localities (`places`) with their traffic shares, even if the
+          request would not reach them. `reducedBy`, `leftOut` and `checkFailure` explain why a target gets
+          fewer requests or none. An orchestrator adds where recent requests went (`regions`).
       parameters:
-        - { name: url, in: query, schema: { type: string }, description: "Required without port." }
-        - { name: method, in: query, schema: { type: string }, description: "GET by default." }
-        - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "NAME:VALUE" }
+        - { name: url, in: query, schema: { type: string }, description: "The request URL. Required unless `port` is set." }
+        - { name: method, in: query, schema: { type: string }, description: "The request method (default GET)." }
+        - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "A request header, as NAME:VALUE." }
         - { name: client, in: query, schema: { type: string }, description: "The IP address of the client." }
-        - { name: peer, in: query, schema: { type: string }, description: "The IP address of the connection, if it is not the client's." }
-        - { name: port, in: query, schema: { type: string }, description: "The name of the port, if it is no ordinary one. A TCP rule needs no url." }
+        - { name: peer, in: query, schema: { type: string }, description: "The IP address that the connection comes from, if it differs from the client's." }
+        - { name: port, in: query, schema: { type: string }, description: "The named port that receives the request, if not a default port. `url` is not required for TCP rules." }
       responses:
         "200":
           description: The explanation.
@@ -334,9 +334,9 @@ paths:
     post:
       operationId: purge
       tags: [node, orchestrator]
-      summary: Purge the cache of the fleet
+      summary: Purge the cache on all nodes
       description: |
-        The status is 200 even if the timeout has passed, so check `progress.complete`.
+        The status is 200 even if the timeout expires, so check `progress.complete`.
       requestBody:
         required: true
         content:
@@ -354,7 +354,7 @@ paths:
       summary: List the last 100 purges
       parameters:
         - { name: since, in: query, schema: { type: string },
-            description: "Only for nodes, which get the batches that they lack as protobuf." }
+            description: "Used by nodes to fetch the purge batches they are missing, as protobuf." }
       responses:
         "200":
           description: The purges, newest first.
@@ -366,14 +366,14 @@ paths:
     get:
       operationId: listRules
       tags: [orchestrator]
-      summary: List the rules of the fleet
+      summary: List the fleet's rules
       parameters:
-        - { name: prefix, in: query, schema: { type: string }, description: "The beginning of the ids." }
-        - { name: after, in: query, schema: { type: string }, description: "The `next` of the previous page." }
-        - { name: limit, in: query, schema: { type: integer, minimum: 0 }, description: "At most 1,000." }
+        - { name: prefix, in: query, schema: { type: string }, description: "Return only rules whose id starts with this prefix." }
+        - { name: after, in: query, schema: { type: string }, description: "The `next` value from the previous page." }
+        - { name: limit, in: query, schema: { type: integer, minimum: 0 }, description: "The page size (at most 1,000)." }
       responses:
         "200":
-          description: One page.
+          description: One page of rules.
           content:
             application/json: { schema: { $ref: "#/components/schemas/StoredRules" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -381,7 +381,7 @@ paths:
     get:
       operationId: listNodes
       tags: [orchestrator]
-      summary: List the nodes of the fleet
+      summary: List the fleet's nodes
       responses:
         "200":
           description: The nodes.
@@ -395,7 +395,7 @@ paths:
       summary: List the nodes for Prometheus's http_sd_configs
       responses:
         "200":
-          description: One group for each node.
+          description: One target group per node.
           content:
             application/json:
               schema:
@@ -411,14 +411,14 @@ paths:
     get:
       operationId: getPropagation
       tags: [orchestrator]
-      summary: Read how far a commit has spread
+      summary: Get the propagation status of a commit
       parameters:
-        - { name: rule, in: query, schema: { type: string }, description: "The last commit of this rule." }
+        - { name: rule, in: query, schema: { type: string }, description: "Use the latest commit of this rule." }
         - { name: revision, in: query, schema: { type: integer, minimum: 0 },
-            description: "The newest one by default." }
+            description: "The revision to check. Defaults to the latest." }
       responses:
         "200":
-          description: The progress.
+          description: The propagation status.
           content:
             application/json: { schema: { $ref: "#/components/schemas/Propagation" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -439,13 +439,13 @@ paths:
     get:
       operationId: listChanges
       tags: [orchestrator]
-      summary: List the commits of the fleet
+      summary: List the fleet's commits
       description: |
-        A commit has only those of its rules whose versions are still stored.
+        Each commit lists only the rules whose versions are still stored.
       parameters:
-        - { name: since, in: query, schema: { type: integer, minimum: 0 }, description: "A time, in milliseconds since 1970." }
+        - { name: since, in: query, schema: { type: integer, minimum: 0 }, description: "Return commits since this time, in milliseconds since 1970." }
         - { name: before, in: query, schema: { type: integer, minimum: 0 },
-            description: "A revision, such as the `next` of the previous page." }
+            description: "Return commits before this revision, such as the `next` value from the previous page." }
       responses:
         "200":
           description: Up to 200 commits, newest first.
@@ -456,10 +456,10 @@ paths:
     get:
       operationId: listEndedProblems
       tags: [orchestrator]
-      summary: List the errors and warnings that have ended
+      summary: List resolved errors and warnings
       responses:
         "200":
-          description: Up to 200 problems as they were at their worst, the last to end first.
+          description: Up to 200 problems, each shown at its worst, most recently resolved first.
           content:
             application/json: { schema: { $ref: "#/components/schemas/EndedProblems" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -467,16 +467,16 @@ paths:
     post:
       operationId: setSilence
       tags: [orchestrator]
-      summary: Begin, replace or end a silence
+      summary: Create, replace or remove a silence
       parameters:
         - { name: scope, in: query, required: true, schema: { type: string, enum: [problem, rule, node] } }
         - { name: name, in: query, required: true, schema: { type: string } }
         - { name: durationMs, in: query, required: true, schema: { type: integer, minimum: 0 },
-            description: "Up to 30 days. 0 ends the silence." }
+            description: "The duration in milliseconds, up to 30 days. Use 0 to remove the silence." }
         - { name: reason, in: query, schema: { type: string }, description: "Required for a new silence." }
       responses:
         "200":
-          description: The silence as it was recorded.
+          description: The stored silence.
           content:
             application/json: { schema: { $ref: "#/components/schemas/Silence" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -486,7 +486,7 @@ paths:
       tags: [orchestrator]
       summary: Watch a node's requests through the orchestrator
       description: |
-        The parameters are those of `/v1/requests`. The orchestrator has to reach the node's peer port.
+        Accepts the same parameters as `/v1/requests`. The orchestrator must be able to reach the node's peer port.
       parameters:
         - { name: node, in: path, required: true, schema: { type: string } }
         - { name: rule, in: query, schema: { type: string } }
@@ -504,14 +504,14 @@ paths:
     post:
       operationId: rollBackRule
       tags: [orchestrator]
-      summary: Write an earlier version of a rule as a new one
+      summary: Roll back a rule by writing an earlier version as a new one
       parameters:
         - { $ref: "#/components/parameters/Rule" }
         - { name: to, in: query, required: true, schema: { type: integer, minimum: 0 },
-            description: "The version. With `from`, 0 deletes the rule." }
+            description: "The version to restore. If `from` is set, 0 deletes the rule." }
         - { name: from, in: query, schema: { type: integer, minimum: 0 },
             description: "The write fails unless this version is the current one." }
-        - { name: force, in: query, schema: { type: boolean }, description: "Like --force." }
+        - { name: force, in: query, schema: { type: boolean }, description: "Equivalent to --force." }
       responses:
         "200":
           description: The write was committed.
@@ -537,12 +537,12 @@ paths:
       tags: [orchestrator]
       summary: Take a node out of service
       description: |
-        It waits up to 5 s for the node to confirm.
+        Waits up to 5 s for the node to confirm.
       parameters:
         - { name: node, in: path, required: true, schema: { type: string } }
       responses:
         "200":
-          description: The node has confirmed it.
+          description: The node confirmed the change.
           content:
             application/json: { schema: { $ref: "#/components/schemas/Draining" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -552,12 +552,12 @@ paths:
       tags: [orchestrator]
       summary: Put a node back in service
       description: |
-        It waits up to 5 s for the node to confirm.
+        Waits up to 5 s for the node to confirm.
       parameters:
         - { name: node, in: path, required: true, schema: { type: string } }
       responses:
         "200":
-          description: The node has confirmed it.
+          description: The node confirmed the change.
           content:
             application/json: { schema: { $ref: "#/components/schemas/Draining" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -568,7 +568,7 @@ paths:
       summary: Take a region out of service
       parameters:
         - { name: region, in: path, required: true, schema: { type: string } }
-        - { name: message, in: query, schema: { type: string }, description: "The reason." }
+        - { name: message, in: query, schema: { type: string }, description: "The reason for the change." }
       responses:
         "200":
           description: The write was committed.
@@ -592,10 +592,10 @@ paths:
     post:
       operationId: beginMaintenance
       tags: [orchestrator]
-      summary: Answer the requests for a host with 503
+      summary: Put a host into maintenance, so that its requests get a 503
       parameters:
         - { name: host, in: path, required: true, schema: { type: string } }
-        - { name: message, in: query, schema: { type: string }, description: "The reason." }
+        - { name: message, in: query, schema: { type: string }, description: "The reason for the change." }
       responses:
         "200":
           description: The write was committed.
@@ -606,7 +606,7 @@ paths:
     post:
       operationId: endMaintenance
       tags: [orchestrator]
-      summary: End the maintenance of a host
+      summary: Take a host out of maintenance
       parameters:
         - { name: host, in: path, required: true, schema: { type: string } }
       responses:
@@ -619,11 +619,11 @@ paths:
     get:
       operationId: checkLiveness
       tags: [node, orchestrator]
-      summary: Check that the process answers
+      summary: Check that the process is alive
       security: []
       responses:
         "200":
-          description: It does.
+          description: The process is alive.
           content:
             text/plain: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -631,18 +631,18 @@ paths:
     get:
       operationId: checkReadiness
       tags: [node, orchestrator]
-      summary: Check that a node serves, or that an orchestrator takes writes
+      summary: Check that a node is ready for traffic, or that an orchestrator accepts writes
       security: []
       parameters:
         - { name: verbose, in: query, schema: { type: boolean },
-            description: "A node then lists its checks and warnings." }
+            description: "On a node, also list the individual checks and warnings." }
       responses:
         "200":
-          description: It is ready.
+          description: The server is ready.
           content:
             text/plain: {}
         "503":
-          description: The text says why it is not ready.
+          description: The server is not ready. The body explains why.
           content:
             text/plain: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -650,18 +650,18 @@ paths:
     get:
       operationId: checkHealth
       tags: [node, orchestrator]
-      summary: The same as /readyz
+      summary: Alias of /readyz
       security: []
       parameters:
         - { name: verbose, in: query, schema: { type: boolean },
-            description: "A node then lists its checks and warnings." }
+            description: "On a node, also list the individual checks and warnings." }
       responses:
         "200":
-          description: It is ready.
+          description: The server is ready.
           content:
             text/plain: {}
         "503":
-          description: The text says why it is not ready.
+          description: The server is not ready. The body explains why.
           content:
             text/plain: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -669,7 +669,7 @@ paths:
     get:
       operationId: getMetrics
       tags: [node, orchestrator]
-      summary: Read the metrics
+      summary: Get Prometheus metrics
       responses:
         "200":
           description: The format depends on the Accept header.
@@ -681,7 +681,7 @@ paths:
     get:
       operationId: getVersion
       tags: [node, orchestrator]
-      summary: Read the version of the program
+      summary: Get the Tradewind version
       security: []
       responses:
         "200":
@@ -693,11 +693,11 @@ paths:
     get:
       operationId: getDescription
       tags: [node, orchestrator]
-      summary: Read this description
+      summary: Get this OpenAPI document
       security: []
       responses:
         "200":
-          description: It has only the endpoints of this server.
+          description: The document, limited to this server's endpoints.
           content:
             application/json: { schema: { type: object } }
         default: { $ref: "#/components/responses/Problem" }
@@ -705,7 +705,7 @@ paths:
     get:
       operationId: listRelays
       tags: [node]
-      summary: List the relays that answer a node's probes
+      summary: List the relays that respond to a node's probes
       description: |
         An unspecified IP address, such as 0.0.0.0, means the address to which this request was sent.
       responses:
@@ -718,7 +718,7 @@ paths:
     get:
       operationId: listParents
       tags: [node]
-      summary: List the parents of a node's cache
+      summary: List a node's parent caches
       responses:
         "200":
           description: The parents.
@@ -729,10 +729,10 @@ paths:
     get:
       operationId: getTraffic
       tags: [node]
-      summary: Read a node's last traffic summary
+      summary: Get a node's last traffic summary
       responses:
         "200":
-          description: A `TrafficSummary`, whose number is in `x-tradewind-summary`.
+          description: A `TrafficSummary`, whose sequence number is in the `x-tradewind-summary` header.
           content:
             application/x-protobuf: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -740,7 +740,7 @@ paths:
     get:
       operationId: getUsage
       tags: [node]
-      summary: For nodes, read the levels of fleet-wide rate limits
+      summary: Get the bucket levels of fleet-wide rate limits (used by nodes)
       responses:
         "200":
           description: The `BucketLevels`.
@@ -750,7 +750,7 @@ paths:
     post:
       operationId: exchangeUsage
       tags: [node]
-      summary: For nodes, exchange the usage of rate limits without an orchestrator
+      summary: Exchange rate limit usage without an orchestrator (used by nodes)
       requestBody:
         required: true
         content:
@@ -765,7 +765,7 @@ paths:
     get:
       operationId: getSealingKeys
       tags: [node]
-      summary: For nodes, read the sealing keys
+      summary: Get the sealing keys (used by nodes)
       responses:
         "200":
           description: The keys that decrypt the private keys in the ledger.
@@ -776,12 +776,12 @@ paths:
     get:
       operationId: getSeedStatus
       tags: [node]
-      summary: For joining nodes, read what a seed holds
+      summary: Get a seed's status (used by joining nodes)
       description: |
-        The endpoints of a seed take the token of a node group.
+        The seed endpoints accept a node group token.
       responses:
         "200":
-          description: A joining node polls this, and reads what has changed.
+          description: The seed's status. A joining node polls it and fetches whatever has changed.
           content:
             application/json: { schema: { $ref: "#/components/schemas/SeedStatus" } }
         default: { $ref: "#/components/responses/Problem" }
@@ -789,9 +789,9 @@ paths:
     get:
       operationId: getSeedLedger
       tags: [node]
-      summary: For joining nodes, read the ledger
+      summary: Get the ledger (used by joining nodes)
       parameters:
-        - { name: since, in: query, required: true, schema: { type: string }, description: "EPOCH:REVISION" }
+        - { name: since, in: query, required: true, schema: { type: string }, description: "The position to start from, as EPOCH:REVISION." }
       responses:
         "200":
           description: "`PullFrame` messages with key links, the last beacon and a delta."
@@ -802,7 +802,7 @@ paths:
     get:
       operationId: getSeedOverrides
       tags: [node]
-      summary: For joining nodes, read the overrides
+      summary: Get the overrides (used by joining nodes)
       parameters:
         - { name: after, in: query, schema: { type: string }, description: "The last id of the previous page." }
       responses:
@@ -815,7 +815,7 @@ paths:
     get:
       operationId: getSeedSealingKeys
       tags: [node]
-      summary: For joining nodes, read the sealing keys
+      summary: Get the sealing keys (used by joining nodes)
       responses:
         "200":
           description: The keys that decrypt the private keys in the ledger.
@@ -834,13 +834,13 @@ paths:
           content:
             text/html: {}
         "307":
-          description: The dashboard needs TLS.
+          description: A redirect to HTTPS, because the dashboard requires TLS.
         default: { $ref: "#/components/responses/Problem" }
   /page/{file}:
     get:
       operationId: getFile
       tags: [node, orchestrator]
-      summary: Read a file of the dashboard
+      summary: Get a dashboard asset
       security: []
       parameters:
         - { name: file, in: path, required: true, schema: { type: string } }
@@ -856,7 +856,7 @@ paths:
     get:
       operationId: getFileInFolder
       tags: [node, orchestrator]
-      summary: Read a file in a folder of the dashboard
+      summary: Get a dashboard asset from a subfolder
       security: []
       parameters:
         - { name: folder, in: path, required: true, schema: { type: string } }
@@ -884,8 +884,8 @@ paths:
       tags: [node, orchestrator]
       summary: Log in to the dashboard
       description: |
-        The cookie has the rights of the token, lasts up to 12 hours, and is valid only for the endpoints that the
-        dashboard uses.
+        The cookie has the same permissions as the token, lasts up to 12 hours, and is valid only for the
+        endpoints that the dashboard uses.
       security: []
       requestBody:
         required: true
@@ -895,7 +895,7 @@ paths:
         "303":
           description: A redirect that sets the cookie.
         "401":
-          description: The form again, with the reason.
+          description: The login form, with an error message.
           content:
             text/html: {}
         default: { $ref: "#/components/responses/Problem" }
@@ -920,27 +920,27 @@ components:
   parameters:
     Rule: { name: rule, in: path, required: true, schema: { type: string },
       description: "The id of the rule." }
-    DryRun: { name: dry_run, in: query, schema: { type: boolean }, description: "Only validates." }
+    DryRun: { name: dry_run, in: query, schema: { type: boolean }, description: "Validate the write without applying it." }
     Scope: { name: scope, in: query, schema: { type: string, enum: [node] },
-      description: "Writes an overlay, which never leaves this node." }
+      description: "Write an overlay, which applies only to this node." }
     Ttl: { name: ttl, in: query, schema: { type: string },
-      description: "The life of an overlay, such as 10m; at most 720h." }
+      description: "The lifetime of an overlay, such as 10m; at most 720h." }
     IfMatch: { name: If-Match, in: header, schema: { type: string },
       description: "The ETag that the rule must have." }
     IfNoneMatch: { name: If-None-Match, in: header, schema: { type: string },
       description: "An ETag. In a write, * means that the rule must be new." }
     IdempotencyKey: { name: Idempotency-Key, in: header, schema: { type: string },
-      description: "A repeat with this key gets the first result." }
+      description: "A retry with the same key returns the original result." }
     Author: { name: X-Tradewind-Author, in: header, schema: { type: string },
-      description: "Unless the token names its holder." }
-    Message: { name: X-Tradewind-Message, in: header, schema: { type: string }, description: "The reason." }
-    Force: { name: X-Tradewind-Force, in: header, schema: { type: string }, description: "Like --force." }
+      description: "The author of the change. Ignored if the token identifies its holder." }
+    Message: { name: X-Tradewind-Message, in: header, schema: { type: string }, description: "The reason for the change." }
+    Force: { name: X-Tradewind-Force, in: header, schema: { type: string }, description: "Equivalent to --force." }
   schemas:
     Configuration:
       type: object
       additionalProperties: { $ref: "#/components/schemas/ActiveRule" }
     ActiveRule:
-      description: A rule at a node. One that exists only as an overlay has no other field.
+      description: A rule on a node. If it exists only as an overlay, `overlay` is its only field.
       type: object
       properties:
         version: { type: integer }
@@ -954,7 +954,7 @@ components:
       type: object
       required: [ttl, data]
       properties:
-        ttl: { type: string, description: "The time that is left." }
+        ttl: { type: string, description: "The remaining lifetime." }
         data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
     Rollout:
       description: The new version of a rule that is being rolled out.
@@ -969,15 +969,15 @@ components:
         paused: { type: boolean }
         beganMs: { type: integer }
         data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
-        usesNew: { type: boolean, description: "At a node, whether it uses the new version." }
+        usesNew: { type: boolean, description: "On a node, whether that node uses the new version." }
     WrittenRule:
       type: object
       required: [data]
       properties:
-        version: { type: integer, description: "The next one by default, and at most 1,024 above the current one." }
+        version: { type: integer, description: "Defaults to the next version. Must be at most 1,024 above the current one." }
         data: { $ref: "#/components/schemas/RuleData" }
     WriteResult:
-      description: A dry run has only `dryRun` and `valid`.
+      description: A dry run returns only `dryRun` and `valid`.
       type: object
       properties:
         results: { type: object, additionalProperties: { $ref: "#/components/schemas/RuleResult" } }
@@ -998,7 +998,7 @@ components:
         warnings: { type: array, items: { type: string } }
         endedRollout: { type: boolean }
     Delta:
-      description: If the caller is up to date, it has only `current`.
+      description: If the caller is up to date, only `current` is set.
       type: object
       properties:
         current: { type: boolean }
@@ -1074,7 +1074,7 @@ components:
       properties:
         epoch: { type: integer }
         revision: { type: integer }
-        fenced: { type: string, description: "Why the orchestrator takes no writes; usually empty." }
+        fenced: { type: string, description: "Why the orchestrator is not accepting writes; usually empty." }
         nodes: { type: array, items: { $ref: "#/components/schemas/ListedNode" } }
     ListedNode:
       description: "`NodeStatus` in fleet.proto describes the fields."
@@ -1087,9 +1087,9 @@ components:
         labels: { type: object, additionalProperties: { type: string } }
         trafficAddresses: { type: array, items: { type: string } }
         peerAddress: { type: string,
-          description: "As other nodes name it. It begins with `http://` even if the port needs TLS." }
+          description: "The address that other nodes use. It starts with `http://` even if the port requires TLS." }
         url: { type: [string, "null"],
-          description: "For people and programs. It begins with `https://` in a fleet with certificates, and verifies unless the node is behind NAT, on an orchestrator's machine, or older than 0.4." }
+          description: "The URL for users and tools. It starts with `https://` in a fleet with certificates, and passes certificate verification unless the node is behind NAT, on an orchestrator's machine, or older than 0.4." }
         programVersion: { type: string }
         connected: { type: boolean }
         lastSeenMsAgo: { type: [integer, "null"] }
@@ -1154,7 +1154,7 @@ components:
         author: { type: string }
         message: { type: string }
         kind: { type: string,
-          description: "`written`, `retired`, `adopted` or `merged`; for a version that has lost, `conflict`, `orphaned` or `archived`." }
+          description: "`written`, `retired`, `adopted` or `merged`; for a version that lost a conflict or merge, `conflict`, `orphaned` or `archived`." }
         data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }],
           description: "Null for a deletion." }
         rollout: { $ref: "#/components/schemas/Rollout" }
@@ -1173,10 +1173,10 @@ components:
       type: object
       required: [version]
       properties:
-        version: { type: [integer, "null"], description: "Of the first rule that was written." }
+        version: { type: [integer, "null"], description: "The version of the first rule that was written." }
         warnings: { type: array, items: { type: string } }
     Version:
-      description: Only an orchestrator has the fields after `commit`.
+      description: Only orchestrators return the fields after `commit`.
       type: object
       required: [version, commit]
       properties:
@@ -1192,8 +1192,8 @@ components:
       properties:
         epoch: { type: integer }
         revision: { type: integer }
-        overrides: { type: string, description: "A hash." }
-        sealingKeys: { type: string, description: "A hash." }
+        overrides: { type: string, description: "A hash of the overrides." }
+        sealingKeys: { type: string, description: "A hash of the sealing keys." }
     # The remaining schemas are generated: see src/control/wire/peer/json/schemas.rs.
     AddressEntry:
       description: One of the addresses of a target's host name.

@@ -90,7 +90,7 @@ pub(crate) enum DriverError {
     #[error("{0}")]
     Forbidden(String),
     /// The store failed: whether the write is stored is not known.
-    #[error("whether this was written is not known: the store failed: {0}")]
+    #[error("the write may or may not have been applied because of a storage error: {0}")]
     Unknown(String),
     /// The store takes no writes; nothing was touched.
     #[error("nothing was written: {0}")]
@@ -112,9 +112,9 @@ pub(crate) enum DriverError {
     #[error("{0}")]
     Port(PortError),
     /// Too many writes wait already; nothing was touched.
-    #[error("too many writes wait for the fleet to report")]
+    #[error("too many writes are waiting for nodes to report")]
     Busy,
-    #[error("the orchestrator is going down")]
+    #[error("the orchestrator is shutting down")]
     Stopped,
 }
 

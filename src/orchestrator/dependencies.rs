@@ -59,16 +59,16 @@ impl Dependencies {
     pub(crate) fn full_disk(&self) -> Option<String> {
         let (free, all) = self.state().room?;
         (free < MIN_FREE_BYTES.min(all / 10))
-            .then(|| format!("its disk has only {} MiB left", free >> 20))
+            .then(|| format!("only {} MiB of disk space left", free >> 20))
     }
 
     /// Returns a finding for each member of etcd that does not answer. The loss of the majority is
     /// reported as a separate problem, with its cause.
     pub(crate) fn silent_members(&self) -> Vec<Finding> {
         let problem = |(member, since): (&String, &Moment)| {
-            let text = format!("the member {member} of etcd does not answer");
-            let next = "start it again, or replace it before another one fails: \
-                        docs/operate/high-availability.md#replace-a-member-of-etcd";
+            let text = format!("member {member} of etcd does not answer");
+            let next = "restart or replace it before another member fails; see \
+                 docs/operate/high-availability.md#replace-a-member-of-etcd";
             Finding::new(Severity::Error, ProblemKind::EtcdMemberGone, text, next)
                 .about(member)
                 .with_since(*since)
@@ -152,7 +152,7 @@ mod tests {
         let members = dependencies.members();
         assert_eq!(members, [(there.to_string(), true), (gone.to_string(), false)]);
         let problems = dependencies.silent_members();
-        assert_eq!(problems[0].text(), format!("the member {gone} of etcd does not answer"));
+        assert_eq!(problems[0].text(), format!("member {gone} of etcd does not answer"));
         assert!(dependencies.free_bytes().is_some_and(|free| free > 0));
 
         silent.listen(1).unwrap();

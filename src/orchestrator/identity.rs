@@ -65,7 +65,7 @@ fn write_ca(path: &Path, authority: &ClusterCa, keys: &[PublicKey]) {
     if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
         tracing::warn!(
             file = %path.display(),
-            "this file holds something other than the fleet's CA, and is left as it is; to get the \
+            "not overwriting this file because it does not contain the fleet's CA; to get the \
              fleet's CA for curl or Prometheus, rename the file and restart"
         );
         return;
@@ -262,12 +262,12 @@ pub(crate) async fn renew(
         let renewed = issue_own_credentials(authority, cluster.id, advertised, issued)
             .and_then(|own| tls.renew(own).map_err(io::Error::other));
         if let Err(error) = renewed {
-            tracing::error!(%error, "the certificate of this orchestrator cannot be renewed");
+            tracing::error!(%error, "failed to renew this orchestrator's certificate");
         }
 
         let signer = (cluster.id, &cluster.keys.key);
         if let Err(error) = write_local_token(&data, cluster.grpc_addr, signer, (issued, now)) {
-            tracing::error!(%error, "the token for commands on this machine cannot be renewed");
+            tracing::error!(%error, "failed to renew the token for local commands");
         }
     }
 }

@@ -56,7 +56,7 @@ pub(super) fn write_metrics(shared: &OrchestratorContext, text: &mut String) {
         let labels = format!("prefix={:?},kind={:?}", status.prefix, status.source.kind.as_str());
         (labels, u8::from(status.state == SourceState::Live))
     });
-    let help = "1 while a sync process keeps the rules of a prefix up to date.";
+    let help = "1 if a sync process is keeping the rules with this prefix up to date.";
     samples("tradewind_sync_up", "gauge", help, sources, text);
 
     let ordered = ordered_certificates(shared, &view.ledger);
@@ -65,7 +65,7 @@ pub(super) fn write_metrics(shared: &OrchestratorContext, text: &mut String) {
         let count = ordered.iter().filter(|status| status.state == state).count();
         (format!("state={:?}", state.as_str()), count)
     });
-    let help = "Names for which orchestrators order certificates, by state.";
+    let help = "Number of names with ACME-managed certificates, by state.";
     samples("tradewind_acme_certificates", "gauge", help, counts, text);
 
     write_relay_metrics(shared, text);
@@ -92,7 +92,7 @@ fn write_relay_metrics(shared: &OrchestratorContext, text: &mut String) {
 
     let cut_off = cut_off.into_iter().take(MAX_SERIES);
     let cut_off = cut_off.map(|(region, count)| (format!("region={region:?}"), count));
-    let help = "Nodes that need the targets of a region and reach them over no relay.";
+    let help = "Nodes that need a region's targets but cannot reach them through any relay.";
     samples("tradewind_relay_cut_off_nodes", "gauge", help, cut_off, text);
 }
 

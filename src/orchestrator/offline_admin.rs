@@ -60,7 +60,7 @@ pub struct RecoverReport {
 pub enum RecoverFailure {
     /// There is no cluster key. Nothing was touched.
     #[error(
-        "there is no {}: without the cluster key no node would believe this orchestrator",
+        "cluster key not found at {}; nodes cannot verify this orchestrator without it",
         .0.display()
     )]
     NoKey(PathBuf),
@@ -72,13 +72,13 @@ pub enum RecoverFailure {
     #[error("{0}")]
     Refused(RecoverError),
     /// More nodes are named than one recovery can query. Nothing was touched.
-    #[error("too many nodes are named")]
+    #[error("too many nodes specified")]
     TooManyNodes,
     /// The store failed. Whether the recovery succeeded is unknown until the orchestrator starts
     /// again.
     #[error(
-        "the store failed, so that it is not known whether it recovered: see to the disk and start \
-         the orchestrator"
+        "recovery may be incomplete because of a storage error; check the disk, then start the \
+         orchestrator"
     )]
     Unknown,
 }
@@ -132,7 +132,9 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let cluster = links.first().map_or_else(|| old.public(), |link| link.old).cluster();
     let serial = links.last().map_or(1, |link| link.serial + 1);
     if links.len() >= limits::KEY_LINKS {
-        let why = format!("the key was replaced {serial} times: begin a new fleet");
+        let why = format!(
+            "the cluster key has been rotated too many times ({serial}); create a new fleet"
+        );
         return Err(StoreError::io("replace", key_file.path())(io::Error::other(why)));
     }
 

@@ -67,7 +67,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         Ok(state) => state.end,
         // etcd cannot be read, so start from the local copy. That is enough to serve nodes.
         Err(error) if has_store && !error.is_refusal() => {
-            tracing::warn!(%error, "starting with the copy of the shared store");
+            tracing::warn!(%error, "starting from the local copy of the shared store");
             let mut opened =
                 blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?;
             let position = opened.held.position.ok_or(error)?;
@@ -155,7 +155,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| StoreError::Damaged("opening it failed half-way".to_owned()))?
+    done.map_err(|_| StoreError::Damaged("it could not be opened completely".to_owned()))?
 }
 
 impl From<LogError> for StoreError {
@@ -181,7 +181,9 @@ pub async fn move_to_etcd(
 
     let state = log.state().await?;
     if state.end.is_some() {
-        return Err(StoreError::Log(format!("{to} holds rules already: name another prefix")));
+        return Err(StoreError::Log(format!(
+            "{to} already contains rules; use a different prefix"
+        )));
     }
     require_store(&path)?;
 
@@ -231,8 +233,8 @@ pub async fn move_from_etcd(
         ended => ended?,
     };
     if !is_complete {
-        let why = "lacks newer entries of the shared log: start its orchestrator, stop all others, \
-                   stop it, and try again";
+        let why = "is missing recent entries of the shared log; start its orchestrator, stop all other \
+             orchestrators, then stop this one and try again";
         return Err(StoreError::OtherLog(path, why));
     }
 
@@ -253,13 +255,12 @@ fn require_store(path: &Path) -> Result<(), StoreError> {
 
 /// How long a first start waits for etcd, which may start at the same time.
 const ETCD_START_TIMEOUT: Duration = Duration::from_secs(30);
-const OTHER_KEY: &str = "belongs to another fleet than the store in etcd: name another prefix, or \
-                         use the cluster.key of that fleet and an empty --data directory; if \
-                         the key was replaced, copy cluster.key and authority.key from the \
-                         orchestrator where that was done";
-const IS_SINGLE: &str = "holds the rules of an orchestrator without etcd: copy them with `tradewind \
-                         orchestrator move --to`, or name an empty --data directory";
-const IS_COPY: &str = "is a copy of a store in etcd: start with --store, or make it a store of its \
-                       own with `tradewind orchestrator move --from`";
-const BEGUN: &str = "another orchestrator began the store in etcd just now: start again with its \
-                     cluster.key";
+const OTHER_KEY: &str = "belongs to a different fleet than the store in etcd; use a different prefix, or use that \
+     fleet's cluster.key with an empty --data directory. If the key was rotated, copy cluster.key \
+     and authority.key from the orchestrator that rotated it";
+const IS_SINGLE: &str = "contains the rules of an orchestrator that does not use etcd; copy them with `tradewind \
+     orchestrator move --to`, or use an empty --data directory";
+const IS_COPY: &str = "is a local copy of a store in etcd; start with --store, or convert it to a standalone store \
+     with `tradewind orchestrator move --from`";
+const BEGUN: &str =
+    "another orchestrator has just initialised the store in etcd; restart with its cluster.key";

@@ -127,7 +127,7 @@ async fn save(shared: &ErasedArc<OrchestratorContext>) {
             if let Some(error) = &error
                 && !has_failed
             {
-                tracing::warn!(%error, "the problem journal and the silences cannot be saved");
+                tracing::warn!(%error, "failed to save the problem journal and silences");
             }
             has_failed = error.is_some();
         }

@@ -302,7 +302,8 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &OrchestratorContext) -> Vec<Fin
         {
             let holder = &token.identity.name;
             let text = format!(
-                "{} made a token for {holder} after being revoked, while the store was being restored",
+                "{} issued a token for {holder} after being revoked, while the store was being \
+                 restored",
                 token.issuer
             );
             let flag = if token.is_of_group() { "--force --group " } else { "" };
@@ -414,16 +415,16 @@ fn uploaded_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
 
 fn fenced(fence: &Fence) -> Finding {
     let next = match fence {
-        Fence::StoreFailed(_) => "correct the disk, then start the orchestrator again".into(),
-        Fence::Unread => "wait a moment; if it stays so, look at etcd".into(),
+        Fence::StoreFailed(_) => "fix the disk, then restart the orchestrator".into(),
+        Fence::Unread => "wait a moment; if the problem persists, check etcd".into(),
         _ => NextStep::run("tradewind orchestrator recover --dry-run"),
     };
-    let text = format!("the orchestrator takes no writes: {fence}");
+    let text = format!("the orchestrator is not accepting writes: {fence}");
     Finding::new(Severity::Error, ProblemKind::Fenced, text, next)
 }
 
 fn full_disk(why: String) -> Finding {
-    let next = "make room: without it, writes are refused here".to_owned();
+    let next = "free up disk space, or this orchestrator will refuse writes".to_owned();
     Finding::new(Severity::Error, ProblemKind::DiskFull, format!("this orchestrator: {why}"), next)
 }
 
@@ -432,23 +433,25 @@ fn store_error_problem(dependencies: &Dependencies, why: String) -> Finding {
     let silent: Vec<String> = silent.map(|(member, _)| member).collect();
     let members = match silent.len() {
         0 => String::new(),
-        _ => format!("; no answer from {}", silent.join(", ")),
+        _ => format!("; no response from {}", silent.join(", ")),
     };
 
-    let text = format!("writes are refused until the store works again: {why}{members}");
-    let next = "correct the disk or etcd; nodes keep their rules meanwhile".to_owned();
+    let text = format!("writes are refused until the store recovers: {why}{members}");
+    let next =
+        "fix the disk or etcd; nodes keep serving their current rules in the meantime".to_owned();
     Finding::new(Severity::Error, ProblemKind::StoreUnavailable, text, next)
 }
 
 /// Reports calls that were refused for lack of credentials. Only the address of their sender is
 /// known.
 fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
-    let from = from.map_or(String::new(), |from| format!(", the last from {from}"));
-    let text = format!("refused calls without credentials of this fleet{from}");
+    let from = from.map_or(String::new(), |from| format!(", most recently from {from}"));
+    let text = format!("refused requests without valid credentials{from}");
     let next = if has_authority {
-        "if it is a node of this fleet, let it join: tradewind join-token --id NAME"
+        "if the caller is one of your nodes, create a join token for it: tradewind join-token \
+         --id NAME"
     } else {
-        "if it is a node of this fleet, give it the cluster token: --token-file FILE"
+        "if the caller is one of your nodes, start it with the cluster token: --token-file FILE"
     };
     Finding::new(Severity::Notice, ProblemKind::CallRefused, text, next.to_owned())
 }
@@ -526,7 +529,7 @@ fn archived(records: &LedgerRecords) -> Vec<Finding> {
     let more = total.saturating_sub(notices.len() as u64);
     if more > 0 {
         let next = NextStep::run("tradewind rule archived");
-        let text = format!("{more} more versions are archived");
+        let text = format!("{more} more rule versions are archived");
         notices.push(Finding::new(Severity::Notice, ProblemKind::Archived, text, next));
     }
     notices
@@ -547,10 +550,12 @@ fn archived_notice(
             && current.version > version
     });
     let fate =
-        if has_later_edit { "until a later edit replaced it" } else { "and lost in a merge" };
+        if has_later_edit { "until a later edit replaced it" } else { "until a merge replaced it" };
 
-    let of = node.as_ref().map_or_else(|| "here".to_owned(), |node| format!("at {node}"));
-    let text = format!("rule {id} {version} was in force {of} {fate}: it is archived");
+    let of = node
+        .as_ref()
+        .map_or_else(|| "on this orchestrator".to_owned(), |node| format!("on {node}"));
+    let text = format!("rule {id} {version} was active {of} {fate}, and is now archived");
     let next = NextStep::run(format!("tradewind rule history {id}"));
     Finding::new(Severity::Notice, ProblemKind::Archived, text, next)
         .with_rule(id.clone())

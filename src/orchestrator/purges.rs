@@ -261,7 +261,7 @@ impl PurgeWriter {
         if let Err(error) = &written
             && !self.has_failed
         {
-            tracing::error!(%error, "cannot store purges; they still reach the connected nodes");
+            tracing::error!(%error, "failed to store purges; they are still sent to connected nodes");
         }
         self.has_failed = written.is_err();
     }
@@ -269,6 +269,6 @@ impl PurgeWriter {
 
 fn warn_of_untrusted(batches: usize) {
     if batches > 0 {
-        tracing::warn!(batches, "ignored purges that no trusted key has signed");
+        tracing::warn!(batches, "ignored purges that are not signed by a trusted key");
     }
 }

@@ -44,21 +44,21 @@ pub(crate) enum FailedRecovery {
 /// Why a node's ledger could not be fetched or verified.
 #[derive(Debug, thiserror::Error)]
 enum PullError {
-    #[error("is not a URL of a peer port")]
+    #[error("is not a valid peer port URL")]
     Url,
-    #[error("does not answer: {0}")]
+    #[error("did not respond: {0}")]
     Request(HttpError),
-    #[error("answered {0}")]
+    #[error("returned {0}")]
     Status(http::StatusCode),
-    #[error("broke off: {0}")]
+    #[error("sent an incomplete response: {0}")]
     Body(hyper::Error),
-    #[error("answered something else: {0}")]
+    #[error("sent an invalid response: {0}")]
     Wire(tradewind_proto::error::WireError),
-    #[error("holds no ledger")]
+    #[error("has no ledger")]
     NoLedger,
     #[error("its ledger {0}")]
     Refused(tradewind_model::ledger::delta::Refusal),
-    #[error("took too long")]
+    #[error("did not respond in time")]
     Late,
 }
 

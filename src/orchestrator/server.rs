@@ -127,12 +127,12 @@ pub struct Orchestrator {
 pub enum OrchestratorError {
     /// A port is reachable beyond loopback, but there is no token.
     #[error(
-        "{0} is reachable from other machines: give --advertise HOST, which creates certificates, or \
-         listen on 127.0.0.1. In a network that you trust, --token-file does, too"
+        "{0} is reachable from other machines and requires authentication; pass --advertise HOST \
+         to use certificates, listen on 127.0.0.1, or use --token-file on a trusted network"
     )]
     OpenPort(SocketAddr),
     /// A token that is empty or cannot be sent.
-    #[error("a token has at least one and only visible ASCII characters")]
+    #[error("the token must not be empty and must contain only visible ASCII characters")]
     BadToken,
     /// The store could not be opened.
     #[error("{0}")]
@@ -201,7 +201,7 @@ impl Orchestrator {
         let grpc = listen(options.grpc_listen, &mut inherited)?;
         let http = listen(options.http_listen, &mut inherited)?;
         for address in inherited.left() {
-            tracing::warn!(%address, "closed an inherited socket: no flag has its address");
+            tracing::warn!(%address, "closed an inherited socket that does not match any configured listen address");
         }
         let grpc_addr = address(&grpc)?;
         let http_addr = address(&http)?;
@@ -214,7 +214,7 @@ impl Orchestrator {
         if opened.is_new {
             let key = storage.keys.join("cluster.key");
             let key = key.display();
-            tracing::info!(%key, "created the cluster key: keep a copy of it in a safe place");
+            tracing::info!(%key, "created the cluster key; keep a copy of it in a safe place");
         }
 
         // Build the state that all tasks share.
@@ -347,7 +347,7 @@ fn build_shared(
     // Log why writes are blocked. `Unread` is no error: it only means that an empty store is about
     // to be filled from the shared log.
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
-        tracing::error!(%fence, "the orchestrator is fenced and accepts no writes");
+        tracing::error!(%fence, "the orchestrator is fenced and is not accepting writes");
     }
 
     // With an advertised address, open the CA and issue this orchestrator's certificate.
@@ -436,7 +436,8 @@ fn spawn_tasks(shared: &ErasedArc<OrchestratorContext>, data: PathBuf) -> Vec<Jo
 fn check(options: &OrchestratorOptions) -> Result<(), OrchestratorError> {
     if let Some(acme) = &options.acme {
         if options.advertise.is_none() {
-            let why = "needs --advertise HOST: private keys go to nodes over TLS only";
+            let why =
+                "requires --advertise HOST because private keys are only sent to nodes over TLS";
             return Err(OrchestratorError::Acme(why.to_owned()));
         }
         reconciler::check(acme).map_err(OrchestratorError::Acme)?;

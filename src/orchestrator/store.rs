@@ -215,8 +215,8 @@ impl Store {
 
         let restored = KeyFile::within(&self.directory_of_keys).restore(keys);
         let key = match restored {
-            Ok(()) => "the cluster key is there, or was written again",
-            Err(_) => "the cluster key could not be written again: put a copy of it back",
+            Ok(()) => "the cluster key is intact or has been restored",
+            Err(_) => "the cluster key could not be rewritten and must be restored from a backup",
         };
         Err(StoreError::Deleted(self.path.clone(), key))
     }
@@ -307,7 +307,9 @@ impl Store {
     fn load(&self, keys: &ClusterKeys, head: &SignedHead) -> Result<StoreContents, StoreError> {
         self.trust(keys);
         if !keys.trust().knows(&head.key) {
-            return Err(StoreError::Damaged("it was signed by another key".to_owned()));
+            return Err(StoreError::Damaged(
+                "it was signed with a different cluster key".to_owned(),
+            ));
         }
         self.reader()?.held()
     }

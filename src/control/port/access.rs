@@ -52,7 +52,7 @@ impl PortAccess {
     /// requests with an unsafe method.
     pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
         if is_proxied(request.headers()) {
-            let detail = "control ports refuse requests that a node forwarded";
+            let detail = "control ports do not accept requests proxied by a node";
             return problem::refusal(StatusCode::FORBIDDEN, "proxied", detail);
         }
         if !request.method().is_safe() {
@@ -65,10 +65,10 @@ impl PortAccess {
         // HTTP/2 carries the host in the authority of the URI.
         let in_uri = request.uri().authority().map(|authority| authority.as_str());
         let host = match (hosts.next(), hosts.next(), in_uri) {
-            (Some(_), Some(_), _) => return bad("there is more than one Host"),
+            (Some(_), Some(_), _) => return bad("the request has more than one Host header"),
             (Some(host), None, None) => host.to_str().unwrap_or_default(),
             (Some(host), None, Some(in_uri)) if host.as_bytes() != in_uri.as_bytes() => {
-                return bad("the Host and the URL name different hosts");
+                return bad("the Host header does not match the host in the URL");
             }
             (_, _, Some(in_uri)) => in_uri,
             // HTTP/1.0 needs no `Host` (RFC 9112, section 3.2), and the health checks of HAProxy
@@ -76,7 +76,7 @@ impl PortAccess {
             (None, _, None) if request.version() == Version::HTTP_10 && is_health(request) => {
                 return Ok(());
             }
-            (None, _, None) => return bad("there is no Host"),
+            (None, _, None) => return bad("missing Host header"),
         };
 
         // Refuse a foreign host name, to prevent DNS rebinding. TLS needs no such check, because
@@ -87,7 +87,8 @@ impl PortAccess {
             Some(names) if !is_tls && !is_own(host, names) => problem::refusal(
                 StatusCode::MISDIRECTED_REQUEST,
                 "unknown_host",
-                "on loopback this port accepts only addresses, localhost and its own names as Host",
+                "invalid Host header: a loopback port accepts only IP addresses, localhost and \
+                 its own host names",
             ),
             _ => Ok(()),
         }
@@ -135,15 +136,15 @@ impl PortAccess {
             return match verifier.verify(request, &self.own_addresses(request)) {
                 Some(digest) => Ok((Caller::Trusted, Some(digest))),
                 None => unauthorized(
-                    "the signature was made with another token, for another address, or before \
-                     this node started",
+                    "invalid signature: it was created with a different token, for a different \
+                     address, or before this node started",
                 ),
             };
         }
 
         let is_known = request.extensions().get::<CertifiedPeer>().is_some();
         if digest && !is_known && self.peer_auth == PeerAuth::Signed {
-            return unauthorized("nodes have to sign this request (--peer-auth signed)");
+            return unauthorized("nodes must sign this request (--peer-auth signed)");
         }
 
         caller()
@@ -283,8 +284,8 @@ impl PortAccess {
             return Ok(());
         }
 
-        let detail = "the Origin is not this port's: a reverse proxy in front of it has to keep Host, \
-             with its port (in nginx: $http_host)";
+        let detail = "the Origin header does not match this port; a reverse proxy in front of it must \
+             preserve the Host header, including the port (in nginx: $http_host)";
         problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
     }
 }

@@ -32,12 +32,12 @@ pub struct HeldBody {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyReadError {
     /// The body exceeds this limit, in bytes.
-    #[error("a request has at most {0} bytes")]
+    #[error("the request body exceeds the limit of {0} bytes")]
     TooLarge(usize),
-    #[error("the connection ended before the request did")]
+    #[error("the connection closed before the request was complete")]
     Incomplete,
     /// The memory for bodies is used up.
-    #[error("too many requests are being read; try again")]
+    #[error("too many requests are in progress; try again later")]
     Full,
     /// The body is large, and has timed out waiting for another large document to be processed.
     #[error("another large document is being processed; try again")]

@@ -95,8 +95,8 @@ impl Caller {
     pub fn refusal(&self, right: Right) -> String {
         if right == Right::Operate && self.has(Right::OperateOwn) {
             return format!(
-                "{self} may not do this, because it affects all hosts: use an operator's token \
-                 without --prefix and --host"
+                "{self} may not do this because it affects all hosts; use an operator token \
+                 without --prefix or --host"
             );
         }
         format!("{self} may not do this")
@@ -178,10 +178,10 @@ impl Caller {
 impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Caller::Trusted => f.write_str("somebody with the cluster token"),
+            Caller::Trusted => f.write_str("a caller with the cluster token"),
             Caller::Known(identity) => identity.fmt(f),
             Caller::Expired(identity) => write!(f, "{identity}, whose certificate has expired,"),
-            Caller::Nobody => f.write_str("somebody without credentials"),
+            Caller::Nobody => f.write_str("a caller without credentials"),
         }
     }
 }

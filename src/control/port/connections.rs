@@ -220,7 +220,7 @@ impl RefusalLog {
     fn log(&mut self, limit: &str) {
         if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             self.logged = Some(Instant::now());
-            tracing::warn!(port = %self.at, limit, "connections to a control port are refused");
+            tracing::warn!(port = %self.at, limit, "refusing connections to a control port because a limit was reached");
         }
     }
 }
@@ -259,7 +259,7 @@ impl ConnectionLimiter {
     fn admit(&self, descriptor: i32, peer: SocketAddr) -> Result<ConnectionPermit, &'static str> {
         let source = source_of(peer.ip());
         if u64::try_from(descriptor).is_ok_and(|it| it >= self.descriptors) {
-            return Err("open files of the process (ulimit -n)");
+            return Err("open files per process (ulimit -n)");
         }
 
         let permit = self.room.clone().try_acquire_owned();
@@ -267,7 +267,7 @@ impl ConnectionLimiter {
 
         let mut sources = self.sources.locked();
         if sources.get(&source).is_some_and(|held| *held >= self.per_source) {
-            return Err("connections from one address without credentials");
+            return Err("unauthenticated connections per client address");
         }
         *sources.entry(source).or_default() += 1;
         drop(sources);

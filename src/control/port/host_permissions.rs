@@ -44,8 +44,7 @@ pub fn refuse_changes(
     let mut pools = written.clone().flat_map(|data| RuleVersion::newest(data).named_pools());
     if let Some(pool) = pools.find(|pool| !identity.has_pool(pool)) {
         return Some(format!(
-            "{identity} may neither add to the pool {pool} nor use it: a token with --pool {pool} \
-             allows that"
+            "{identity} may not use or add targets to pool {pool}; use a token with --pool {pool}"
         ));
     }
 
@@ -54,7 +53,7 @@ pub fn refuse_changes(
     let mut ports = named.iter().flat_map(|it| &it.ports);
     if let Some(port) = ports.find(|port| !identity.has_port(port)) {
         return Some(format!(
-            "{identity} may not write rules for the port {port}: a token with --port {port} allows that"
+            "{identity} may not write rules for port {port}; use a token with --port {port}"
         ));
     }
 
@@ -62,7 +61,8 @@ pub fn refuse_changes(
     let mirrors: BTreeSet<String> = named.into_iter().flat_map(|it| it.mirrors).collect();
     if let Some(id) = mirrors.iter().find(|id| !identity.may_write(id)) {
         return Some(format!(
-            "{identity} may not mirror to rule {id}: a token that may change that rule allows it"
+            "{identity} may not mirror to rule {id}; use a token that is allowed to change that \
+             rule"
         ));
     }
 
@@ -75,8 +75,8 @@ pub fn refuse_changes(
     for data in written.filter(|data| !RuleVersion::newest(data).is_pool) {
         if identity.has_only_pools() {
             return Some(format!(
-                "{identity} may write only rules that add to {}: a token with --host or --prefix \
-                 also writes routes",
+                "{identity} may only write rules that add targets to {}; to write routes, use a \
+                 token with --host or --prefix",
                 scope(identity)
             ));
         }
@@ -85,8 +85,8 @@ pub fn refuse_changes(
         let newest = NamedHosts::of_newest(data);
         if newest.patterns.is_empty() && !newest.takes_whole_ports || newest.takes_precedence {
             return Some(format!(
-                "{identity} may write no maintenance or ready rule, and no rule without hosts: a \
-                 token with --host '*' allows that"
+                "{identity} may not write maintenance rules, ready rules or rules without hosts; \
+                 use a token with --host '*'"
             ));
         }
         hosts.extend(newest.patterns);
@@ -102,8 +102,9 @@ pub fn refuse_changes(
         if let Some((id, _)) = foreign {
             let own = scope(identity);
             return Some(format!(
-                "{identity} may not change rule {id}, which is for another pool, port or host: the \
-                 token is for {own}; use another id, or a token with its hosts"
+                "{identity} may not change rule {id} because it belongs to another pool, port or \
+                 host and the token is limited to {own}; use a different id, or a token for that \
+                 rule's hosts"
             ));
         }
     }
@@ -138,7 +139,10 @@ pub fn refuse_hosts(
     let new: Vec<HostPattern> = new.cloned().collect();
     let wanted = indexed(unlisted);
     let (id, _) = foreign.iter().find(|(_, data)| claims_any(data, &wanted, &own, &new))?;
-    Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
+    Some(format!(
+        "{identity} may not {action} for the hosts of rule {id}; use a token that lists them with \
+         --host"
+    ))
 }
 
 fn indexed<'a>(patterns: impl IntoIterator<Item = &'a HostPattern>) -> HostIndex<&'a HostPattern> {

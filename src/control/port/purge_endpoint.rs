@@ -24,6 +24,9 @@ pub fn read_request(caller: &Caller, body: &[u8]) -> Result<PurgeRequest, Box<Re
 }
 
 pub fn too_large() -> Response {
-    let detail = format!("a purge request has at most {MAX_REQUEST_BYTES} bytes: split it");
+    let detail = format!(
+        "the purge request exceeds the limit of {MAX_REQUEST_BYTES} bytes; split it into smaller \
+         requests"
+    );
     problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", &detail)
 }

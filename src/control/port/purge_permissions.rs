@@ -21,7 +21,9 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
         return Ok(());
     }
     if identity.has_only_pools() {
-        return Err(format!("{identity} has only pools, and no host to purge; nothing was purged"));
+        return Err(format!(
+            "{identity} is limited to pools and may not purge any host; nothing was purged"
+        ));
     }
 
     // Limit the hosts only if the token lists them. A token that may use any unclaimed host is
@@ -38,7 +40,7 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
             purge.hosts = identity.host_patterns();
         } else if !purge.hosts.iter().all(|host| identity.lists_host(host)) {
             return Err(format!(
-                "{identity} may purge only {}; nothing was purged",
+                "{identity} may only purge {}; nothing was purged",
                 identity.own_hosts().join(", ")
             ));
         }

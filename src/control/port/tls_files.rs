@@ -65,10 +65,10 @@ pub async fn reload_on_change<E: Display + Send + 'static>(
         let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };
         let failed = read.as_ref().err().map(ToString::to_string);
         match (&failed, read) {
-            (None, Ok(true)) => tracing::info!("{what}: loaded the changed files"),
+            (None, Ok(true)) => tracing::info!("{what}: reloaded the changed files"),
             // Log the same error only once.
             (Some(why), _) if failed != last => {
-                tracing::error!(%why, "{what}: cannot load files; their last valid version stays in use, if there was one");
+                tracing::error!(%why, "{what}: failed to load files; keeping the last valid version, if any");
             }
             _ => {}
         }

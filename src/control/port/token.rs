@@ -235,12 +235,14 @@ impl PortAuthenticator {
             return Ok(sessions.cookie("", now().as_secs(), u64::MAX, is_secure));
         }
         if self.cluster.is_none() {
-            return Err("this is not the token of this fleet: compare it with the token file");
+            return Err("invalid token for this fleet; check it against the token file");
         }
 
         let grant = self.grant(token.as_bytes(), false).map_err(BadToken::as_str)?;
         if !Caller::Known(grant.identity.clone()).has(Right::Read) {
-            return Err("this token can only purge; the dashboard needs at least that of a reader");
+            return Err(
+                "this token can only purge; the dashboard requires at least a reader token",
+            );
         }
 
         // The session names the key of its token, so that it ends when that key is retired.
@@ -303,8 +305,8 @@ impl PortAuthenticator {
             .map_or_else(|| String::from("unknown"), |from| from.ip().to_canonical().to_string());
         tracing::warn!(
             %from,
-            "refused a call without credentials of this fleet: if it came from a node of this \
-             fleet, let it join (`tradewind join-token`), or set its --token-file"
+            "refused a request without valid credentials; if it came from one of your nodes, join \
+             the node to the fleet (`tradewind join-token`) or set its --token-file"
         );
     }
 }

@@ -57,12 +57,12 @@ pub fn write_from_apply(
 ) -> Result<Write, Problems> {
     let mut findings = Findings::default();
     if request.writes.len() > limits::COMMIT_RULES {
-        let detail = format!("one commit has at most {} rules", limits::COMMIT_RULES);
+        let detail = format!("a commit can contain at most {} rules", limits::COMMIT_RULES);
         findings.note("/writes", ProblemCode::TooLarge, detail);
         return findings.finish(None);
     }
     if request.writes.is_empty() {
-        findings.note("/writes", ProblemCode::Missing, "there is nothing to write");
+        findings.note("/writes", ProblemCode::Missing, "at least one write is required");
     }
 
     // Parse each write, with the former id of a renamed rule, and note duplicate ids.
@@ -79,7 +79,7 @@ pub fn write_from_apply(
         };
 
         if !ids.insert(intent.id.clone()) {
-            let detail = format!("rule {} stands in this request already", intent.id);
+            let detail = format!("rule {} appears more than once in this request", intent.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
         }
         renamed.extend(former.map(|former| (intent.id.clone(), former)));
@@ -284,7 +284,7 @@ fn read_intent(
     let version = match write.version.map(Version::new) {
         Some(None) => {
             let located = format!("{at}/version");
-            findings.note(&located, ProblemCode::Invalid, "is not a version: 1, 2, 3 …");
+            findings.note(&located, ProblemCode::Invalid, "must be a positive integer");
             None
         }
         version => version.flatten(),
@@ -302,7 +302,7 @@ fn read_intent(
             (findings.take(&format!("{at}/delete"), read_id(&id))?, Body::Retired)
         }
         None => {
-            findings.note(rule_at, ProblemCode::Missing, "has to be given");
+            findings.note(rule_at, ProblemCode::Missing, "is required");
             return None;
         }
     };
@@ -315,7 +315,7 @@ fn read_write_id(text: &str, findings: &mut Findings) -> Option<WriteId> {
         return None;
     }
     let read = WriteId::parse(text)
-        .ok_or_else(|| InvalidValue::new("a write id has 1 to 128 visible ASCII characters"));
+        .ok_or_else(|| InvalidValue::new("the write id must be 1 to 128 visible ASCII characters"));
     findings.take("/write_id", read)
 }
 

@@ -7,7 +7,7 @@ use tradewind_proto::v1 as proto;
 
 const MAX_GROUPS: usize = 1_000;
 
-/// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
+/// A node group; `GroupStatus` in `fleet.proto` describes the fields.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupRow {

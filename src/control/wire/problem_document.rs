@@ -12,7 +12,7 @@ use tradewind_rules::schema::problems::Problems;
 /// The media type of a problem document.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// A problem document, to be written, or read from a response.
+/// An error response in the problem document format (RFC 9457).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProblemDocument {
@@ -29,17 +29,17 @@ pub struct ProblemDocument {
     more: Map<String, Value>,
 }
 
-/// One of several things that are wrong.
+/// A single error within a problem document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProblemError {
-    /// Where it is: a JSON pointer into what was sent; empty for the whole.
+    /// A JSON pointer to the error in the request body. Empty if it applies to the whole body.
     pub pointer: String,
-    /// A stable word for it.
+    /// A stable, machine-readable error code.
     pub code: String,
-    /// A sentence for people.
+    /// A human-readable description.
     pub detail: String,
-    /// What may help.
+    /// A suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hint: Option<String>,
 }

@@ -102,7 +102,7 @@ impl AccountManager {
             let thumbprint = Some(account.key_thumbprint().to_owned());
             *self.lost.locked() = thumbprint;
             return AcmeFailure::early(
-                "the certificate authority has forgotten the account: it is made again",
+                "the certificate authority no longer recognises the account; creating a new one",
             );
         }
         self.at_authority(error)
@@ -115,7 +115,7 @@ impl AccountManager {
             // example, it could not decrypt the account and would wrongly replace it.
             if let Some(fence) = &self.records.view().fence {
                 return Err(AcmeFailure::early(format!(
-                    "the orchestrator takes no writes: {fence}"
+                    "the orchestrator is not accepting writes: {fence}"
                 )));
             }
 
@@ -125,7 +125,7 @@ impl AccountManager {
             };
             if self.status.is_superseded(&self.settings, &held) {
                 return Err(AcmeFailure::early(format!(
-                    "the fleet has moved to {}",
+                    "the fleet has switched to the ACME directory {}",
                     held.directory
                 )));
             }
@@ -189,18 +189,21 @@ impl AccountManager {
             KeyChange::Changed(changed) => {
                 let account = self.restore(&changed).await?;
                 if self.store(Some(held), &changed, account.key_thumbprint()).await? {
-                    tracing::info!("the ACME account has a new key");
+                    tracing::info!("rotated the ACME account key");
                 }
                 return Ok(None);
             }
         };
 
         let mut failure = self.at_authority(&error);
-        failure.why = format!("its key may be exposed, and is not replaced yet: {}", failure.why);
+        failure.why = format!(
+            "failed to replace the ACME account key, which may be exposed: {}",
+            failure.why
+        );
         if is_refusal(&error) {
             let Err(refused) = self.create(Some(held)).await else { return Ok(None) };
             failure.why =
-                format!("{}; there is no new account either: {}", failure.why, refused.why);
+                format!("{}; creating a new account also failed: {}", failure.why, refused.why);
         }
 
         let account = self.restore(credentials).await?;
@@ -234,7 +237,9 @@ impl AccountManager {
         let (account, credentials) = created.map_err(|error| {
             let mut failed = self.at_authority(&error);
             if external.is_some() && is_refusal(&error) {
-                failed.why.push_str(" (if --acme-account was used before, get a new one)");
+                failed.why.push_str(
+                    " (if the --acme-account credentials were already used, request new ones)",
+                );
             }
             failed
         })?;
@@ -242,7 +247,7 @@ impl AccountManager {
         let credentials = AcmeCredentials::from_library(&credentials);
         let credentials = credentials.map_err(|error| AcmeFailure::late(error.to_string()))?;
         if self.store(former, &credentials, account.key_thumbprint()).await? {
-            tracing::info!(%directory, "opened an account at the certificate authority");
+            tracing::info!(%directory, "registered an account with the certificate authority");
         }
         Ok(())
     }
@@ -286,7 +291,7 @@ impl AccountManager {
                 intents.extend(states.map(|state| put(&at_new_ca(state.value), state.version)));
             }
 
-            let note = CommitNote::new("", "the account at the certificate authority");
+            let note = CommitNote::new("", "update the ACME account");
             let written = write(&self.records, intents, note).await;
             if written.map_err(|error| AcmeFailure::early(error.to_string()))? {
                 // Call this only for its side effect: it records that the fleet now uses our CA. If

@@ -38,7 +38,7 @@ pub(super) async fn attempt(keeper: &CertificateReconciler, name: &str) -> Optio
     let held = match claim(keeper, name).await {
         Ok(claimed) => claimed?,
         Err(error) => {
-            tracing::debug!(name, %error, "an order cannot begin");
+            tracing::debug!(name, %error, "failed to start a certificate order");
             tokio::time::sleep(keeper.authority.settings.pace.look).await;
             return None;
         }
@@ -48,8 +48,9 @@ pub(super) async fn attempt(keeper: &CertificateReconciler, name: &str) -> Optio
     // over.
     let most = keeper.authority.settings.pace.order * 9 / 10;
     let obtained = tokio::time::timeout(most, obtain(keeper, name, &held)).await;
-    let obtained = obtained
-        .unwrap_or_else(|_| Err(AcmeFailure::late(format!("there was none after {most:?}"))));
+    let obtained = obtained.unwrap_or_else(|_| {
+        Err(AcmeFailure::late(format!("the certificate was not issued within {most:?}")))
+    });
 
     match obtained {
         Ok(issued) => {
@@ -57,7 +58,7 @@ pub(super) async fn attempt(keeper: &CertificateReconciler, name: &str) -> Optio
             None
         }
         Err(failed) => {
-            tracing::warn!(name, why = %failed.why, "there is no new certificate");
+            tracing::warn!(name, why = %failed.why, "failed to obtain a certificate");
             note_failure(keeper, name, held.state.value.challenge, &failed).await;
             failed.account_limit(name)
         }
@@ -98,7 +99,7 @@ async fn claim(
     let order = Some(OrderUnderWay { by: keeper.own.clone(), until, url });
     let state = ManagedName { order, ..held.state.value };
 
-    let note = CommitNote::new("", &format!("orders a certificate for {name}"));
+    let note = CommitNote::new("", &format!("order a certificate for {name}"));
     let intent = put(&CertificateRecord::Name(state), held.state.version);
     if !write(&keeper.records, vec![intent], note).await? {
         return Ok(None);
@@ -152,7 +153,8 @@ fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<
         (Challenge::Dns, None) => {
             let name = &state.name;
             let mut why = format!(
-                "{name} is verified by DNS: start every orchestrator with --acme-dns-hook PROGRAM"
+                "{name} uses the DNS challenge; start every orchestrator with --acme-dns-hook \
+                 PROGRAM"
             );
             if !state.is_wildcard() {
                 why = format!("{why}, or run: tradewind certificate add {name} --http");
@@ -172,7 +174,7 @@ fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
 
 /// Stores the order's URL, so that another orchestrator can resume the order if this one is killed.
 async fn note_order(keeper: &CertificateReconciler, name: &str, url: &str) {
-    change(keeper, name, &format!("orders a certificate for {name}"), |state| {
+    change(keeper, name, &format!("order a certificate for {name}"), |state| {
         let order = state.order.clone().map(|order| OrderUnderWay { url: url.to_owned(), ..order });
         ManagedName { order, ..state.clone() }
     })
@@ -190,7 +192,7 @@ async fn note_failure(
     let held = keeper.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
 
-    change(keeper, name, &format!("there is no new certificate for {name}"), |state| {
+    change(keeper, name, &format!("failed to obtain a certificate for {name}"), |state| {
         if state.challenge != attempted {
             // An operator has chosen the other challenge during this attempt. It is tried at once.
             return ManagedName { order: None, ..state.clone() };
@@ -216,7 +218,7 @@ async fn change(
         vec![put(&state, held.state.version)]
     });
     if let Err(NameError::Driver(error)) = written.await {
-        tracing::warn!(name, %error, "the state of an order is not stored");
+        tracing::warn!(name, %error, "failed to store the certificate order's state");
     }
 }
 
@@ -231,7 +233,7 @@ async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &
         // Encrypt the private key.
         let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {
-            return tracing::error!(name, "the private key of a certificate cannot be encrypted");
+            return tracing::error!(name, "failed to encrypt the certificate's private key");
         };
         let certificate = FleetCertificate {
             name: name.to_owned(),
@@ -267,16 +269,16 @@ async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &
             put(&CertificateRecord::Certificate(certificate), version),
             put(&CertificateRecord::Name(state), former.state.version),
         ];
-        let note = CommitNote::new("", &format!("a new certificate for {name}"));
+        let note = CommitNote::new("", &format!("store a new certificate for {name}"));
 
         match write(&keeper.records, intents, note).await {
             Ok(false) => {}
             Ok(true) => {
-                tracing::info!(name, "the fleet has a new certificate");
+                tracing::info!(name, "obtained a new certificate");
                 if is_exposed && leaf_from(&former, directory).is_none() {
                     tracing::warn!(
                         name,
-                        "the replaced certificate is of another CA and not revoked"
+                        "not revoking the replaced certificate because a different CA issued it"
                     );
                 } else if is_exposed {
                     keeper.replaced.notify_one();
@@ -284,7 +286,9 @@ async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &
                 return;
             }
             // Give up and discard the certificate. The CA allows it to be ordered again.
-            Err(error) => return tracing::error!(name, %error, "a new certificate is not stored"),
+            Err(error) => {
+                return tracing::error!(name, %error, "failed to store the new certificate");
+            }
         }
     }
 }

@@ -49,7 +49,7 @@ impl AcmeCredentials {
         };
 
         serde_json::from_slice(&secret).map_err(|error| {
-            AcmeFailure::late(format!("the stored account cannot be read: {error}"))
+            AcmeFailure::late(format!("failed to read the stored ACME account: {error}"))
         })
     }
 

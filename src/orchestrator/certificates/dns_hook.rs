@@ -40,7 +40,7 @@ impl TxtRecord {
     /// certificates.
     pub(super) async fn remove(self) {
         if let Err(why) = self.run("cleanup").await {
-            tracing::warn!(name = %self.name, %why, "the record of a challenge was not removed");
+            tracing::warn!(name = %self.name, %why, "failed to remove the DNS challenge record");
         }
     }
 
@@ -51,7 +51,7 @@ impl TxtRecord {
         let hook = self.hook.display();
         let output = match tokio::time::timeout(HOOK_TIMEOUT, command.output()).await {
             Err(_) => return Err(format!("{hook} {action} took more than {HOOK_TIMEOUT:?}")),
-            Ok(Err(error)) => return Err(format!("{hook} cannot be run: {error}")),
+            Ok(Err(error)) => return Err(format!("failed to run {hook}: {error}")),
             Ok(Ok(output)) => output,
         };
         if output.status.success() {

@@ -42,14 +42,14 @@ impl AcmeFailure {
     pub(super) fn at_authority(error: &Error, wait: Option<Duration>) -> AcmeFailure {
         let Error::Api(problem) = error else {
             let text = match error {
-                Error::Timeout(_) => "it did not decide in time".to_owned(),
+                Error::Timeout(_) => "it did not finish processing the order in time".to_owned(),
                 other => other.to_string(),
             };
             return AcmeFailure::late(format!("{CA_UNAVAILABLE}: {text}"));
         };
         if is_of_type(problem, "serverInternal") && !is_refusal(error) {
             return AcmeFailure::late(format!(
-                "{CA_UNAVAILABLE}: it says: {}",
+                "{CA_UNAVAILABLE}: it reported: {}",
                 problem_message(problem)
             ));
         }
@@ -60,7 +60,10 @@ impl AcmeFailure {
             AcmeRetry::Later
         };
         AcmeFailure {
-            why: format!("the certificate authority says: {}", problem_message(problem)),
+            why: format!(
+                "the certificate authority returned an error: {}",
+                problem_message(problem)
+            ),
             retry,
         }
     }
@@ -103,7 +106,7 @@ pub(super) fn problem_message(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().filter_map(|part| part.detail.clone());
     let all: Vec<String> = problem.detail.iter().cloned().chain(parts).collect();
     match all.len() {
-        0 => problem.r#type.clone().unwrap_or_else(|| "no reason".to_owned()),
+        0 => problem.r#type.clone().unwrap_or_else(|| "no reason given".to_owned()),
         _ => all.join("; "),
     }
 }
@@ -159,7 +162,7 @@ mod tests {
         let limit =
             r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many certificates"}"#;
         let said = AcmeFailure::at_authority(&problem(limit), Some(Duration::from_secs(90)));
-        assert_eq!(said.why, "the certificate authority says: too many certificates");
+        assert_eq!(said.why, "the certificate authority returned an error: too many certificates");
         assert_eq!(said.retry, AcmeRetry::After(Duration::from_secs(90)));
         assert_eq!(
             AcmeFailure::at_authority(&problem(limit), None).retry,

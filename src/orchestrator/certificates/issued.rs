@@ -22,10 +22,10 @@ impl Issued {
     /// Reads the PEM chain that the CA has sent.
     pub(super) fn read(text: &str, key: Vec<u8>) -> Result<Issued, String> {
         let pem = Pem::read(text.as_bytes());
-        let pem = pem.map_err(|error| format!("it sent a chain that cannot be read: {error}"))?;
-        let first = pem.certificates.first().ok_or("it sent no certificate")?;
-        let first =
-            X509::parse(first).map_err(|error| format!("it sent no certificate: {error}"))?;
+        let pem = pem.map_err(|error| format!("failed to parse the certificate chain: {error}"))?;
+        let first = pem.certificates.first().ok_or("the response contains no certificate")?;
+        let first = X509::parse(first)
+            .map_err(|error| format!("failed to parse the certificate: {error}"))?;
 
         let (begins, ends) = first.validity();
         let at = |seconds: u64| WallTime(seconds.saturating_mul(1_000));

@@ -38,7 +38,7 @@ pub(super) async fn change_key(
     credentials: &AcmeCredentials,
 ) -> Result<KeyChange, Error> {
     let next_keys = &credentials.next_keys;
-    let newest = next_keys.last().ok_or(Error::Str("the next key of the account"))?;
+    let newest = next_keys.last().ok_or(Error::Str("the next account key"))?;
     let Err(error) = with_fresh_nonce!(request_change(client, credentials, newest).await) else {
         return Ok(KeyChange::Changed(credentials.with_next_key(next_keys.len() - 1)));
     };
@@ -78,7 +78,7 @@ async fn request_change(
 ) -> Result<(), Error> {
     let directory = send(client, Method::GET, &credentials.directory, Bytes::new()).await?;
     let directory: Value = serde_json::from_slice(directory.body())?;
-    let nonce_url = directory["newNonce"].as_str().ok_or(Error::Str("the URL for nonces"))?;
+    let nonce_url = directory["newNonce"].as_str().ok_or(Error::Str("the newNonce URL"))?;
     let url = directory["keyChange"].as_str().ok_or(Error::Unsupported("key changes"))?;
 
     let response = send(client, Method::HEAD, nonce_url, Bytes::new()).await?;

@@ -22,10 +22,10 @@ pub(crate) enum NameError {
     #[error("{0}")]
     Invalid(String),
     /// The fleet does not manage the name.
-    #[error("the fleet orders no certificates for {0}")]
+    #[error("the fleet does not manage certificates for {0}")]
     Unknown(String),
     /// Every attempt conflicted with a concurrent write; nothing was changed.
-    #[error("others change the same names: try again")]
+    #[error("the same names are being changed concurrently; try again")]
     Contested,
     #[error("{0}")]
     Driver(DriverError),
@@ -41,10 +41,12 @@ pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
     let (HostPattern::Exact(host) | HostPattern::Suffix(host)) = &pattern;
     let refuse = |why: &str| Err(NameError::Invalid(format!("{text} {why}")));
     if host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok() {
-        return refuse("is an address: certificates are ordered for names");
+        return refuse("is an IP address; certificates can only be ordered for domain names");
     }
     if !host.contains('.') || host.contains('_') || host.ends_with(".localhost") {
-        return refuse("is no public name: certificate authorities do not know it");
+        return refuse(
+            "is not a public domain name, so certificate authorities cannot validate it",
+        );
     }
 
     Ok(pattern.normal().into_owned())
@@ -81,7 +83,7 @@ pub(crate) async fn add_with_challenge(
         if held.len() + new.len() > limits::MANAGED_NAMES {
             let most = limits::MANAGED_NAMES;
             return Err(NameError::Invalid(format!(
-                "a fleet has certificates for at most {most} names"
+                "a fleet can manage certificates for at most {most} names"
             )));
         }
 
@@ -143,7 +145,7 @@ pub(crate) async fn renew(
     name: &str,
     author: &str,
 ) -> Result<(), NameError> {
-    let note = CommitNote::new(author, &format!("renews the certificate for {name}"));
+    let note = CommitNote::new(author, &format!("renew the certificate for {name}"));
     change(records, name, note, |held| {
         let state = ManagedName {
             renew: WallTime(0),
@@ -162,7 +164,7 @@ pub(crate) async fn forget(
     name: &str,
     author: &str,
 ) -> Result<(), NameError> {
-    let note = CommitNote::new(author, &format!("no certificates for {name} any more"));
+    let note = CommitNote::new(author, &format!("stop managing certificates for {name}"));
     change(records, name, note, |held| {
         let certificate = held.certificate.as_ref();
         let certificate = certificate.map(|one| remove(certificate_id(name), one.version));
@@ -192,7 +194,7 @@ pub(super) async fn change(
 /// again.
 pub(super) async fn forget_unneeded(records: &LedgerRecords, name: &str) {
     if let Err(error) = forget(records, name, "").await {
-        tracing::debug!(name, %error, "a name that is no longer needed cannot be removed yet");
+        tracing::debug!(name, %error, "failed to remove a name that is no longer needed");
     }
 }
 
@@ -243,11 +245,11 @@ mod tests {
             assert_eq!(read_name(text).unwrap(), name);
         }
         for (text, cause) in [
-            ("10.0.0.1", "is an address"),
-            ("[2001:db8::1]", "is an address"),
-            ("localhost", "is no public name"),
-            ("shop", "is no public name"),
-            ("*.shop", "is no public name"),
+            ("10.0.0.1", "is an IP address"),
+            ("[2001:db8::1]", "is an IP address"),
+            ("localhost", "not a public domain name"),
+            ("shop", "not a public domain name"),
+            ("*.shop", "not a public domain name"),
             ("a.*.example.com", "a wildcard is a leading"),
             ("shop.example.com:443", "did you mean"),
             ("https://shop.example.com/", "shop.example.com"),

@@ -84,8 +84,8 @@ pub(super) async fn prove(
     Err(match (why, error) {
         (None, Some(error)) => fail(&error),
         (why, _) => {
-            let why = why.unwrap_or_else(|| "the order is refused".to_owned());
-            AcmeFailure::late(format!("the certificate authority says: {why}"))
+            let why = why.unwrap_or_else(|| "the order was rejected".to_owned());
+            AcmeFailure::late(format!("the certificate authority returned an error: {why}"))
         }
     })
 }
@@ -114,7 +114,7 @@ async fn answer_challenges(
 
         let Some(mut challenge) = authorization.challenge(kind.clone()) else {
             return Err(AcmeFailure::late(format!(
-                "the certificate authority offers no {kind:?} challenge"
+                "the certificate authority did not offer a {kind:?} challenge"
             )));
         };
 
@@ -169,7 +169,7 @@ pub(super) async fn finish(
 
     let issued = Issued::read(&text, key.serialize_der());
     issued.map_err(|why| {
-        AcmeFailure::late(format!("the certificate authority cannot be used: {why}"))
+        AcmeFailure::late(format!("invalid response from the certificate authority: {why}"))
     })
 }
 

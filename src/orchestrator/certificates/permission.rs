@@ -17,7 +17,7 @@ pub(crate) async fn agrees(dialer: &HttpDialer, url: &str, name: &str) -> Option
     match ask(dialer, url, name).await {
         Ok(status) => Some(status.is_success()),
         Err(error) => {
-            tracing::warn!(url, name, %error, "the application of --acme-ask does not answer");
+            tracing::warn!(url, name, %error, "request to the --acme-ask endpoint failed");
             None
         }
     }

@@ -71,7 +71,7 @@ pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     let authority = match authority {
         Ok(authority) => authority,
         // The settings were checked at startup, so the PEM file of trusted CAs has changed since.
-        Err(why) => return tracing::error!(why, "no certificates are ordered"),
+        Err(why) => return tracing::error!(why, "certificate ordering is disabled"),
     };
 
     let own = shared.cluster.advertised.clone().unwrap_or_default();
@@ -198,7 +198,10 @@ impl CertificateReconciler {
         if tokio::time::timeout(PROPAGATION_TIMEOUT, reached).await.is_err() {
             // Carry on. If the name points to a lagging node, our own test of the challenge
             // (`rehearse`) detects that.
-            tracing::debug!("an order goes on although some nodes lack the newest records");
+            tracing::debug!(
+                "continuing with the certificate order although some nodes do not have the latest \
+                 records"
+            );
         }
     }
 
@@ -224,7 +227,7 @@ impl CertificateReconciler {
                     pace.look
                 }
                 Some(failed) => {
-                    tracing::warn!(why = failed.why, "the ACME account cannot be updated");
+                    tracing::warn!(why = failed.why, "failed to update the ACME account");
                     failures += 1;
                     retry_delay(&failed, failures, pace)
                 }
@@ -249,8 +252,9 @@ impl CertificateReconciler {
     /// Returns the ACME account, or logs why there is none. This is for callers that have no
     /// managed name on which to record the failure.
     pub(super) async fn account_or_log(&self) -> Option<Account> {
-        let log =
-            |failed: &AcmeFailure| tracing::warn!(why = failed.why, "there is no ACME account");
+        let log = |failed: &AcmeFailure| {
+            tracing::warn!(why = failed.why, "failed to load or create the ACME account")
+        };
         self.authority.account().await.inspect_err(log).ok()
     }
 
@@ -274,7 +278,7 @@ impl CertificateReconciler {
             let intent = put(&CertificateRecord::Account(account), held.version);
             let note = CommitNote::new("", "certificates on demand");
             if let Err(error) = write(&self.records, vec![intent], note).await {
-                tracing::warn!(%error, "the setting for certificates on demand is not stored yet");
+                tracing::warn!(%error, "failed to store the on-demand certificate setting");
             }
 
             tokio::time::sleep(self.authority.settings.pace.look).await;
@@ -304,7 +308,7 @@ fn finish_attempt(
         }
         Err(error) => {
             let name = running.remove(&error.id());
-            tracing::error!(name, %error, "the task of an order has failed");
+            tracing::error!(name, %error, "certificate order task failed");
             // The name is still due: without a pause, it would be ordered again at once.
             Some(MAX_RATE_LIMIT_PAUSE)
         }

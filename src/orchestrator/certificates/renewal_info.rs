@@ -30,7 +30,7 @@ pub(super) async fn follow_windows(keeper: &CertificateReconciler) {
         if names.values().any(|held| held.state.value.revoke)
             && let Err(error) = restore_postponed(&keeper.records).await
         {
-            tracing::warn!(%error, "the replacement of exposed keys cannot be planned");
+            tracing::warn!(%error, "failed to schedule the replacement of exposed keys");
         }
 
         names.retain(|_, held| {
@@ -65,7 +65,7 @@ async fn ask_window(
         Ok((information, again)) => (information.suggested_window, again),
         Err(Error::Unsupported(_)) => return None,
         Err(error) => {
-            tracing::debug!(name, %error, "the CA does not say when to renew");
+            tracing::debug!(name, %error, "failed to get renewal information from the CA");
             return Some(HOUR);
         }
     };
@@ -81,15 +81,15 @@ async fn ask_window(
 
     // Store a random time within the window.
     let renew = WallTime(rand::random_range(start.0..=end.0));
-    tracing::info!(name, "the CA suggests another time for the renewal");
+    tracing::info!(name, "the CA suggested a different renewal time");
     let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
-    let note = CommitNote::new("", &format!("another time for the next certificate of {name}"));
+    let note = CommitNote::new("", &format!("reschedule the certificate renewal for {name}"));
     match write(&keeper.records, vec![put(&state, held.state.version)], note).await {
         Ok(true) => Some(again),
         // The record has changed meanwhile, so the CA is asked again soon.
         Ok(false) => Some(HOUR),
         Err(error) => {
-            tracing::warn!(name, %error, "the time of the next certificate cannot be stored");
+            tracing::warn!(name, %error, "failed to store the renewal time");
             Some(HOUR)
         }
     }

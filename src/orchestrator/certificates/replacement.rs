@@ -38,7 +38,8 @@ pub(crate) async fn replace_all(
     author: &str,
     who: &str,
 ) -> Result<Exposed, NameError> {
-    let note = CommitNote::new(author, &format!("replaces certificates whose keys {who} has"));
+    let note =
+        CommitNote::new(author, &format!("replace certificates whose keys are known to {who}"));
     let replaced = replace_if(records, cluster, note, |_| true).await?;
     Ok(Exposed { replaced, uploads: expose_all(records, author, who).await? })
 }
@@ -53,7 +54,10 @@ pub(super) async fn replace_after_rotation(
     records: &LedgerRecords,
     cluster: &ClusterIdentity,
 ) -> Result<usize, NameError> {
-    let note = CommitNote::new("", "replaces certificates whose keys the former cluster key opens");
+    let note = CommitNote::new(
+        "",
+        "replace certificates whose keys were encrypted with the previous cluster key",
+    );
     replace_if(records, cluster, note, |account| has_new_cluster_key(account, cluster)).await
 }
 
@@ -66,7 +70,7 @@ pub(super) async fn restore_postponed(records: &LedgerRecords) -> Result<(), Dri
 
     let latest = WallTime(now.0 + millis(ORDER_INTERVAL) * exposed.len() as u64);
     if exposed.iter().any(|held| held.state.value.renew > latest) {
-        let note = CommitNote::new("", "replaces certificates whose keys may be exposed");
+        let note = CommitNote::new("", "replace certificates whose keys may be exposed");
         write(records, plan(exposed, now), note).await?;
     }
     Ok(())

@@ -27,7 +27,7 @@ pub(super) async fn revoke_replaced(keeper: &CertificateReconciler) {
                 pace.look
             }
             Err(failed) => {
-                tracing::warn!(why = failed.why, "a replaced certificate is not revoked yet");
+                tracing::warn!(why = failed.why, "failed to revoke a replaced certificate");
                 failures += 1;
                 retry_delay(&failed, failures, pace)
             }
@@ -75,13 +75,14 @@ async fn revoke_and_forget(
             Err(error) if is_refusal(&error) => tracing::warn!(
                 name,
                 %error,
-                "the CA refuses to revoke the replaced certificate; it is valid until it expires"
+                "the CA refused to revoke the replaced certificate; it remains valid until it \
+                 expires"
             ),
             Err(error) => return Err(keeper.authority.failed(&error, account)),
         }
     }
 
-    let note = CommitNote::new("", &format!("the replaced certificate of {name} is dealt with"));
+    let note = CommitNote::new("", &format!("stop tracking the replaced certificate for {name}"));
     let forgotten = names::change(&keeper.records, name, note, |held| {
         let mut state = held.state.value.clone();
         state.to_revoke.retain(|other| other != der);

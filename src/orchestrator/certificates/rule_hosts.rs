@@ -150,7 +150,7 @@ async fn rehearse_hosts(keeper: &CertificateReconciler, hosts: Vec<String>) -> V
         match checked {
             Ok((Ok(()), host)) => found.push(host),
             Ok((Err(failed), host)) => skip(keeper, &host, &failed.why),
-            Err(error) => tracing::error!(%error, "the task of a rehearsal has failed"),
+            Err(error) => tracing::error!(%error, "ACME self-check task failed"),
         }
     }
     found
@@ -161,7 +161,7 @@ fn skip(keeper: &CertificateReconciler, host: &str, why: &str) {
     let mut skipped = keeper.status.skipped_hosts();
     let before = skipped.get(host);
     if before.is_none_or(|before| before.why != why) {
-        tracing::warn!(host, why, "--acme-rules orders no certificate for the host of a rule");
+        tracing::warn!(host, why, "not ordering a certificate for this rule host (--acme-rules)");
     }
 
     let failures = before.map_or(0, |before| before.failures);

@@ -38,13 +38,15 @@ pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<
     let addresses: BTreeSet<IpAddr> = match found {
         Ok(found) => found.map(|address| address.ip()).collect(),
         Err(error) => {
-            let why =
-                format!("{name} cannot be looked up ({error}): does it have an A or AAAA record?");
+            let why = format!(
+                "failed to resolve {name} ({error}); check that it has an A or AAAA record"
+            );
             return Err(AcmeFailure::early(why));
         }
     };
     if addresses.is_empty() {
-        let why = format!("{name} has no address: add A or AAAA records with those of the nodes");
+        let why =
+            format!("{name} has no IP address; add A or AAAA records that point to the nodes");
         return Err(AcmeFailure::early(why));
     }
 
@@ -64,7 +66,7 @@ async fn rehearse_at(
     for address in addresses.into_iter().take(MAX_ADDRESSES) {
         let at = SocketAddr::new(address, port);
         if at.is_ipv6() && !has_ipv6_route(at) {
-            tracing::info!(name, %address, "an address is not checked: there is no IPv6 route");
+            tracing::info!(name, %address, "skipping the check of an IPv6 address because there is no IPv6 route");
             continue;
         }
 
@@ -79,7 +81,7 @@ async fn rehearse_at(
     let mut has_node = false;
     let mut silent = None;
     for (address, finding) in findings {
-        let describe = |what: &str| format!("{name} leads to {address}, {what}");
+        let describe = |what: &str| format!("{name} resolves to {address}, {what}");
         match finding {
             RehearsalResult::Node => has_node = true,
             RehearsalResult::Silent(what) => silent = silent.or(Some(describe(&what))),
@@ -91,11 +93,16 @@ async fn rehearse_at(
     match silent {
         None => Ok(()),
         Some(why) if has_node => {
-            tracing::warn!(name, why, "an order goes on although an address does not answer");
+            tracing::warn!(
+                name,
+                why,
+                "continuing with the certificate order although one address is unreachable"
+            );
             Ok(())
         }
         Some(why) => Err(AcmeFailure::early(format!(
-            "{why}; if only the orchestrator cannot reach it, start that with --acme-unchecked"
+            "{why}; if only the orchestrator cannot reach it, start the orchestrator with \
+             --acme-unchecked"
         ))),
     }
 }
@@ -109,18 +116,18 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> RehearsalResul
     let token = format!("{SELF_CHECK}{:032x}", rand::random::<u128>());
     match request_challenge(at, name, &token).await {
         Err(error) => {
-            RehearsalResult::Silent(format!("where port {} does not answer ({error})", at.port()))
+            RehearsalResult::Silent(format!("where port {} is unreachable ({error})", at.port()))
         }
         Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => {
             RehearsalResult::Node
         }
         Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
             RehearsalResult::Foreign(
-                "which is a node of another fleet, or one that lags behind".into(),
+                "which is a node that is out of date or belongs to another fleet".into(),
             )
         }
         Ok((status, _)) => RehearsalResult::Foreign(format!(
-            "which is not a node of this fleet (it answered {})",
+            "which is not a node of this fleet (it returned status {})",
             status.as_u16()
         )),
     }
@@ -136,7 +143,9 @@ async fn request_challenge(
     let mut answer = get(at, format!("http://{name}{PATH}{token}").parse()?).await?;
     if let Some(url) = https_redirect(&answer, name) {
         let at = SocketAddr::new(at.ip(), url.port_u16().unwrap_or(HTTPS_PORT));
-        let failed = |error| format!("it redirects to HTTPS at port {}: {error}", at.port());
+        let failed = |error| {
+            format!("failed to follow the redirect to HTTPS on port {}: {error}", at.port())
+        };
         answer = get(at, url).await.map_err(failed)?;
     }
     Ok((answer.status(), answer.into_body()))
@@ -219,16 +228,16 @@ mod tests {
 
         assert_eq!(rehearse(server(200, ".thumb").await).await, Ok(()));
         let why = rehearse(server(404, "").await).await.unwrap_err();
-        let expected = "shop.example.com leads to 127.0.0.1, which is not a node of this fleet (it \
-                        answered 404)";
+        let expected = "shop.example.com resolves to 127.0.0.1, which is not a node of this fleet (it \
+                        returned status 404)";
         assert_eq!(why, expected);
 
         let why = rehearse(server(200, ".other").await).await.unwrap_err();
-        assert!(why.contains("a node of another fleet"), "{why}");
+        assert!(why.contains("belongs to another fleet"), "{why}");
 
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let why = rehearse(closed).await.unwrap_err();
-        assert!(why.contains("does not answer (Connection refused"), "{why}");
+        assert!(why.contains("is unreachable (Connection refused"), "{why}");
         assert!(why.contains("--acme-unchecked"), "{why}");
     }
 

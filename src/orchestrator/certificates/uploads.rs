@@ -107,7 +107,8 @@ pub(crate) async fn store(
         let generation = CertificateRecord::UploadKey(held.generation.value);
         intents.push(put(&generation, held.generation.version));
 
-        let message = format!("a certificate from {} for {}", new.source, changed.join(", "));
+        let message =
+            format!("upload a certificate from {} for {}", new.source, changed.join(", "));
         let note = CommitNote::new(author, &message);
         if write(records, intents, note).await.map_err(NameError::Driver)? {
             return Ok(changed);
@@ -124,7 +125,7 @@ pub(crate) async fn forget(
     names: &[String],
     author: &str,
 ) -> Result<(), NameError> {
-    let message = format!("removes the certificate from {source} for {}", names.join(", "));
+    let message = format!("remove the certificate from {source} for {}", names.join(", "));
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let mut held = records.uploads().all;
         held.retain(|it| it.value.source == source && names.contains(&it.value.certificate.name));
@@ -151,7 +152,7 @@ pub(crate) async fn expose_all(
     author: &str,
     who: &str,
 ) -> Result<Vec<String>, NameError> {
-    let message = format!("seals further uploads with a key that {who} does not have");
+    let message = format!("encrypt future uploads with a key that {who} does not have");
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let HeldUploads { generation, all } = records.uploads();
         // Do nothing if there has never been an upload, because no node has received a sealing key
@@ -186,7 +187,7 @@ fn check_room(
 
     let Some(free) = limits::UPLOADS.checked_sub(held + added) else {
         let why =
-            format!("a fleet has uploaded certificates for at most {} names", limits::UPLOADS);
+            format!("a fleet can hold uploaded certificates for at most {} names", limits::UPLOADS);
         return Err(NameError::Invalid(why));
     };
 
@@ -199,8 +200,8 @@ fn check_room(
         let own = records.filter(|data| is_upload_of(team, data)).count();
         if own + added > free {
             return Err(NameError::Invalid(format!(
-                "{team} has uploaded certificates for {own} names, and may take only half of the \
-                 places that others leave: remove some, or use a token without limits"
+                "{team} has uploaded certificates for {own} names and may use at most half of the \
+                 capacity that others have not used; remove some, or use an unrestricted token"
             )));
         }
     }
@@ -243,7 +244,7 @@ fn plan(
             name: name.clone(),
             chain: pair.chain.clone(),
             key: sealed
-                .map_err(|_| NameError::Invalid("its key cannot be encrypted".to_owned()))?,
+                .map_err(|_| NameError::Invalid("failed to encrypt the private key".to_owned()))?,
             begins: pair.begins,
             ends: pair.ends,
         };
@@ -270,8 +271,8 @@ fn check_replacement(
     let is_early = pair.begins.0 > now.0 + millis(MAX_CLOCK_SKEW);
     if is_early && (known.begins..known.ends).contains(&now) {
         return Err(NameError::Invalid(format!(
-            "it is not valid yet, and would replace a valid certificate for {}: upload it once it \
-             is valid",
+            "the certificate is not valid yet and would replace a valid certificate for {}; \
+             upload it once it becomes valid",
             known.name
         )));
     }

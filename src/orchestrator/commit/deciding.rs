@@ -323,7 +323,7 @@ impl DecisionState {
         let before = self.commits.fence().cloned();
         if self.commits.saw(node, signed) && before.is_none() {
             let position = signed.position();
-            tracing::warn!(%node, ?position, "writes wait for the rules of a node: they are new");
+            tracing::warn!(%node, ?position, "pausing writes until a node's newer rules have been merged");
             turn.awaits_merge = true;
         }
         turn.is_dirty |= before.as_ref() != self.commits.fence();
@@ -350,7 +350,7 @@ impl DecisionState {
         match self.commits.merge(offer, &shared.cluster.keys.key, shared.clock.wall()) {
             Ok(filed) => {
                 let position = self.commits.ledger().position();
-                tracing::info!(from = ?offer.from, ?position, "merged the rules of a node");
+                tracing::info!(from = ?offer.from, ?position, "merged rules from a node");
                 self.read_all_rules();
                 turn.file_merge(filed);
             }
@@ -483,7 +483,7 @@ impl GroupEffects {
         for lost in filed.iter().filter(|filed| filed.kind == HistoryKind::Archived) {
             let rule = &lost.record.id;
             let version = lost.record.version;
-            tracing::warn!(%rule, %version, "a merge has replaced a version, which is archived");
+            tracing::warn!(%rule, %version, "archived a rule version that was replaced in a merge");
         }
         self.filed.extend(filed);
     }
@@ -495,7 +495,7 @@ impl GroupEffects {
         self.conflicts += adoption.conflicts.len() as u64;
 
         for rule in &adoption.conflicts {
-            tracing::warn!(%rule, "a rule was written at a node and here: see its history");
+            tracing::warn!(%rule, "rule was changed both on a node and on this orchestrator; see its history");
         }
 
         self.is_dirty |= !adoption.filed.is_empty() || adoption.pinned;
@@ -528,4 +528,4 @@ fn adopted_note(adoption: &Adoption) -> CommitNote {
 }
 
 /// The commit message of a merge.
-const MERGE_MESSAGE: &str = "rules of nodes, merged after a restore, a recovery or a split";
+const MERGE_MESSAGE: &str = "merge rules from nodes after a restore, recovery or partition";

@@ -94,7 +94,7 @@ impl CommitDriver {
 
     pub(crate) fn join(self) {
         if self.thread.join().is_err() {
-            tracing::error!("the thread that owns the commits has panicked");
+            tracing::error!("the commit thread panicked");
         }
     }
 }
@@ -366,7 +366,7 @@ impl Loop {
         self.write(after, turn, position)?;
         if self.failures > 0 {
             self.failures = 0;
-            tracing::info!("the store works again");
+            tracing::info!("the store has recovered");
         }
         Ok(())
     }
@@ -388,7 +388,7 @@ impl Loop {
     pub(crate) fn handle_store_failure(&mut self, error: &StoreError) -> String {
         let why = error.to_string();
         if self.failures == 0 {
-            tracing::error!(error = %why, "the store failed; writes are refused until it works again");
+            tracing::error!(error = %why, "storage error; refusing writes until the store recovers");
         }
 
         self.mend_at =
@@ -430,7 +430,7 @@ impl Loop {
                 // Stay broken, and fail all queued commands.
                 let why = error.to_string();
                 if *broken != why {
-                    tracing::error!(error = %why, "the store cannot be opened again");
+                    tracing::error!(error = %why, "failed to reopen the store");
                 }
                 for command in self.waiting.drain(..) {
                     command.fail(&DriverError::Unavailable(why.clone()));

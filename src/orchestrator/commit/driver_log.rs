@@ -123,7 +123,7 @@ impl Loop {
     fn fail(&mut self, commands: Vec<DriverCommand>, error: &LogError) {
         let why = error.to_string();
         if !commands.is_empty() {
-            tracing::warn!(error = %why, "a write did not reach the shared store");
+            tracing::warn!(error = %why, "failed to write to the shared store");
         }
 
         let failure = if error.may_be_done() {
@@ -262,7 +262,10 @@ impl Loop {
                 }
 
                 let position = reading.state.commits.ledger().position();
-                tracing::warn!(?position, "etcd had another history: merged it with the copy here");
+                tracing::warn!(
+                    ?position,
+                    "the history in etcd had diverged; merged it with the local copy"
+                );
                 self.go_on_from(reading);
             }
             Ok(Proposed::Overtaken(Newer::Entries(entries, end))) => {
@@ -380,7 +383,7 @@ impl Loop {
     fn lose_track(&mut self, why: String) {
         let Some(sharing) = &mut self.sharing else { return };
         if sharing.lose_track(&why) {
-            tracing::error!(error = %why, "writes are refused");
+            tracing::error!(error = %why, "refusing writes");
         }
         self.publish_store_error();
     }
@@ -388,9 +391,9 @@ impl Loop {
 
 fn unfollowable(why: &dyn Display) -> String {
     format!(
-        "an entry of the log in etcd cannot be followed ({why}): where a newer release takes part, start \
-         that release here, too. Else put a backup of etcd back, or delete all keys under the prefix of \
-         --store and run `tradewind orchestrator recover`, which begins a new log with the rules that \
-         are here"
+        "failed to apply a log entry from etcd ({why}); if another orchestrator runs a newer \
+         release, upgrade this one too. Otherwise restore etcd from a backup, or delete all keys \
+         under the --store prefix and run `tradewind orchestrator recover` to start a new log \
+         from the local rules"
     )
 }

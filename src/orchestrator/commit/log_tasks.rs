@@ -53,7 +53,7 @@ async fn keep_membership(
     let url = loop {
         match own_url(cluster, log).await {
             Ok(url) => break url,
-            Err(error) => tracing::debug!(%error, "the own address is not known yet"),
+            Err(error) => tracing::debug!(%error, "this orchestrator's address is not known yet"),
         }
         sleep(POLL_INTERVAL).await;
     };
@@ -67,7 +67,7 @@ async fn keep_membership(
                     sleep(POLL_INTERVAL).await;
                 }
             }
-            Err(error) => tracing::debug!(%error, "this orchestrator is not named in etcd"),
+            Err(error) => tracing::debug!(%error, "failed to register this orchestrator in etcd"),
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -105,7 +105,7 @@ async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<
 
 async fn watch(records: &LedgerRecords, log: &SharedLog) {
     while let Err(error) = watch_anew(records, log).await {
-        tracing::debug!(%error, "a watch of the shared log ended");
+        tracing::debug!(%error, "the watch on the shared log ended");
         sleep(RETRY_INTERVAL).await;
     }
 }
@@ -143,8 +143,9 @@ async fn warn_of_old_revisions(log: &SharedLog) {
             Ok(true) => {
                 tracing::warn!(
                     revisions,
-                    "etcd keeps old revisions, and refuses all writes once its quota is used up: start \
-                     its members with --auto-compaction-mode periodic --auto-compaction-retention 5m"
+                    "etcd is not compacting old revisions and will refuse all writes once it \
+                     reaches its quota; start its members with --auto-compaction-mode periodic \
+                     --auto-compaction-retention 5m"
                 );
                 return std::future::pending().await;
             }

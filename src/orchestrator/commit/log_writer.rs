@@ -282,7 +282,7 @@ impl Sharing {
         let store = store.clone();
         self.runtime.spawn(async move {
             if let Err(error) = rebase(log, store).await {
-                tracing::warn!(%error, "the log in etcd could not be shortened");
+                tracing::warn!(%error, "failed to compact the log in etcd");
             }
         });
     }

@@ -29,29 +29,28 @@ impl EtcdOptions {
     /// # Errors
     /// Returns a message that explains why the address is invalid.
     pub fn parse(text: &str) -> Result<EtcdOptions, String> {
-        let wrong = |why: &str| format!("{text}: {why}, such as {EXAMPLE}");
-        let (scheme, rest) =
-            text.split_once("://").ok_or_else(|| wrong("not an address of etcd"))?;
+        let wrong = |why: &str| format!("{text}: {why} (example: {EXAMPLE})");
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| wrong("invalid etcd URL"))?;
         let has_tls = match scheme {
             "etcd" => false,
             "etcds" => true,
-            _ => return Err(wrong("the scheme is etcd, or etcds with TLS")),
+            _ => return Err(wrong("the scheme must be etcd, or etcds for TLS")),
         };
 
         let (members, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if members.contains('@') {
-            return Err(wrong("the user is given by --etcd-user"));
+            return Err(wrong("the URL must not contain a user; use --etcd-user"));
         }
         let members = members.split(',').map(str::trim).filter(|member| !member.is_empty());
         let members = members.map(with_port).collect::<Option<Vec<String>>>();
-        let members = members.ok_or_else(|| wrong("it has HOST:PORT of each member"))?;
+        let members = members.ok_or_else(|| wrong("each member must be specified as HOST:PORT"))?;
         if members.is_empty() {
-            return Err(wrong("it names at least one member"));
+            return Err(wrong("at least one member is required"));
         }
 
         let prefix = prefix.trim_matches('/');
         if !prefix.chars().all(|c| c.is_ascii_graphic()) || prefix.contains(['?', '#']) {
-            return Err(wrong("its path is the prefix of the keys"));
+            return Err(wrong("the path must be a valid key prefix"));
         }
         let prefix = if prefix.is_empty() { DEFAULT_PREFIX } else { prefix };
         let prefix = format!("/{prefix}/");
@@ -102,7 +101,7 @@ mod tests {
             assert_eq!(read(text).as_deref(), Ok(same));
         }
         for (text, why) in [
-            ("a:2379", "not an address"),
+            ("a:2379", "invalid etcd URL"),
             ("http://a:2379", "the scheme"),
             ("etcd:///x", "at least one"),
             ("etcd://a:port", "HOST:PORT"),

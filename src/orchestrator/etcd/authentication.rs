@@ -62,7 +62,7 @@ impl Authentication {
                 State::UnderWay => {}
             }
             if changes.changed().await.is_err() {
-                return Err(Status::unavailable("authentication was given up"));
+                return Err(Status::unavailable("authentication was cancelled"));
             }
         }
     }
@@ -99,12 +99,14 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
     let result = match answer {
         Ok(Ok(answer)) => MetadataValue::try_from(answer.into_inner().token)
             .map(Some)
-            .map_err(|_| Status::internal("etcd sent an unusable token")),
+            .map_err(|_| Status::internal("etcd returned an invalid auth token")),
         // Continue without a token. This is no error, because the operator may run `auth enable`
         // later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded("etcd did not answer the authentication in time")),
+        Err(_) => Err(Status::deadline_exceeded(
+            "etcd did not respond to the authentication request in time",
+        )),
     };
 
     state.send_replace(match result {

@@ -25,7 +25,7 @@ pub(crate) struct Whole {
 impl SharedLog {
     /// Reads the base and all entries after it.
     pub(crate) async fn whole(&self) -> Result<Whole, LogError> {
-        let mut failed = corrupt_log("its entries do not follow each other");
+        let mut failed = corrupt_log("log entries are not consecutive");
         // The read is retried, because a concurrent rebase may delete keys that were not read yet.
         for _ in 0..MAX_READ_ATTEMPTS {
             match self.read_whole().await {

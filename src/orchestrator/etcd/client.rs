@@ -45,10 +45,10 @@ pub(super) struct EtcdClient {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EtcdError {
     /// No member could be reached, or none has a majority. Nothing was done.
-    #[error("etcd has no majority or cannot be reached: {0}")]
+    #[error("etcd has no majority or is unreachable: {0}")]
     Unreachable(String),
     /// A request was sent, but got no answer: it may have been done, or may still be.
-    #[error("etcd has no majority or cannot be reached: {0}")]
+    #[error("etcd has no majority or is unreachable: {0}")]
     Unanswered(String),
     /// All members refused. Nothing was done.
     #[error("etcd refused the request: {0}")]
@@ -263,8 +263,9 @@ impl EtcdClient {
     {
         let channel = &self.members[index].1;
         let token = timeout_at(until, self.authentication.token(channel)).await;
-        let token = token
-            .map_err(|_| (MemberFailure::NotDone, "authentication takes too long".to_owned()))?;
+        let token = token.map_err(|_| {
+            (MemberFailure::NotDone, "authentication did not finish in time".to_owned())
+        })?;
 
         // Never report a failed authentication as `Lost`. The request itself was not sent yet, so
         // it cannot have taken effect.
@@ -280,7 +281,7 @@ impl EtcdClient {
                 Err((MemberFailure::NotDone, status.message().to_owned()))
             }
             Ok(Err(status)) => Err((outcome_of(&status), explained(&status))),
-            Err(_) => Err((MemberFailure::Lost, "no answer".to_owned())),
+            Err(_) => Err((MemberFailure::Lost, "no response".to_owned())),
         }
     }
 }
@@ -349,19 +350,20 @@ fn explained(status: &Status) -> String {
 
     match text.as_str() {
         text if text.contains(BAD_CERTIFICATE) => {
-            format!("{text}: name the CA of its certificate with --etcd-ca")
+            format!("{text}; pass the CA of etcd's certificate with --etcd-ca")
         }
         text if text.contains("broken pipe") || text.contains("connection reset") => format!(
-            "{text}: with TLS the address begins with etcds://, and etcd may ask for \
-             --etcd-certificate"
+            "{text}; if etcd uses TLS, the URL must start with etcds:// and --etcd-certificate \
+             may be required"
         ),
         "etcdserver: mvcc: database space exceeded" => format!(
-            "{text}: compact and defragment it, raise --quota-backend-bytes, then disarm the alarm"
+            "{text}; compact and defragment etcd, raise --quota-backend-bytes, then disarm the \
+             alarm"
         ),
-        "etcdserver: user name is empty" => format!("{text}: give --etcd-user"),
-        "etcdserver: permission denied" => format!(
-            "{text}: --etcd-user names a user that may read and write the prefix of --store"
-        ),
+        "etcdserver: user name is empty" => format!("{text}; set --etcd-user"),
+        "etcdserver: permission denied" => {
+            format!("{text}; --etcd-user must have read and write access to the --store prefix")
+        }
         "" => status.code().description().to_owned(),
         _ => text,
     }
@@ -373,7 +375,7 @@ async fn connect(tls: Option<Arc<ClientFiles>>, uri: Uri) -> Connected {
 
     // The files are reloaded, so that each new connection uses a renewed certificate.
     if let Err(error) = tls.reload() {
-        tracing::warn!(%error, "the certificate files for etcd cannot be used; the last stay");
+        tracing::warn!(%error, "failed to reload the etcd certificate files; keeping the previous ones");
     }
 
     let name = ServerName::try_from(host).map_err(io::Error::other)?;

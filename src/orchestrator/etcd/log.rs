@@ -80,22 +80,22 @@ pub(crate) enum LogError {
     #[error("{0}")]
     Etcd(#[from] EtcdError),
     /// A newer release wrote the log. Nothing was changed.
-    #[error("a newer release wrote the log in etcd: start that one")]
+    #[error("the log in etcd was written by a newer release; upgrade to that release")]
     Newer,
     /// etcd has no log. Nothing was changed.
     #[error(
-        "the log of the rules is not in etcd any more: put a backup of etcd back, or run `tradewind \
-         orchestrator recover`, which begins a new log with the rules that are here"
+        "the rule log is missing from etcd; restore etcd from a backup, or run `tradewind \
+         orchestrator recover` to start a new log from the local rules"
     )]
     Gone,
     /// The copy on disk cannot be read. Nothing was changed.
-    #[error("the copy of the rules cannot be read: {0}")]
+    #[error("failed to read the local copy of the rules: {0}")]
     Store(String),
     /// The data in etcd is inconsistent. Nothing was changed.
     #[error(
-        "the log in etcd is damaged ({0}): put a backup of etcd back, or delete all keys under the \
-         prefix of --store and run `tradewind orchestrator recover`, which begins a new log with the \
-         rules that are here"
+        "the log in etcd is corrupt ({0}); restore etcd from a backup, or delete all keys under \
+         the --store prefix and run `tradewind orchestrator recover` to start a new log from the \
+         local rules"
     )]
     Damaged(String),
 }
@@ -307,7 +307,7 @@ impl SharedLog {
     pub(super) async fn read_entry(&self, found: KeyValue) -> Result<Logged, LogError> {
         let number = std::str::from_utf8(&found.key).ok().and_then(|key| key.rsplit('/').next());
         let number = number.and_then(|number| number.parse().ok());
-        let number = number.ok_or_else(|| corrupt_log("the number of an entry"))?;
+        let number = number.ok_or_else(|| corrupt_log("invalid entry number"))?;
 
         let value = LogValue::decode(found.value)?;
         let LogValue { id, previous, .. } = value;

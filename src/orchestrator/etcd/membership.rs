@@ -62,7 +62,7 @@ impl LogWatch<'_> {
     pub(crate) async fn next(&mut self) -> Result<Vec<Logged>, LogError> {
         let unreachable = |why: &str| LogError::Etcd(EtcdError::Unreachable(why.to_owned()));
         let answer = self.events.message().await.map_err(|status| unreachable(status.message()))?;
-        let answer = answer.ok_or_else(|| unreachable("it ended a watch"))?;
+        let answer = answer.ok_or_else(|| unreachable("etcd closed the watch"))?;
         if answer.canceled {
             return Err(unreachable(&answer.cancel_reason));
         }

@@ -32,10 +32,12 @@ pub(crate) async fn run(
             drop(view);
             match forget_all(&records, nodes).await {
                 Ok(0) => {}
-                Ok(nodes) => tracing::info!(nodes, "forgot nodes of groups that have left"),
+                Ok(nodes) => tracing::info!(nodes, "removed group nodes that have left the fleet"),
                 // Log only at debug level, because `tradewind check` already reports why the store
                 // accepts no writes.
-                Err(error) => tracing::debug!(%error, "nodes that have left are not forgotten yet"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to remove nodes that have left the fleet")
+                }
             }
 
             // Wait until a node departs, or at most until the next periodic check.

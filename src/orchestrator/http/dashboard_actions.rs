@@ -66,7 +66,10 @@ async fn refuse_conditions(request: Request, next: Next) -> Response {
     match ignored {
         None => next.run(request).await,
         Some(name) => {
-            let detail = format!("this endpoint has no {name}: a rollback takes ?from=VERSION");
+            let detail = format!(
+                "this endpoint does not support {name}; for a conditional rollback, use \
+                 ?from=VERSION"
+            );
             problem::response(StatusCode::BAD_REQUEST, "unsupported_condition", &detail)
         }
     }
@@ -84,7 +87,7 @@ async fn history(
     query: Result<Query<HistoryQuery>, QueryRejection>,
 ) -> Response {
     let Some(id) = query.ok().and_then(|Query(query)| RuleId::parse(&query.rule)) else {
-        return problem::bad_query("give the id of a rule: ?rule=ID");
+        return problem::bad_query("a valid rule id is required: ?rule=ID");
     };
 
     let entries = match versions(&shared.records, &id).await {
@@ -137,13 +140,14 @@ async fn changes(
 ) -> Response {
     let Ok(Query(ChangesQuery { since, before })) = query else {
         return problem::bad_query(
-            "the query takes since, in milliseconds since 1970, and before, a revision",
+            "invalid query: supported parameters are since (milliseconds since 1970) and before \
+             (a revision)",
         );
     };
 
     let period = Period { since: WallTime(since), before: before.map(Revision) };
     let Ok(Ok((changes, next))) = shared.records.stored_changes(period).await else {
-        let detail = "the commits cannot be read from the store";
+        let detail = "failed to read commits from the store";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
     };
 
@@ -160,7 +164,7 @@ async fn versions(
     let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
 
     read.ok().and_then(Result::ok).ok_or_else(|| {
-        let detail = "the versions of this rule cannot be read from the store";
+        let detail = "failed to read the rule's history from the store";
         Box::new(problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail))
     })
 }
@@ -171,7 +175,7 @@ async fn set_draining(
     draining: bool,
 ) -> Response {
     let Some(node) = NodeId::parse(&node) else {
-        let detail = format!("{node:?} is not the name of a node");
+        let detail = format!("invalid node name {node:?}");
         return problem::response(StatusCode::BAD_REQUEST, "bad_node", &detail);
     };
 
@@ -219,7 +223,7 @@ async fn rollback(
     // Version 0 means that the rule did not exist, so delete it.
     if to == 0 && from.is_some() {
         let intents = vec![Intent { id, body: Body::Retired, expected: from, version: None }];
-        return incident::write(&shared, &caller, intents, "roll back its creation").await;
+        return incident::write(&shared, &caller, intents, "roll back the rule's creation").await;
     }
 
     // Look up the wanted version.
@@ -229,11 +233,13 @@ async fn rollback(
     };
     let wanted = entries.into_iter().find(|entry| entry.filed.record.version.get() == to);
     let Some(body) = wanted.map(|entry| entry.filed.record.body.clone()) else {
-        let detail = format!("version {to} of rule {id} is not kept: see `tradewind rule history`");
+        let detail = format!(
+            "version {to} of rule {id} is not in the history; see `tradewind rule history`"
+        );
         return problem::response(StatusCode::NOT_FOUND, "no_such_version", &detail);
     };
     if body.is_retired() {
-        let detail = format!("version {to} deleted the rule: use `tradewind rule delete {id}`");
+        let detail = format!("version {to} is a deletion; use `tradewind rule delete {id}`");
         return problem::response(StatusCode::CONFLICT, "not_done", &detail);
     }
 

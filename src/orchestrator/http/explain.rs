@@ -56,7 +56,7 @@ pub(crate) async fn explain(
     RawQuery(query): RawQuery,
 ) -> Response {
     let Some(explain) = explainer.explain else {
-        let detail = "this orchestrator explains no requests; ask a node";
+        let detail = "this orchestrator cannot explain requests; query a node instead";
         return problem::response(StatusCode::NOT_FOUND, "not_found", detail);
     };
 
@@ -77,7 +77,7 @@ pub(crate) async fn explain(
     match tokio::task::spawn_blocking(respond).await {
         Ok(response) => response,
         Err(_) => {
-            let detail = "the rules could not be read";
+            let detail = "failed to read the rules";
             problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
         }
     }
@@ -93,7 +93,7 @@ fn with_fleet(found: ExplainedRequest, ledger: &Ledger, fleet: &FleetState) -> E
         if let rejecting @ 1.. = rejecting(ledger, fleet, id) {
             let nodes = plural(rejecting, "node");
             explained.notes.push(format!(
-                "this version of `{id}` is rejected by {nodes}: see `tradewind status`"
+                "this version of `{id}` is rejected by {nodes}; see `tradewind status`"
             ));
         }
     }
@@ -103,7 +103,7 @@ fn with_fleet(found: ExplainedRequest, ledger: &Ledger, fleet: &FleetState) -> E
     if rejecting > 0 {
         let nodes = plural(rejecting, "node");
         explained.why +=
-            &format!("; but this version is rejected by {nodes}: see `tradewind status`");
+            &format!(", but this version is rejected by {nodes}; see `tradewind status`");
     }
 
     let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
@@ -122,13 +122,13 @@ fn differences_between_nodes(ledger: &Ledger, active: &ActiveRules, id: &RuleId)
     let why = if ledger.record(id)?.body.data().and_then(rollout_of).is_some() {
         "is in a rollout, so nodes use different versions of it"
     } else if active.get(id)?.nodes != NodeSelector::default() {
-        "applies only at the nodes that its `nodes` selects"
+        "applies only to the nodes selected by its `nodes` field"
     } else if has_rivals_at_home(active, id) {
         "is not used in a region that is the `home` of another matching rule for this host"
     } else {
         return None;
     };
-    Some(format!("`{id}` {why}. Ask one node with `tradewind explain URL --node NAME`"))
+    Some(format!("`{id}` {why}. Query a specific node with `tradewind explain URL --node NAME`"))
 }
 
 /// Whether a rule with a different `home` shares a host with rule `id`, and so may take precedence

@@ -86,7 +86,7 @@ pub(super) async fn undo(
     Extension(caller): Extension<Caller>,
 ) -> Response {
     let Ok(revision @ 1..) = revision.parse::<u64>() else {
-        return problem::bad_query("a revision is a number from 1");
+        return problem::bad_query("the revision must be a positive integer");
     };
 
     // Find the rules that the commit changed, and their earlier state.
@@ -99,7 +99,7 @@ pub(super) async fn undo(
     let records = shared.records.clone();
     let read = move || changed_since(&records, &since, (usize::MAX, usize::MAX));
     let Ok(Ok((changed, _))) = tokio::task::spawn_blocking(read).await else {
-        let detail = "the versions of the rules cannot be read from the store";
+        let detail = "failed to read the rule history from the store";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
     };
 
@@ -108,14 +108,18 @@ pub(super) async fn undo(
     for ChangedSince { current, earlier } in changed {
         let id = current.id;
         if current.revision.0 > revision {
-            return not_done(&format!("{id} has changed again; roll back the rules one by one"));
+            return not_done(&format!(
+                "rule {id} has changed since that revision; roll back the rules individually"
+            ));
         }
 
         let body = match earlier {
             RuleAtRevision::Rule(record) => without_rollout(record.body),
             RuleAtRevision::NoRule => Body::Retired,
             RuleAtRevision::Forgotten => {
-                return not_done(&format!("the earlier {id} is no longer kept"));
+                return not_done(&format!(
+                    "the previous version of rule {id} is no longer in the history"
+                ));
             }
         };
         let expected = Some(if current.body.is_retired() { 0 } else { current.version.get() });
@@ -123,7 +127,7 @@ pub(super) async fn undo(
     }
 
     if intents.is_empty() {
-        return not_done(&format!("revision {revision} has no change that can be undone"));
+        return not_done(&format!("revision {revision} has no changes that can be undone"));
     }
     write(&shared, &caller, intents, &format!("undo revision {revision}")).await
 }
@@ -141,7 +145,7 @@ pub(super) async fn drain(
     let source = shared.clone();
     let make = move || fleet_document::make(&source, &nodes, source.clock.now());
     let Ok(document) = tokio::task::spawn_blocking(make).await else {
-        let detail = "the nodes cannot be listed";
+        let detail = "failed to list nodes";
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail);
     };
 
@@ -160,7 +164,9 @@ pub(super) async fn drain(
 
     // Write the rule that drains the region.
     let Some(id) = drain_rule_id(region) else {
-        return not_done("rules cannot name this region; drain its nodes one by one");
+        return not_done(
+            "this region's name cannot be used in a rule; drain its nodes individually",
+        );
     };
     let data = json!({ "drain": { "region": region, "message": message } });
     match rule_data_from_json(id.as_str(), &data) {
@@ -194,14 +200,16 @@ pub(super) async fn begin_maintenance(
 
     // An existing maintenance rule may have a custom response, which must not be overwritten.
     if shared.records.hosts_in_maintenance().iter().any(|(held, _)| same_host(&host, held)) {
-        return not_done(&format!("{host} is in maintenance already"));
+        return not_done(&format!("{host} is already in maintenance"));
     }
 
     match maintenance::rule(&host, &json!({ "status": 503, "body": DEFAULT_BODY })) {
         Ok(rule) => write(&shared, &caller, vec![intent(rule)], &message).await,
         Err(_) => {
-            let detail =
-                format!("{host:?} is not a host such as shop.example.com, *.example.com or *");
+            let detail = format!(
+                "invalid host {host:?}: expected a name such as shop.example.com, \
+                     *.example.com or *"
+            );
             problem::response(StatusCode::BAD_REQUEST, "bad_host", &detail)
         }
     }
@@ -247,4 +255,4 @@ fn not_done(why: &str) -> Response {
     problem::response(StatusCode::CONFLICT, "not_done", why)
 }
 
-const ONLY_MESSAGE: &str = "the query takes only message";
+const ONLY_MESSAGE: &str = "invalid query: the only supported parameter is message";

@@ -27,7 +27,11 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
         ("tradewind_followers", "Nodes with an open stream.", followers as u64),
         ("tradewind_ledger_revision", "The ledger's revision.", view.ledger.head().revision.0),
         ("tradewind_live_rules", "Live rules in the ledger.", view.ledger.live_count() as u64),
-        ("tradewind_fenced", "1 while no writes are taken.", is_fenced.into()),
+        (
+            "tradewind_fenced",
+            "1 if the orchestrator is fenced and not accepting writes.",
+            is_fenced.into(),
+        ),
     ] {
         value(name, "gauge", help, reading, &mut text);
     }
@@ -38,10 +42,11 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
 
     // Write the counters.
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
-    let bytes = "Bytes of deltas, each counted once for all followers.";
-    let conflicting = "Overrides whose base the ledger had moved on from.";
+    let bytes =
+        "Total size of rule deltas in bytes, counted once regardless of the number of nodes.";
+    let conflicting = "Overrides that conflicted with a newer version in the ledger.";
     for (name, help, count) in [
-        ("tradewind_commits_total", "Commits since the start.", commits),
+        ("tradewind_commits_total", "Commits since the process started.", commits),
         ("tradewind_frame_bytes_total", bytes, frame_bytes),
         ("tradewind_refused_writes_total", "Writes that were refused.", refused_writes),
         ("tradewind_overrides_adopted_total", "Overrides adopted.", adopted),
@@ -50,7 +55,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
         value(name, "counter", help, count.get(), &mut text);
     }
 
-    let help = "Traffic summaries of nodes that found the queue full.";
+    let help = "Node traffic summaries dropped because the queue was full.";
     value(
         "tradewind_summaries_dropped_total",
         "counter",
@@ -60,7 +65,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     );
     usage_dropped(shared.fleet.shared_limits.dropped.load(Relaxed), &mut text);
 
-    let help = "From a commit to a node's report that it is active.";
+    let help = "Time from a commit until a node reports it as active.";
     let propagation = propagation.locked();
     histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);
     text
@@ -86,7 +91,7 @@ fn write_node_states(shared: &OrchestratorContext, head: Position, text: &mut St
             let count = states.iter().filter(|one| **one == state).count();
             (format!("state=\"{state}\""), count)
         });
-    samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, text);
+    samples("tradewind_nodes", "gauge", "Number of nodes by state.", nodes, text);
     connected
 }
 
@@ -97,30 +102,36 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     // Report on the disk.
     let has_failed = matches!(shared.records.view().fence, Some(Fence::StoreFailed(_)));
     let is_failing = u8::from(has_failed || shared.dependencies.full_disk().is_some());
-    let help = "1 while the disk does not take the state, or is nearly full.";
+    let help = "1 if writes to the disk are failing or the disk is nearly full.";
     value("tradewind_disk_failing", "gauge", help, is_failing, text);
     if let Some(free) = shared.dependencies.free_bytes() {
-        value("tradewind_disk_free_bytes", "gauge", "Room for the data.", free, text);
+        value(
+            "tradewind_disk_free_bytes",
+            "gauge",
+            "Free disk space in the data directory.",
+            free,
+            text,
+        );
     }
 
     // Report on etcd.
     let is_failing = u8::from(shared.records.trouble().is_some());
-    let help = "1 while etcd takes no writes.";
+    let help = "1 if etcd is not accepting writes.";
     value("tradewind_store_failing", "gauge", help, is_failing, text);
 
     let members = shared.dependencies.members().into_iter();
     let members =
         members.map(|(member, answers)| (format!("member={member:?}"), u8::from(answers)));
-    let help = "1 while a member of etcd takes connections.";
+    let help = "1 if the etcd member is accepting connections.";
     samples("tradewind_etcd_member_up", "gauge", help, members, text);
 
     // Report on the other orchestrators and on clocks.
     let silent = shared.others.colleagues().silent(now);
-    let help = "Other orchestrators that do not answer.";
+    let help = "Number of peer orchestrators that are not responding.";
     value("tradewind_orchestrators_silent", "gauge", help, silent, text);
 
     let difference = shared.fleet.clocks().largest(now).as_secs_f64();
-    let help = "The largest difference to the clock of a node or of another orchestrator.";
+    let help = "Largest clock skew relative to any node or peer orchestrator.";
     value("tradewind_clock_difference_seconds", "gauge", help, difference, text);
 
     // Report when credentials expire.
@@ -129,7 +140,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
 
     let tokens = shared.cluster.token.ending().into_iter().chain(write_groups(shared, text));
     let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
-    let help = "When a token expires that is in use and should be renewed, since 1970.";
+    let help = "Expiry time of each token in use that is due for renewal, as a Unix timestamp.";
     samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
 }
 
@@ -150,7 +161,7 @@ fn write_groups(shared: &OrchestratorContext, text: &mut String) -> Vec<Expiry> 
         ending.extend(token.map(|token| (format!("group {}", group.name), token.token_expires)));
     }
 
-    let help = "Nodes of each group that run, and that were lost without a goodbye.";
+    let help = "Nodes in each group that are running, or were lost without a clean shutdown.";
     samples("tradewind_group_nodes", "gauge", help, nodes, text);
     ending
 }

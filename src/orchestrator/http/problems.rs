@@ -29,7 +29,9 @@ pub(super) async fn silence(
     query: Result<Query<SilenceChange>, QueryRejection>,
 ) -> Response {
     let Ok(Query(change)) = query else {
-        return problem::bad_query("the query takes scope, name, durationMs and reason");
+        return problem::bad_query(
+            "invalid query: supported parameters are scope, name, durationMs and reason",
+        );
     };
 
     let refusal = match set_silence(&shared, change, "page", &caller) {

@@ -36,7 +36,7 @@ pub(super) async fn purge(
         Ok(Ok(body)) => body,
         Ok(Err(_)) => return too_large(),
         Err(_) => {
-            let detail = "the body was not received in time";
+            let detail = "timed out reading the request body";
             return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
         }
     };

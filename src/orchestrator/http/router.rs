@@ -85,8 +85,8 @@ pub(crate) fn router(shared: ErasedArc<OrchestratorContext>, access: PortAccess)
 
 async fn not_found(uri: Uri) -> Response {
     let detail = format!(
-        "there is no endpoint {}; rules are written through the gRPC API, or with POST \
-         /v1/configuration/ID at a node",
+        "endpoint {} not found; to write rules, use the gRPC API or POST /v1/configuration/ID on \
+         a node",
         uri.path()
     );
     problem::no_endpoint(ControlPort::Orchestrator, "not_found", &detail)
@@ -122,7 +122,7 @@ async fn check_host_and_body(
     }
 
     let mut refused = if ControlPort::Orchestrator.serves(request.method(), request.uri().path()) {
-        let detail = "only POST /v1/purge accepts a body at this port";
+        let detail = "only POST /v1/purge accepts a request body on this port";
         problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
     } else {
         // Let the router refuse the request, because its error says whether the path or the method
@@ -144,8 +144,10 @@ async fn ready(State(site): State<RouterState>) -> Response {
         _ if site.shared.stopping.is_cancelled() => {
             (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
         }
-        Some(fence) => (StatusCode::SERVICE_UNAVAILABLE, format!("accepts no writes: {fence}\n"))
-            .into_response(),
+        Some(fence) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("not accepting writes: {fence}\n"))
+                .into_response()
+        }
         None => "ok\n".into_response(),
     }
 }
@@ -168,7 +170,7 @@ async fn scrape(State(site): State<RouterState>, headers: header::HeaderMap) -> 
         return problem::response(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
-            "the metrics cannot be read",
+            "failed to collect metrics",
         );
     };
     exposition::response(&headers, exposition::DefaultFormat::OpenMetrics, text)
@@ -188,7 +190,9 @@ async fn rules(
     query: Result<Query<RulesQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
     let Ok(Query(query)) = query else {
-        return problem::bad_query("the query takes prefix, after and limit");
+        return problem::bad_query(
+            "invalid query: supported parameters are prefix, after and limit",
+        );
     };
 
     let limit = query.limit.unwrap_or(MAX_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
@@ -243,7 +247,7 @@ async fn nodes(State(site): State<RouterState>) -> Response {
         return problem::response(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
-            "the nodes cannot be listed",
+            "failed to list nodes",
         );
     };
 
@@ -300,7 +304,7 @@ async fn propagation(
     query: Result<Query<PropagationQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
     let Ok(Query(query)) = query else {
-        return problem::bad_query("the query takes rule and revision");
+        return problem::bad_query("invalid query: supported parameters are rule and revision");
     };
 
     let spread = match fleet::propagation(

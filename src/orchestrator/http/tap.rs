@@ -31,7 +31,7 @@ pub(super) async fn requests(
     RawQuery(query): RawQuery,
 ) -> Response {
     let Some(address) = peer_port(&shared, &node) else {
-        let detail = format!("the node {node} is not connected; see `tradewind status`");
+        let detail = format!("node {node} is not connected; see `tradewind status`");
         return problem::response(StatusCode::NOT_FOUND, "no_such_node", &detail);
     };
 
@@ -41,16 +41,18 @@ pub(super) async fn requests(
             return event_stream::response(Body::new(answer.into_body()));
         }
         Ok(Ok(answer)) if answer.status() == StatusCode::BAD_REQUEST => {
-            return problem::bad_query("the query takes rule, host, client, status and rate");
+            return problem::bad_query(
+                "invalid query: supported parameters are rule, host, client, status and rate",
+            );
         }
-        Ok(Ok(answer)) => format!("it answers {}", answer.status()),
+        Ok(Ok(answer)) => format!("it returned {}", answer.status()),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "it does not answer".to_owned(),
+        Err(_) => "no response".to_owned(),
     };
 
     let detail = format!(
-        "the orchestrator cannot read the peer port of {node} at {address}: {why}. Open that port to it, \
-         or run `tradewind tap` on a machine that reaches it"
+        "the orchestrator failed to read from the peer port of {node} at {address}: {why}; allow \
+         it to access that port, or run `tradewind tap` on a machine that can reach the node"
     );
     problem::response(StatusCode::BAD_GATEWAY, "node_unreachable", &detail)
 }

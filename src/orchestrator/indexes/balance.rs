@@ -46,10 +46,12 @@ pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warn
     // Warn where such a rule has the same cookie but other targets.
     let warnings = written.iter().filter_map(|(id, own, outline)| {
         let mut others = by_host.overlapping_rule(outline).into_iter();
-        let (other, _) = others.find(|(_, it)| it.cookie == own.cookie && it.targets != own.targets)?;
+        let (other, _) =
+            others.find(|(_, it)| it.cookie == own.cookie && it.targets != own.targets)?;
         let text = format!(
-            "rule {other} sets the sticky cookie {} for the same host and has other targets, so each \
-             rule overwrites the cookie of the other; give one of them another cookie name",
+            "rule {other} sets the sticky cookie {} for the same host but has different targets, \
+             so the rules overwrite each other's cookie; use a different cookie name in one of \
+             them",
             own.cookie.0
         );
         Some((id.clone(), text))

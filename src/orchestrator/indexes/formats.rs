@@ -25,8 +25,9 @@ const FIRST_CHECKED_FORMAT: u32 = 6;
 /// A rule has a field that some nodes do not know. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{cause}, and cannot be put in force at {}, whose release is too old for it{effect}; update these \
-     nodes, or `tradewind forget` those that are gone; --force writes it all the same",
+    "{cause} and cannot be activated on {}, whose release is too old for it{effect}; upgrade \
+     these nodes, run `tradewind forget` for any that no longer exist, or pass --force to write \
+     it anyway",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes")
 )]
 pub(crate) struct UnknownField {
@@ -78,7 +79,7 @@ pub(crate) fn check_formats(
         let held = held_data(ledger, id).map(RuleVersion::newest);
         let before = held.as_ref().map(|held| held.outline().unwrap_or_default());
         let after = new.outline().unwrap_or_default();
-        let of_peer = new.names_peer().then_some("has a condition peerAddress");
+        let of_peer = new.names_peer().then_some("has a peerAddress condition");
         let (cause, effect) = match essential_feature(&after).or(of_peer) {
             Some(text) => (format!("{} {id} {text}", after.noun()), ""),
             None if feature.format < FIRST_CHECKED_FORMAT => continue,

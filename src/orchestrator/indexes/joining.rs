@@ -73,11 +73,11 @@ impl JoiningIndex {
         let host = host_text(rule.outline.hosts.first());
         let effect = match harm {
             HostEffect::Opens => format!("serve {host} without that protection"),
-            HostEffect::Closes => format!("answer 503 for {host}"),
+            HostEffect::Closes => format!("return 503 for {host}"),
         };
         Some(format!(
-            "the node's release is too old for {} {}, so it would {effect}; update the node, or keep \
-             the rule from it with `nodes`",
+            "the node's release is too old for {} {}, so it would {effect}; upgrade the node, or \
+             exclude it from the rule with `nodes`",
             rule.outline.noun(),
             rule.id
         ))

@@ -84,8 +84,7 @@ impl NeverMatching {
         published: Arc<PublishedView>,
     ) -> Option<Arc<Pairs>> {
         let updated = tokio::task::spawn_blocking(move || self.update(&published.load().ledger));
-        let log =
-            |error: &JoinError| tracing::error!(%error, "the search for shadowed rules failed");
+        let log = |error: &JoinError| tracing::error!(%error, "failed to check for shadowed rules");
         updated.await.inspect_err(log).ok()
     }
 

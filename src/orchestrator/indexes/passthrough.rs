@@ -25,9 +25,11 @@ use tradewind_rules::filters::connections::ConnectionCheck;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
-const CLOSED_REMEDY: &str = "exempt the rule by the filter's `when` or the site's match.ports, or protect it by address only";
-const BYPASS_REMEDY: &str = "if its target checks clients itself, limit the other rule to `scheme: http`; \
-                             otherwise delete it, or give it the other rule's `access` if that has one";
+const CLOSED_REMEDY: &str = "exempt the rule using the filter's `when` or the site's match.ports, or restrict access by \
+     IP address only";
+const BYPASS_REMEDY: &str = "if the target authenticates clients itself, limit the other rule to `scheme: http`; \
+     otherwise delete the passthrough rule, or copy the other rule's `access` setting to it, if \
+     there is one";
 
 #[derive(Clone, Default)]
 pub(crate) struct PassthroughIndex(pub(super) Entries);
@@ -236,8 +238,8 @@ fn closed<'e>(
         site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None), carried))?;
 
     let text = format!(
-        "nodes close the connections for {}, because the {} of site {} needs a request, and with \
-         {} they see none",
+        "nodes close connections for {} because the {} of site {} needs an HTTP request, which \
+         nodes cannot see with {}",
         passing.id,
         closing.name,
         site.id,
@@ -281,7 +283,8 @@ fn bypassed<'e>(
         .find_map(|connection| protected.refusing_filter(&connection))?;
 
     let text = format!(
-        "rule {} takes HTTPS for {name} from rule {}, and lets in clients that its {} refuses",
+        "rule {} takes over HTTPS traffic for {name} from rule {} and admits clients that the \
+         latter's {} would refuse",
         passing.id, other.id, lock.name
     );
     let is_exception = other.outline.patterns().all(|pattern| pattern != host);

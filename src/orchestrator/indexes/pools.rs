@@ -109,8 +109,8 @@ impl PoolIndex {
 
         let warning = |(id, name): (&RuleId, PoolName)| {
             let text = format!(
-                "no rule adds to pool {name}, so it has no targets; compare the name with the pools in \
-                 `tradewind rule list`"
+                "pool {name} is empty because no rule adds targets to it; check the name against \
+                 the pools in `tradewind rule list`"
             );
             (id.clone(), text)
         };
@@ -194,13 +194,13 @@ impl State {
             }
 
             let text = format!(
-                "rules {other_id} (home {}) and {id} (home {}) match the same requests, and have \
-                 differed in other settings for more than an hour",
+                "rules {other_id} (home {}) and {id} (home {}) match the same requests, but their \
+                 other settings have differed for more than an hour",
                 other.region, rule.region
             );
             let next = format!(
-                "make their sources equal; compare `tradewind rule get {other_id}` with `tradewind \
-                 rule get {id}`"
+                "make their source definitions match; compare `tradewind rule get {other_id}` \
+                 with `tradewind rule get {id}`"
             );
             let problem = Finding::new(Severity::Warning, ProblemKind::HomesDiffer, text, next);
             problems.push(problem.with_rule(id.clone()));
@@ -247,7 +247,8 @@ impl<'a> PoolFault<'a> {
             named(&names.iter().map(|name| name.as_str()).collect::<Vec<_>>(), "pools")
         };
         let compare = || {
-            NextStep::run("tradewind rule list").within("compare the name with the pools in `", "`")
+            NextStep::run("tradewind rule list")
+                .within("check the name against the pools in `", "`")
         };
 
         let problem = match self {
@@ -258,7 +259,7 @@ impl<'a> PoolFault<'a> {
             }
             PoolFault::NoTargets(names) => {
                 let text =
-                    format!("{rules}: no target in pool {}, so requests get a 503", listed(names));
+                    format!("{rules}: no targets in pool {}, so requests get a 503", listed(names));
                 let source = names.iter().find_map(|name| pools.sources(name).next());
                 let next = source.map_or_else(compare, |(id, _)| {
                     NextStep::advise(
@@ -269,23 +270,26 @@ impl<'a> PoolFault<'a> {
                 Finding::new(Severity::Error, ProblemKind::NoTargets, text, next)
             }
             PoolFault::EmptyMirror => {
-                let text =
-                    format!("{rules}: the mirror has no endpoints, so its copies are dropped");
-                let next = "start its service, or remove the mirror".to_owned();
+                let text = format!(
+                    "{rules}: the mirror has no endpoints, so mirrored requests are dropped"
+                );
+                let next = "start the mirror's service or remove the mirror".to_owned();
                 Finding::new(Severity::Warning, ProblemKind::MirrorEmpty, text, next)
             }
             PoolFault::Unknown(name) => {
-                let text =
-                    format!("{rules}: no rule adds to pool {name}, so other targets get its share");
+                let text = format!(
+                    "{rules}: no rule adds targets to pool {name}, so its traffic goes to \
+                         other targets"
+                );
                 Finding::new(Severity::Warning, ProblemKind::PoolUnknown, text, compare())
             }
             PoolFault::TooLarge(names, count) => {
                 let text = format!(
-                    "{rules}: {count} targets with pool {}; each node uses only {TARGETS_PER_RULE}, \
-                     those of its own region first",
+                    "{rules}: {count} targets including pool {}, but each node uses only \
+                     {TARGETS_PER_RULE}, preferring those in its own region",
                     listed(names)
                 );
-                let next = "put a load balancer in front of some targets, or divide the pool";
+                let next = "put a load balancer in front of some targets, or split the pool";
                 Finding::new(Severity::Warning, ProblemKind::PoolTooLarge, text, next.to_owned())
             }
         };

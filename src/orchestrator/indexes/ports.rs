@@ -22,7 +22,7 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 use super::formats::{changed, held_data};
 
 const UNKNOWN_REMEDY: &str =
-    "start nodes with --port NAME=ADDRESS, or use a name that `tradewind status` shows";
+    "start nodes with --port NAME=ADDRESS, or use a port name listed by `tradewind status`";
 
 /// The claims of all versions of each rule that names a port.
 #[derive(Clone, Default)]
@@ -32,7 +32,8 @@ pub(crate) struct PortIndex(pub(super) OrdMap<RuleId, Vec<PortClaim>>);
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum PortError {
     #[error(
-        "rule {0} names the port {1}, which none of its nodes has; {UNKNOWN_REMEDY}; --force writes it all the same"
+        "rule {0} uses port {1}, which none of its nodes listens on; {UNKNOWN_REMEDY}, or pass \
+         --force to write it anyway"
     )]
     Unknown(RuleId, String),
     #[error("{0}; {remedy}", remedy = PortConflict::REMEDY)]
@@ -72,7 +73,7 @@ impl PortIndex {
     pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
         let mut claims = self.claims();
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
-            let text = format!("rule {rule} names the port {port}, which none of its nodes has");
+            let text = format!("rule {rule} uses port {port}, which none of its nodes listens on");
             Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
                 .with_rule(rule)
         });
@@ -142,8 +143,10 @@ fn exposure_warning(ledger: &Ledger, id: &RuleId, data: &Bytes) -> Option<Warnin
     }
 
     let names = Vec::from_iter(before.names()).join(", ");
-    let text =
-        format!("this change serves it at the ordinary ports; until now it was only at {names}");
+    let text = format!(
+        "this change exposes the rule on the default ports; it was previously served only on \
+             {names}"
+    );
     Some((id.clone(), text))
 }
 

@@ -152,10 +152,12 @@ impl ProtectionIndex {
         losses.dedup_by_key(|loss| loss.rule);
 
         let problem = |Loss { rule, host, .. }| {
-            let text =
-                format!("since its recent change, {rule} lets strangers in at {}", host_text(host));
+            let text = format!(
+                "a recent change to {rule} allows unrestricted access to {}",
+                host_text(host)
+            );
             let next = NextStep::advise(
-                "unless that is intended, find the change with",
+                "if this is not intended, find the change with",
                 format!("tradewind rule history {rule}"),
             );
             Finding::new(Severity::Warning, ProblemKind::ProtectionOptional, text, next)
@@ -181,10 +183,10 @@ impl ProtectionIndex {
 
         let text = format!(
             "forwardAuth.remember of {} reuses an approval only for the same URL, so the auth \
-             service is asked for each file of a page",
+             service is called for every resource on a page",
             named(&ids, "rules")
         );
-        let next = "if a user has the same rights on all paths, add rememberBy".to_owned();
+        let next = "if users have the same permissions on all paths, set rememberBy".to_owned();
         Some(Finding::new(Severity::Notice, ProblemKind::ApprovalsByUrl, text, next))
     }
 
@@ -236,7 +238,8 @@ impl ProtectionIndex {
             let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
 
             let text = format!(
-                "it is in force at all nodes, but the {} of {} {id} is still being rolled out",
+                "this change is active on all nodes, but the {} of {} {id} is still being rolled \
+                 out",
                 outline.kinds(),
                 outline.noun()
             );

@@ -27,7 +27,10 @@ pub(crate) fn stages_for<'a>(settings: &'a [RolloutSetting], id: &RuleId) -> Opt
 pub(crate) fn read_stages(text: &str) -> Result<Vec<Stage>, String> {
     let read = |text: &str| {
         Stage::parse(text.trim()).ok_or_else(|| {
-            format!("{text:?} is not a stage: write node, 10%, the name of a region, or regions")
+            format!(
+                "invalid stage {text:?}: expected `node`, a percentage such as 10%, a region name \
+                 or `regions`"
+            )
         })
     };
     text.split(',').map(read).collect()
@@ -40,7 +43,7 @@ impl FromStr for RolloutSetting {
         let (prefix, stages) = text.trim().split_once('=').unwrap_or((text.trim(), ""));
         let is_known = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-._".contains(&b);
         if !prefix.bytes().all(is_known) {
-            return Err(format!("no id of a rule begins with {prefix:?}"));
+            return Err(format!("invalid prefix {prefix:?}: a rule id cannot start with it"));
         }
 
         let stages = match stages {

@@ -132,17 +132,18 @@ impl RuleConflict {
     fn text(&self) -> String {
         match self {
             RuleConflict::TakesHttps { tcp, host, website } => format!(
-                "rule {tcp} has terminateTls, and so takes HTTPS for {} from rule {website}; give it \
-                 another host or a named port, or limit rule {website} to `scheme: http`",
+                "rule {tcp} sets terminateTls, so it takes over HTTPS traffic for {} from rule \
+                 {website}; use a different host or a named port, or limit rule {website} to \
+                 `scheme: http`",
                 host.text()
             ),
             RuleConflict::IdleMirror { from, to } if from == to => format!(
-                "the mirror of rule {from} copies nothing, because a rule never mirrors to itself; name \
-                 another rule, with the targets for the copies"
+                "the mirror of rule {from} has no effect because a rule cannot mirror to itself; \
+                 mirror to another rule whose targets should receive the copies"
             ),
             RuleConflict::IdleMirror { from, to } => format!(
-                "the mirror of rule {from} copies nothing, because there is no rule {to}; write that \
-                 rule, or correct or remove the mirror"
+                "the mirror of rule {from} has no effect because rule {to} does not exist; create \
+                 that rule, or fix or remove the mirror"
             ),
         }
     }

@@ -106,7 +106,7 @@ pub(super) fn of_problems(
 
 /// The message of `tradewind notify test`.
 pub(super) fn test(format: MessageFormat, cluster: &str) -> Value {
-    let text = format!("Test: the errors of `{}` will be posted here.", escaped(cluster));
+    let text = format!("Test: errors in `{}` will be posted here.", escaped(cluster));
     format.body(&text, json!({ "cluster": cluster, "problems": [], "test": true }))
 }
 
@@ -115,11 +115,11 @@ fn line(cluster: &str, problem: &ProblemEntry) -> String {
     let text = escaped(&problem.text);
     if problem.ended.is_some() {
         let how = match problem.resolution.as_deref().and_then(Resolution::parse) {
-            Some(Resolution::NoTraffic) => ", but only because there is no traffic any more",
+            Some(Resolution::NoTraffic) => ", but only because traffic has stopped",
             Some(Resolution::NoFailures) => {
-                ", where these requests succeed again or no longer come"
+                " (the affected requests are succeeding again or have stopped)"
             }
-            Some(Resolution::NoError) => ", where it is no longer an error",
+            Some(Resolution::NoError) => " (no longer classified as an error)",
             Some(Resolution::Recovered) | None => "",
         };
         return format!("Resolved in `{cluster}`{how}: `{text}`");

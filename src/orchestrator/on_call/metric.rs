@@ -24,11 +24,11 @@ pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String)
     samples(
         "tradewind_problem_open_seconds",
         "gauge",
-        "For how long a problem has been open.",
+        "How long a problem has been open.",
         series(&wholes, now),
         text,
     );
-    let help = "For how long a finding has been open that is a part of another problem.";
+    let help = "How long a finding that is part of another problem has been open.";
     samples("tradewind_problem_part_open_seconds", "gauge", help, series(&parts, now), text);
 
     let counts = Severity::ALL.map(Severity::as_str).map(|severity| {

@@ -59,13 +59,16 @@ struct OnCallFile<J, P> {
 /// Why a silence was not changed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum SilenceError {
-    #[error("it is not silenced; `tradewind silence list` shows what is")]
+    #[error("silence not found; run `tradewind silence list` to see the active silences")]
     NotFound,
-    #[error("a silence lasts 30 days at the most")]
+    #[error("a silence can last at most 30 days")]
     TooLong,
-    #[error("a silence needs a name and a reason, of at most {MAX_TEXT_BYTES} bytes each")]
+    #[error("a silence requires a name and a reason of at most {MAX_TEXT_BYTES} bytes each")]
     BadText,
-    #[error("there are {MAX_SILENCES} silences already; end some, or silence a whole kind")]
+    #[error(
+        "the limit of {MAX_SILENCES} silences has been reached; remove some, or silence a whole \
+         problem kind"
+    )]
     TooMany,
 }
 
@@ -78,7 +81,7 @@ impl OnCall {
             if error.kind() != ErrorKind::NotFound {
                 let kept = path.with_extension("json.unreadable");
                 let _ = std::fs::rename(&path, &kept);
-                tracing::warn!(%error, kept = %kept.display(), "the problem journal cannot be read; starting without it and its silences");
+                tracing::warn!(%error, kept = %kept.display(), "failed to read the problem journal; starting without it and its silences");
             }
             OnCallFile::default()
         });
@@ -340,7 +343,7 @@ fn read(path: &Path) -> io::Result<OnCallFile<ProblemJournal, Paging>> {
     let mut stored: OnCallFile<ProblemJournal, Paging> =
         serde_json::from_slice(&std::fs::read(path)?)?;
     if stored.format > FILE_FORMAT {
-        return Err(io::Error::other("a later release has written it"));
+        return Err(io::Error::other("the file was written by a newer release"));
     }
     stored.journal.entries =
         stored.journal.entries.into_iter().flat_map(JournalEntry::migrated).collect();

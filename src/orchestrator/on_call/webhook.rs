@@ -35,7 +35,7 @@ pub struct Webhook {
 
 /// The receiver has not confirmed a message.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{origin} does not accept notifications: {why}")]
+#[error("failed to deliver notifications to {origin}: {why}")]
 pub(crate) struct Undelivered {
     origin: String,
     why: String,
@@ -45,7 +45,7 @@ pub(crate) struct Undelivered {
 
 impl Undelivered {
     pub(crate) const NEXT: &str =
-        "check the URL of --notify, and HTTPS_PROXY or --notify-ca if it needs them";
+        "check the --notify URL, and set HTTPS_PROXY or --notify-ca if required";
 }
 
 impl Webhook {
@@ -77,7 +77,7 @@ impl Webhook {
             Ok(response) => Err(Undelivered {
                 retry_after: retry_after(response.headers())
                     .map_or(Duration::ZERO, |it| begun.elapsed() + it),
-                ..undelivered(format!("it responded {}", response.status()))
+                ..undelivered(format!("it responded with {}", response.status()))
             }),
             Err(error) => Err(undelivered(error.to_string())),
         }

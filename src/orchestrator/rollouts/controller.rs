@@ -74,7 +74,7 @@ pub(crate) async fn advance_rollouts(
                 // sees their change.
                 Err(error) if is_overtaken(&error) => {}
                 Err(error) => {
-                    tracing::warn!(rollout = %id, %error, "cannot write the next stage");
+                    tracing::warn!(rollout = %id, %error, "failed to advance the rollout to its next stage");
                     resting.insert(id.clone(), now + RETRY_DELAY);
                 }
             }

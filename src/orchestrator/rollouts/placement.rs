@@ -50,15 +50,15 @@ pub(super) struct Placed {
 pub(crate) enum Unplaceable {
     /// A deletion depends on a staged change, but deletions cannot be rolled out in stages.
     #[error(
-        "the deletion of {deleted} would remove its protection at all nodes, while the change of \
-         {staged} for the same hosts is rolled out in stages: delete it after the rollout, or apply \
-         both with --now"
+        "deleting {deleted} would remove its protection on all nodes while the change to {staged} \
+         for the same hosts is still being rolled out; delete it after the rollout, or apply both \
+         with --now"
     )]
     Deletion { deleted: RuleId, staged: RuleId },
     /// Too many pairs of rules would have to be compared.
     #[error(
-        "too many protecting rules of the same hosts are rolled out together: apply them in parts, \
-         or with --now"
+        "the rollout contains too many rules that protect the same hosts; apply them in smaller \
+         batches or with --now"
     )]
     TooManyPrerequisites,
 }

@@ -40,10 +40,14 @@ pub(crate) struct RolloutPlan {
 /// Why rules cannot be rolled out. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotStaged {
-    #[error("both versions of rule {0} together are too large: apply them in parts, or with --now")]
+    #[error(
+        "the old and new versions of rule {0} together are too large for a rollout; apply the \
+         change in smaller steps or with --now"
+    )]
     RuleTooLarge(RuleId),
     #[error(
-        "a rollout has at most {most} rules, not {0}: apply them in parts, or with --now",
+        "a rollout can contain at most {most} rules, but this one has {0}; apply them in smaller \
+         batches or with --now",
         most = limits::ROLLOUT_RULES
     )]
     TooManyRules(usize),

@@ -37,9 +37,9 @@ impl RunningRollout {
     pub(crate) fn detail(&self) -> String {
         match &self.decision {
             Decision::Wait(what) | Decision::Unclear(what) => what.clone(),
-            Decision::Advance(_) => "the next stage begins".to_owned(),
-            Decision::Complete => "it completes".to_owned(),
-            Decision::Revert(why) => format!("it is taken back: {why}"),
+            Decision::Advance(_) => "starting the next stage".to_owned(),
+            Decision::Complete => "completing the rollout".to_owned(),
+            Decision::Revert(why) => format!("rolling back: {why}"),
         }
     }
 }
@@ -76,7 +76,8 @@ fn status_of(
     if let Some(why) = &lockout {
         let id = &rollout.id;
         decision = Decision::Unclear(format!(
-            "{why}; `tradewind rollout resume {id}` if that is intended, or else `tradewind rollout abort {id}`"
+            "{why}; run `tradewind rollout resume {id}` if this is intended, otherwise `tradewind \
+             rollout abort {id}`"
         ));
     }
 

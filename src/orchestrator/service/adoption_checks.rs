@@ -64,7 +64,7 @@ pub(super) async fn refused_hosts(
 }
 
 pub(super) fn refuse_invalid_body(offered: &Override) -> Settled {
-    let why = "its body is not a rule".to_owned();
+    let why = "the override does not contain a valid rule".to_owned();
     Settled { mark: offered.mark(), outcome: SettledOutcome::Refused, why }
 }
 

@@ -56,7 +56,7 @@ impl<S> Authorized<S> {
 
     fn caller(&self, request: &Request<Body>) -> Result<Caller, Status> {
         if is_proxied(request.headers()) {
-            let detail = "control ports refuse calls that a node forwarded";
+            let detail = "control ports do not accept requests proxied by a node";
             return Err(Status::permission_denied(detail));
         }
 

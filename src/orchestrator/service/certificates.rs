@@ -108,7 +108,7 @@ impl CertificateCalls {
     /// Refuses a name whose challenge cannot succeed.
     fn check_challenge(&self, name: &str, chosen: Option<Challenge>) -> Result<(), Status> {
         let is_wildcard = name.starts_with("*.");
-        let wildcard = || format!("{name}: certificate authorities verify wildcards by DNS");
+        let wildcard = || format!("{name}: wildcard certificates require the DNS challenge");
         if is_wildcard && chosen == Some(Challenge::Http) {
             return Err(status::with_next(&wildcard(), "add it without --http"));
         }
@@ -121,7 +121,7 @@ impl CertificateCalls {
             return Err(status::with_next(&wildcard(), next));
         }
         if has_no_hook && chosen == Some(Challenge::Dns) {
-            let why = format!("{name}: the DNS challenge needs a program that adds TXT records");
+            let why = format!("{name}: the DNS challenge requires a program that adds TXT records");
             return Err(status::with_next(&why, next));
         }
         Ok(())
@@ -141,7 +141,7 @@ impl CertificateService for CertificateCalls {
     ) -> Reply<AddCertificatesResponse> {
         let author = author(&request);
         if self.acme.is_none() && self.records.certificates().account.is_none() {
-            let why = "this fleet orders no certificates";
+            let why = "ACME is not enabled for this fleet";
             return Err(status::with_next(why, "start the orchestrator with --acme letsencrypt"));
         }
 
@@ -242,7 +242,7 @@ impl CertificateService for CertificateCalls {
         let connection = request.extensions().get::<GrpcConnectInfo>();
         let peer = connection.and_then(|connection| connection.peer.as_ref());
         if !self.cluster.token.is_certified_node(peer) {
-            let detail = "only nodes that show their certificate get these keys";
+            let detail = "a node certificate is required to fetch these keys";
             return Err(Status::permission_denied(detail));
         }
 
@@ -261,7 +261,9 @@ fn requested_names(
         (names, [], []) => Ok((names, None)),
         ([], names, []) => Ok((names, Some(Challenge::Dns))),
         ([], [], names) => Ok((names, Some(Challenge::Http))),
-        _ => Err(Status::invalid_argument("give only one of names, dns_names and http_names")),
+        _ => {
+            Err(Status::invalid_argument("only one of names, dns_names and http_names may be set"))
+        }
     }
 }
 

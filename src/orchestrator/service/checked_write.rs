@@ -37,7 +37,7 @@ pub(crate) async fn write_and_warn(
         Ok::<_, DriverError>((write, warnings))
     });
 
-    let failed = |_| DriverError::Unavailable("the rules cannot be compared".to_owned());
+    let failed = |_| DriverError::Unavailable("failed to compare the rules".to_owned());
     let (write, warnings) = comparing.await.map_err(failed)??;
 
     let author = write.note.author().to_owned();

@@ -51,7 +51,7 @@ impl ControlService for ControlCalls {
         let Done { outcome, failures } = done.map_err(|failure| match failure {
             FailedRecovery::Recover(error) => status::not_recovered(&error),
             FailedRecovery::Driver(error) => status::failed(&error),
-            FailedRecovery::TooManyNodes => Status::invalid_argument("too many nodes are named"),
+            FailedRecovery::TooManyNodes => Status::invalid_argument("too many nodes specified"),
         })?;
 
         let changes =
@@ -113,9 +113,9 @@ impl ControlService for ControlCalls {
         let archived = self.read_store(move |store| store.archived_of(&wanted)).await?;
         let mut named =
             archived.into_iter().rev().filter(|one| number == 0 || one.number == number);
-        let named = named.next().ok_or_else(|| {
-            Status::not_found(format!("there is no such archived version of rule {id}"))
-        })?;
+        let named = named
+            .next()
+            .ok_or_else(|| Status::not_found(format!("archived version of rule {id} not found")))?;
 
         // Write it again, if the caller may.
         let body = without_rollout(named.filed.record.body);
@@ -177,9 +177,9 @@ impl ControlCalls {
     ) -> Result<T, Status> {
         let store = self.shared.records.store.clone();
         let done = tokio::task::spawn_blocking(move || work(&store)).await;
-        done.map_err(|_| Status::internal("the archive cannot be read"))?.map_err(|error| {
-            tracing::error!(%error, "the archive failed");
-            Status::internal("the archive cannot be read")
+        done.map_err(|_| Status::internal("failed to read the archive"))?.map_err(|error| {
+            tracing::error!(%error, "archive operation failed");
+            Status::internal("failed to read the archive")
         })
     }
 }

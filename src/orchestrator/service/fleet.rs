@@ -55,7 +55,7 @@ impl FleetService for FleetCalls {
         let rule = RuleId::parse(&request.get_ref().problems_of_rule);
         let list = move || nodes(&shared, &NodePage::of(request.get_ref()), rule.as_ref(), here);
         let listed = tokio::task::spawn_blocking(list).await;
-        listed.map(Response::new).map_err(|_| Status::internal("the nodes cannot be listed"))
+        listed.map(Response::new).map_err(|_| Status::internal("failed to list nodes"))
     }
 
     async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
@@ -72,7 +72,7 @@ impl FleetService for FleetCalls {
             Some(WantedDocument::Outline(known)) => fleet_document::outline(&shared, known),
         };
         let made = tokio::task::spawn_blocking(make).await;
-        let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
+        let made = made.map_err(|_| Status::internal("failed to build the fleet document"))?;
 
         // The document is JSON, so the conversion to UTF-8 loses nothing.
         let document = String::from_utf8_lossy(&made).into_owned();
@@ -106,8 +106,9 @@ impl FleetService for FleetCalls {
             Forgetting::Done => Ok(Response::new(ForgetNodeResponse {})),
             Forgetting::Unknown => Err(status::no_node(&node)),
             Forgetting::Connected => {
-                let why = format!("node {node} is connected: it would be back at once");
-                Err(status::not_at_node(&node, &why, "end its process first"))
+                let why =
+                    format!("node {node} is still connected and would register again immediately");
+                Err(status::not_at_node(&node, &why, "stop the node first"))
             }
         }
     }
@@ -124,7 +125,7 @@ impl FleetService for FleetCalls {
         };
         let known = nodes.len();
         if known == 0 {
-            return Err(Status::not_found(format!("no node of group {group} is known")));
+            return Err(Status::not_found(format!("no nodes found in group {group}")));
         }
 
         let forgotten = forget_all(&self.shared.records, nodes).await;
@@ -191,9 +192,9 @@ pub(crate) async fn drain(
 
     match timeout(TIMES.drained, done).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(status::not_at_node(node, "its stream has just ended", "try again")),
+        Ok(false) => Err(status::not_at_node(node, "the node has just disconnected", "try again")),
         Err(_) => {
-            let why = format!("node {node} has not reported it within {:?}", TIMES.drained);
+            let why = format!("node {node} did not confirm the change within {:?}", TIMES.drained);
             Err(status::not_at_node(node, &why, "tradewind status"))
         }
     }
@@ -211,7 +212,7 @@ fn stream_for_orders(
     let at_node = || {
         let command = if draining { "drain" } else { "undrain" };
         let flag = if keep { " --keep" } else { "" };
-        format!("at its peer port: tradewind {command} {node}{flag} --node {node}")
+        format!("use the node's peer port: tradewind {command} {node}{flag} --node {node}")
     };
 
     match follower.stream {
@@ -221,7 +222,10 @@ fn stream_for_orders(
         }
         Some(_) if !follower.hello.takes_drain_order => {
             let release = &follower.hello.program_version;
-            let why = format!("node {node} runs release {release}, which takes no such order");
+            let why = format!(
+                "node {node} runs release {release}, which cannot be drained or undrained through \
+                 the orchestrator"
+            );
             Err(status::not_at_node(node, &why, &at_node()))
         }
         Some(stream) => Ok(stream),
@@ -229,7 +233,7 @@ fn stream_for_orders(
 }
 
 pub(super) fn read_node(name: &str) -> Result<NodeId, Status> {
-    let refused = || Status::invalid_argument(format!("{name:?} is not the name of a node"));
+    let refused = || Status::invalid_argument(format!("invalid node name {name:?}"));
     NodeId::parse(name).ok_or_else(refused)
 }
 

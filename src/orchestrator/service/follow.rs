@@ -50,7 +50,9 @@ impl Service<http::Request<Body>> for FollowServer {
         let shared = self.shared.clone();
         Box::pin(async move {
             if request.uri().path() != PATH {
-                return Ok(Status::unimplemented("there is only Follow").into_http());
+                return Ok(
+                    Status::unimplemented("unknown method; only Follow is supported").into_http()
+                );
             }
 
             let (head, body) = request.into_parts();

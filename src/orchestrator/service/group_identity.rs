@@ -36,7 +36,7 @@ impl Identities {
 
         let identity = token.identity(public_key, issued);
         if identity.revocation().is_some_and(|id| self.written(&id).is_some()) {
-            let why = format!("{identity} was revoked: start it with an empty data directory");
+            let why = format!("{identity} was revoked; restart it with an empty data directory");
             return Err(self.refuse_group_token(&why));
         }
         Ok(identity)
@@ -54,7 +54,7 @@ impl Identities {
         let token = GroupToken::parse(token);
         let Some(token) = token.filter(|token| token.group.name == *group) else {
             return Err(self.refuse_group_token(&format!(
-                "{node} renews its certificate only with a token of group {group}: give it one with \
+                "{node} needs a token for group {group} to renew its certificate; pass one with \
                  --join"
             )));
         };
@@ -62,8 +62,8 @@ impl Identities {
         self.check_group_token(&token, caller)?;
         if token.region != node.region {
             return Err(self.refuse_group_token(&format!(
-                "the token is for region {:?}, but {node} is in {:?}: give it a token for its \
-                 region, or start it with an empty data directory",
+                "the token is for region {:?}, but {node} is in {:?}; use a token for its region, \
+                 or start it with an empty data directory",
                 token.region, node.region
             )));
         }
@@ -120,7 +120,7 @@ impl Identities {
         let record = TokenRecord::of_group(&token, rand::random(), issuer);
         let token = token.sign(&self.cluster.keys.key);
         if token.len() > MAX_TOKEN_BYTES {
-            let detail = "the token would be too long: name fewer networks and prefixes";
+            let detail = "the token would be too long; specify fewer networks and prefixes";
             return Err(Status::invalid_argument(detail));
         }
 
@@ -132,21 +132,23 @@ impl Identities {
 pub(super) fn group_name(text: &str) -> Result<GroupName, Status> {
     GroupName::parse(text).ok_or_else(|| {
         Status::invalid_argument(format!(
-            "the name of a group has 1 to {MAX_NAME_LENGTH} lowercase letters, digits and dashes, \
-             and no dash at either end"
+            "a group name must be 1 to {MAX_NAME_LENGTH} lowercase letters, digits or dashes, and \
+             must not start or end with a dash"
         ))
     })
 }
 
 fn networks(texts: &[String]) -> Result<Vec<Network>, Status> {
     if texts.len() > MAX_NETWORKS {
-        let detail = format!("a token names at most {MAX_NETWORKS} networks");
+        let detail = format!("a token can list at most {MAX_NETWORKS} networks");
         return Err(Status::invalid_argument(detail));
     }
 
     let network = |text: &String| {
         Network::parse(text).ok_or_else(|| {
-            Status::invalid_argument(format!("{text:?} is not a network such as 10.1.0.0/16"))
+            Status::invalid_argument(format!(
+                "invalid network {text:?}: expected CIDR notation such as 10.1.0.0/16"
+            ))
         })
     };
     texts.iter().map(network).collect()
@@ -158,12 +160,13 @@ fn write_prefixes(wanted: Vec<String>) -> Result<Vec<String>, Status> {
     // Reserve one prefix, in which a node's certificate stores the name of its group.
     let most = limits::WRITE_PREFIXES - 1;
     if wanted.len() > most {
-        let detail = format!("the token of a group names at most {most} prefixes");
+        let detail = format!("a group token can list at most {most} prefixes");
         return Err(Status::invalid_argument(detail));
     }
 
     if wanted.iter().any(|prefix| prefix.is_empty() || prefix.starts_with(GROUP_PREFIX)) {
-        let detail = "a prefix is empty or begins no rule id: use '*' to allow every rule";
+        let detail =
+            "each prefix must be a non-empty start of a valid rule id; use '*' to allow all rules";
         return Err(Status::invalid_argument(detail));
     }
 

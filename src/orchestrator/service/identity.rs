@@ -54,7 +54,7 @@ pub(crate) struct Identities {
 impl Identities {
     pub(super) fn authority(&self) -> Result<&ClusterCa, Status> {
         self.cluster.authority.as_deref().ok_or_else(|| {
-            let detail = "this fleet has no CA: start the orchestrator with --advertise";
+            let detail = "this fleet has no CA; start the orchestrator with --advertise";
             Status::failed_precondition(detail)
         })
     }
@@ -64,7 +64,7 @@ impl Identities {
         let mut logged = self.logged.locked();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *logged = Some(Instant::now());
-            tracing::warn!(why, "refused a node that wants to join");
+            tracing::warn!(why, "refused a node's join request");
         }
     }
 
@@ -99,12 +99,12 @@ impl Identities {
         self.check_caller(caller)?;
         match (&self.records.view().fence, caller) {
             (None | Some(Fence::StoreFailed(_)), _) => Ok(()),
-            (Some(fence), Some(_)) => {
-                Err(Status::unavailable(format!("the fleet's revocations are not known: {fence}")))
-            }
+            (Some(fence), Some(_)) => Err(Status::unavailable(format!(
+                "the fleet's revocation list is unavailable: {fence}"
+            ))),
             // A node that wants to join is not trusted with the details.
             (Some(_), None) => Err(Status::unavailable(
-                "this orchestrator does not have the fleet's current rules: see `tradewind check`",
+                "this orchestrator does not have the fleet's current rules; see `tradewind check`",
             )),
         }
     }
@@ -139,8 +139,8 @@ impl Identities {
         check_key(key)?;
         let issued = self.authority()?.certify(identity, key, names, NODE_CERTIFICATE_LIFETIME);
         let chain = issued.map_err(|error| {
-            tracing::error!(%error, "a certificate cannot be issued");
-            Status::internal("the certificate cannot be issued")
+            tracing::error!(%error, "failed to issue a certificate");
+            Status::internal("failed to issue the certificate")
         })?;
 
         Ok(chain
@@ -161,7 +161,7 @@ impl Identities {
         let joined = joined.ok_or_else(|| Status::internal("the token has no name"))?;
         let check_revocation = || {
             if grant.identity.is_revoked(|id| self.written(id)) {
-                return Err(refuse("the join token was revoked: make another one"));
+                return Err(refuse("the join token was revoked; create a new one"));
             }
             Ok(())
         };
@@ -177,8 +177,8 @@ impl Identities {
             Ok(_) => {}
             Err(DriverError::Write(WriteError::Marked)) => {
                 return Err(refuse(
-                    "the join token was used already, or another node has joined with this name \
-                     since: make another token",
+                    "the join token has been used already, or another node has since joined with \
+                     this name; create a new token",
                 ));
             }
             Err(error) => return Err(status::failed(&error)),
@@ -215,7 +215,11 @@ impl IdentityService for Identities {
         let caller = request.extensions().get::<Caller>();
         let identity = match caller {
             Some(Caller::Known(identity) | Caller::Expired(identity)) => identity.clone(),
-            _ => return Err(Status::permission_denied("only the holder renews a certificate")),
+            _ => {
+                return Err(Status::permission_denied(
+                    "a certificate can only be renewed by its holder",
+                ));
+            }
         };
 
         let RenewRequest { public_key, token, peer_ip } = request.get_ref();
@@ -281,7 +285,7 @@ impl IdentityService for Identities {
         let retired = u32::try_from(marks.len()).unwrap_or(u32::MAX);
 
         if retired > 0 {
-            self.mark(marks, "retired the former cluster keys", &author(&request)).await?;
+            self.mark(marks, "retired the previous cluster keys", &author(&request)).await?;
         }
         Ok(Response::new(RetireKeysResponse { retired }))
     }
@@ -305,7 +309,7 @@ impl IdentityService for Identities {
 }
 
 fn caller_address<T>(request: &Request<T>) -> Result<IpAddr, Status> {
-    remote_ip(request.extensions()).ok_or_else(|| Status::unavailable("the connection has ended"))
+    remote_ip(request.extensions()).ok_or_else(|| Status::unavailable("the connection was closed"))
 }
 
 /// Checks that a key has the form of an uncompressed P-256 point: 0x04, x, y.
@@ -313,7 +317,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
     if key.len() == 65 && key[0] == 4 {
         return Ok(());
     }
-    Err(Status::invalid_argument("the public key is no P-256 point"))
+    Err(Status::invalid_argument("the public key is not a valid P-256 point"))
 }
 
 /// The name in the token of the caller.

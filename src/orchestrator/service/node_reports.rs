@@ -48,7 +48,9 @@ impl RelayService for NodeReportService {
 
     async fn relay(&self, request: Request<RelayRequest>) -> Reply<Self::RelayStream> {
         if request.get_ref().process == self.shared.others.process {
-            return Err(Status::failed_precondition("an orchestrator does not report to itself"));
+            return Err(Status::failed_precondition(
+                "an orchestrator cannot subscribe to its own node reports",
+            ));
         }
 
         let positions = Option::from_wire(&request.get_ref().purges, "purges");
@@ -102,7 +104,9 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
         let message = match message {
             Ok(message) => message,
             Err(RecvError::Lagged(_)) => {
-                let slow = Status::resource_exhausted("too slow: begin again");
+                let slow = Status::resource_exhausted(
+                    "the subscriber fell too far behind; reopen the stream",
+                );
                 return drop(out.send(Err(slow)).await);
             }
             Err(RecvError::Closed) => return,

@@ -99,14 +99,14 @@ async fn listen_to(shared: ErasedArc<OrchestratorContext>, url: String) {
         };
         let ended = match &channel {
             Some(channel) => remote.listen(channel.clone()).await,
-            None => Err(Status::invalid_argument("a malformed URL")),
+            None => Err(Status::invalid_argument("malformed URL")),
         };
 
         match ended {
             // The URL is another address of this orchestrator, so there is no failure to record.
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
-                tracing::debug!(%url, ?ended, "another orchestrator cannot be reached");
+                tracing::debug!(%url, ?ended, "failed to reach a peer orchestrator");
                 remote.shared.others.colleagues().lost(&url, remote.shared.clock.now());
             }
         }
@@ -131,7 +131,8 @@ impl RemoteNodes {
         let mut client =
             RelayServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
-        let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
+        let mut reports =
+            answer.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner();
         self.shared.others.colleagues().heard(&self.url, "");
 
         // Dispatch each message by its content.
@@ -161,7 +162,7 @@ impl RemoteNodes {
                 Ok(Some(report)) => self.handle_report(report).await,
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "another orchestrator sent an invalid node report")
+                    tracing::debug!(%error, "a peer orchestrator sent an invalid node report")
                 }
             }
         }
@@ -181,7 +182,7 @@ impl RemoteNodes {
         let Ok(heartbeat) = read_heartbeat(message) else { return };
         let view = self.shared.records.view();
         if let Err(error) = self.shared.fleet.heartbeats.record(&heartbeat, &view.ledger) {
-            tracing::debug!(%error, "a heartbeat from another orchestrator is ignored");
+            tracing::debug!(%error, "ignoring a heartbeat from a peer orchestrator");
         }
     }
 
@@ -281,7 +282,7 @@ pub(super) async fn order(
     node: &NodeId,
     DrainOrder { draining, keep }: DrainOrder,
 ) -> Result<(), Status> {
-    let channel = channel(cluster, url).ok_or_else(|| Status::internal("a malformed URL"))?;
+    let channel = channel(cluster, url).ok_or_else(|| Status::internal("malformed URL"))?;
     let request = SetDrainingRequest { node: node.as_str().to_owned(), draining, keep };
     let request = with_credentials(cluster, others, request);
     FleetServiceClient::new(channel).set_draining(request).await.map(drop)

@@ -62,7 +62,9 @@ pub(crate) async fn serve_grpc(
     let (Ok(reflection), Ok(reflection_alpha)) =
         (reflection_builder().build_v1(), reflection_builder().build_v1alpha())
     else {
-        tracing::error!("gRPC is not served: the built-in protobuf descriptors are malformed");
+        tracing::error!(
+            "failed to start the gRPC server: the built-in protobuf descriptors are malformed"
+        );
         return;
     };
 

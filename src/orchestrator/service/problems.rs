@@ -69,7 +69,7 @@ impl ProblemService for ProblemCalls {
             Some(Ok(())) => Ok(Response::new(TestNotificationResponse {})),
             Some(Err(error)) => Err(status::with_next(&error.to_string(), Undelivered::NEXT)),
             None => Err(status::with_next(
-                "this orchestrator has no receiver",
+                "this orchestrator has no notification webhook configured",
                 "start it with --notify URL",
             )),
         }
@@ -113,7 +113,7 @@ fn check_subject(
 ) -> Result<(), Status> {
     let is_new = request.duration_ms > 0;
     match SilenceScope::parse(&request.scope) {
-        None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
+        None => return Err(Status::invalid_argument("the scope must be problem, rule or node")),
         Some(SilenceScope::Rule) => {
             let id = read_id(&request.name)?;
             let view = shared.records.view();
@@ -124,7 +124,7 @@ fn check_subject(
         }
         Some(_) if !caller.has(Right::Operate) => {
             return Err(Status::permission_denied(format!(
-                "{caller} may only silence its own rules, with --rule"
+                "{caller} may only silence its own rules; use --rule"
             )));
         }
         Some(SilenceScope::Node) => {

@@ -126,7 +126,8 @@ impl Identities {
         let replaced = replace_all(&self.records, &self.cluster, author, who).await;
         let Exposed { replaced, uploads } = replaced.map_err(|error| {
             Status::unavailable(format!(
-                "{revoked} is revoked, but the certificates of the fleet stay in use: {error}"
+                "{revoked} was revoked, but the fleet's certificates could not be replaced: \
+                 {error}"
             ))
         })?;
         Ok((u32::try_from(replaced).unwrap_or(u32::MAX), uploads))

@@ -114,7 +114,7 @@ impl RolloutService for RolloutCalls {
         let ledger = self.records.view().ledger.clone();
         let group = self.records.rollouts.find(&ledger, &name, now);
         let group =
-            group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
+            group.ok_or_else(|| Status::not_found(format!("rollout {name:?} not found")))?;
 
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
         let claim = CallerPermissions::new(caller).check_changes(&self.records, changes).await?;
@@ -124,7 +124,7 @@ impl RolloutService for RolloutCalls {
             "pause" => "paused",
             "resume" => "resumed",
             "abort" => "aborted",
-            _ => return Err(Status::invalid_argument("an action is pause, resume or abort")),
+            _ => return Err(Status::invalid_argument("the action must be pause, resume or abort")),
         };
 
         let why = caller_note.message();
@@ -165,7 +165,8 @@ impl RolloutCalls {
         let settings = wanted.clone();
         let planning =
             tokio::task::spawn_blocking(move || plan(&records, &fleet, &requested, &settings));
-        let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
+        let planned =
+            planning.await.map_err(|_| Status::internal("failed to plan the rollout stages"))?;
         planned.map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
@@ -181,7 +182,10 @@ impl RolloutCalls {
                 && is_unknown(region)
             {
                 let known: Vec<String> = known.into_iter().filter(|one| !one.is_empty()).collect();
-                let detail = format!("no node is in region {region}; known: {}", known.join(", "));
+                let detail = format!(
+                    "no nodes found in region {region}; known regions: {}",
+                    known.join(", ")
+                );
                 return Err(Status::invalid_argument(detail));
             }
         }
@@ -210,8 +214,10 @@ impl RolloutCalls {
 fn read_request(request: &StageRulesRequest) -> Result<start::StagingRequest, Status> {
     let stage = |text: &String| {
         Stage::parse(text).ok_or_else(|| {
-            let detail =
-                format!("{text:?} is not a stage: node, 10%, the name of a region, or regions");
+            let detail = format!(
+                "invalid stage {text:?}: expected `node`, a percentage such as 10%, a region \
+                     name or `regions`"
+            );
             Status::invalid_argument(detail)
         })
     };
@@ -220,13 +226,16 @@ fn read_request(request: &StageRulesRequest) -> Result<start::StagingRequest, St
     let stage_time = match request.stage_time.as_str() {
         "" => DEFAULT_STAGE_TIME,
         text => parse_duration(text)
-            .map_err(|_| Status::invalid_argument("stage_time is not a duration such as 1m"))?,
+            .map_err(|_| Status::invalid_argument("stage_time must be a duration such as 1m"))?,
     };
 
     let unclear = match request.unclear.as_str() {
         "" => Unclear::Wait,
         text => read_unclear(text).ok_or_else(|| {
-            Status::invalid_argument("unclear is not wait, continue=30m or revert=30m")
+            Status::invalid_argument(
+                "`unclear` must be `wait`, `continue=DURATION` or `revert=DURATION`, for example \
+                 `revert=30m`",
+            )
         })?,
     };
 

@@ -223,8 +223,8 @@ impl RuleService for RuleCalls {
         let reader = CallerPermissions::of(&request);
 
         let permit = self.watchers.clone().try_acquire_owned();
-        let permit =
-            permit.map_err(|_| Status::resource_exhausted("too many clients watch the rules"))?;
+        let permit = permit
+            .map_err(|_| Status::resource_exhausted("too many clients are watching the rules"))?;
         let watch =
             WatchSession::begin(request.into_inner(), reader, &self.records.published).await?;
 
@@ -257,7 +257,7 @@ impl RuleService for RuleCalls {
         let wanted: BTreeSet<String> = request.into_inner().rules.into_iter().collect();
         let found =
             self.records.never_matching.clone().refresh(self.records.published.clone()).await;
-        let found = found.ok_or_else(|| Status::internal("the rules cannot be compared"))?;
+        let found = found.ok_or_else(|| Status::internal("failed to compare the rules"))?;
 
         let is_wanted = |id: &RuleId| wanted.is_empty() || wanted.contains(id.as_str());
         let rules = found
@@ -277,7 +277,9 @@ impl RuleService for RuleCalls {
         let after = match request.page_token.as_str() {
             "" => None,
             token => Some(token.parse().map_err(|_| {
-                Status::invalid_argument("page_token is not from an earlier response")
+                Status::invalid_argument(
+                    "invalid page_token: it must come from an earlier response",
+                )
             })?),
         };
 
@@ -306,7 +308,9 @@ impl RuleService for RuleCalls {
             request.into_inner();
         let newest = self.records.view().ledger.head().revision.0;
         if revision > newest {
-            return Err(Status::out_of_range(format!("the newest revision is {newest}")));
+            return Err(Status::out_of_range(format!(
+                "revision out of range: the latest revision is {newest}"
+            )));
         }
 
         let since = ChangedSinceQuery {
@@ -340,7 +344,7 @@ impl RuleService for RuleCalls {
         };
 
         let before = (!page_token.is_empty()).then(|| page_token.parse().map(Revision)).transpose();
-        let before = before.map_err(|_| Status::invalid_argument("the page token is not valid"))?;
+        let before = before.map_err(|_| Status::invalid_argument("invalid page token"))?;
 
         let (changes, next) =
             read_history(self.records.stored_changes(Period { since, before }).await)?;
@@ -352,9 +356,9 @@ impl RuleService for RuleCalls {
 }
 
 fn read_history<T>(read: Result<Result<T, StoreError>, JoinError>) -> Result<T, Status> {
-    let failed = || Status::internal("reading the history failed");
+    let failed = || Status::internal("failed to read the history");
     read.map_err(|_| failed())?.map_err(|error| {
-        tracing::error!(%error, "reading a rule's history failed");
+        tracing::error!(%error, "failed to read a rule's history");
         failed()
     })
 }
@@ -448,7 +452,7 @@ pub(super) async fn read_large<R: Send + 'static, T: Send + 'static>(
         let _held = request.extensions().get::<HeldBody>().cloned();
         read(request.into_inner())
     });
-    reading.await.map_err(|_| Status::internal("reading the rules failed"))
+    reading.await.map_err(|_| Status::internal("failed to read the rules"))
 }
 
 pub(super) fn read_id(text: &str) -> Result<RuleId, Status> {

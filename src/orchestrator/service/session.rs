@@ -114,7 +114,7 @@ impl FollowSession {
             ended = self.follow() => ended,
             () = out.closed() => Ok(()),
             () = shared.stopping.cancelled() => {
-                Err(Status::unavailable("the orchestrator is going down"))
+                Err(Status::unavailable("the orchestrator is shutting down"))
             }
         };
 
@@ -128,7 +128,9 @@ impl FollowSession {
     /// Performs the handshake, and then runs the stream's loops.
     async fn follow(&mut self) -> Result<(), Status> {
         let hello = timeout(TIMES.open_stream, self.receive_hello()).await;
-        let mut hello = hello.map_err(|_| Status::deadline_exceeded("hello did not come"))??;
+        let mut hello = hello.map_err(|_| {
+            Status::deadline_exceeded("the node did not send its hello message in time")
+        })??;
         self.apply_certificate(&mut hello)?;
 
         let is_certified = self.certified.is_some();
@@ -159,7 +161,7 @@ impl FollowSession {
 
         match parsed {
             Some(FromNode::Hello(hello)) => Ok(*hello),
-            _ => Err(Status::invalid_argument("a stream begins with hello")),
+            _ => Err(Status::invalid_argument("the first message on a stream must be a hello")),
         }
     }
 
@@ -203,9 +205,7 @@ async fn end_of_certificate(
             return status::revoked(shared.cluster.token.is_drained(identity));
         }
         if is_in_group && shared.clock.wall() > *expires {
-            return Status::aborted(
-                "the certificate of this connection has expired: connect again",
-            );
+            return Status::aborted("this connection's certificate has expired; reconnect");
         }
 
         if changed.changed().await.is_err() {
@@ -250,7 +250,7 @@ impl NodeStream {
         if has_unknown_commits && let Some(signed) = head {
             let seen =
                 shared.records.ask(|reply| DriverCommand::Saw(node.clone(), signed, reply)).await;
-            seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
+            seen.map_err(|_| Status::unavailable("the orchestrator is shutting down"))?;
         }
 
         // Refuse a node that is too old for the rules, unless this orchestrator may have lost data.
@@ -265,7 +265,7 @@ impl NodeStream {
         let (stream, is_new) =
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
         if shared.fleet.followers().is_contested(&node, shared.clock.now()) {
-            tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
+            tracing::warn!(%node, "two nodes are using this name; start one of them with a different --id");
         }
         shared.fleet.refusals.forget(&node);
         let announcement = || Some(FromNode::Hello(Box::new(hello.clone())));
@@ -404,15 +404,15 @@ async fn notify_driver(records: &LedgerRecords, command: DriverCommand) {
 /// Sends frames to the node, and waits while the node is not reading.
 async fn send(out: &Out, frames: impl IntoIterator<Item = Bytes>) -> Result<(), Status> {
     for frame in frames {
-        out.send(Ok(frame)).await.map_err(|_| Status::cancelled("the node is gone"))?;
+        out.send(Ok(frame)).await.map_err(|_| Status::cancelled("the node has disconnected"))?;
     }
     Ok(())
 }
 
-const TOO_MANY_NODES: &str = "this orchestrator has as many nodes as it serves";
+const TOO_MANY_NODES: &str = "this orchestrator has reached its maximum number of nodes";
 /// The number of connections that nodes cannot take, so that operators and writers can still
 /// connect.
 const RESERVED_CONNECTIONS: usize = 256;
-const OTHER_NAME: &str = "its certificate has another name than it says";
+const OTHER_NAME: &str = "the node's name does not match its certificate";
 const OTHER_CLUSTER: &str =
     "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";

@@ -125,7 +125,7 @@ pub(super) fn failed(error: &DriverError) -> Status {
 }
 
 pub(super) fn no_rule(id: &RuleId) -> Status {
-    let text = format!("there is no rule {id}");
+    let text = format!("rule {id} not found");
     with_reason(Code::NotFound, "RULE_NOT_FOUND", &text, [("rule", id.to_string())])
 }
 
@@ -140,13 +140,13 @@ pub(super) fn position_ahead(own: Position) -> Status {
 }
 
 pub(super) fn position_of_other_fleet() -> Status {
-    let text = "the position is from another fleet, or from before this one was set up anew; \
-                list the rules again";
+    let text = "the position is from another fleet, or from before this one was recreated; list the \
+         rules again";
     with_reason(Code::OutOfRange, "OTHER_FLEET", &text, [])
 }
 
 pub(super) fn no_node(node: &NodeId) -> Status {
-    let text = format!("there is no node {node}");
+    let text = format!("node {node} not found");
     let metadata = [("node", node.to_string()), ("next", "tradewind status".to_owned())];
     with_reason(Code::NotFound, "NODE_NOT_FOUND", &text, metadata)
 }

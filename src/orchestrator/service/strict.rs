@@ -91,7 +91,7 @@ async fn check(
         timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + MESSAGE_PREFIX_BYTES))
             .await;
     let reading = reading
-        .map_err(|_| Status::deadline_exceeded("the request did not arrive completely in time"))?;
+        .map_err(|_| Status::deadline_exceeded("the request was not fully received in time"))?;
     let (bytes, held) = reading.map_err(|error| {
         let detail = error.to_string();
         match error {
@@ -110,7 +110,7 @@ async fn check(
         check_request(message, content)?;
         request_unknown_fields(message, content).map_or(Ok(()), Err)
     });
-    let checked = checking.await.map_err(|_| Status::internal("checking the request failed"))?;
+    let checked = checking.await.map_err(|_| Status::internal("failed to validate the request"))?;
     checked.map_err(|problems| status::invalid(&problems))?;
 
     head.extensions.insert(held);

@@ -26,7 +26,7 @@ impl SyncService for SyncHeartbeats {
         let rights = CallerPermissions::of(&request);
         let report = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
         let owner = Marker::Owner.id(&report.heartbeat.prefix);
-        let owner = owner.ok_or_else(|| Status::invalid_argument("the prefix is not valid"))?;
+        let owner = owner.ok_or_else(|| Status::invalid_argument("invalid prefix"))?;
 
         let view = self.records.view();
         rights.check_access(&view.ledger, &owner)?;

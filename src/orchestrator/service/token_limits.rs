@@ -34,7 +34,7 @@ pub(super) fn holder(
 ) -> Result<Identity, Status> {
     if request.write.len().max(request.hosts.len()) > limits::WRITE_PREFIXES {
         let most = limits::WRITE_PREFIXES;
-        let detail = format!("a token names at most {most} prefixes and {most} hosts");
+        let detail = format!("a token can list at most {most} prefixes and {most} hosts");
         return Err(Status::invalid_argument(detail));
     }
 
@@ -45,7 +45,7 @@ pub(super) fn holder(
 
     let role = Role::parse(&request.role).filter(|role| *role != Role::Orchestrator);
     let role = role.ok_or_else(|| {
-        Status::invalid_argument("the role is purger, reader, writer, operator or node")
+        Status::invalid_argument("the role must be purger, reader, writer, operator or node")
     })?;
 
     Ok(Identity {
@@ -61,14 +61,17 @@ pub(super) fn holder(
 }
 
 pub(super) fn holder_name(text: &str) -> Result<NodeId, Status> {
-    NodeId::parse(text).ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))
+    NodeId::parse(text)
+        .ok_or_else(|| Status::invalid_argument("the name must match [a-z0-9-]{1,63}"))
 }
 
 /// Validates the requested lifetime of a token.
 pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
     let valid = Duration::from_millis(valid_ms);
     if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
-        return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
+        return Err(Status::invalid_argument(
+            "the token lifetime must be between 1 ms and one year",
+        ));
     }
     Ok(valid)
 }
@@ -78,7 +81,7 @@ pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
 pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Status> {
     let most = limits::WORD_BYTES;
     if region.len() > most || prefixes.iter().any(|prefix| prefix.len() > most) {
-        let detail = format!("a region and a prefix have at most {most} bytes");
+        let detail = format!("the region and each prefix must be at most {most} bytes");
         return Err(Status::invalid_argument(detail));
     }
     Ok(())
@@ -91,7 +94,7 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
         caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
     if issuers.len() > MAX_ISSUERS {
         return Err(Status::permission_denied(format!(
-            "a token derives from at most {MAX_ISSUERS} others: ask {} for it",
+            "a token's chain of issuers can be at most {MAX_ISSUERS} long; ask {} to issue it",
             issuers[0].name
         )));
     }
@@ -113,8 +116,8 @@ fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result
 
     if !is_node && request.name == LOCAL {
         return Err(Status::invalid_argument(format!(
-            "the name {LOCAL} belongs to operator.token on the machines of orchestrators, and a \
-             token of that name could not be revoked without it: choose another name"
+            "the name {LOCAL} is reserved for operator.token on orchestrator machines, which \
+             would be revoked along with this token; choose another name"
         )));
     }
     Ok(())
@@ -124,11 +127,13 @@ fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result
 /// every rule, and usually comes from an unset shell variable.
 fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Status> {
     if wanted.iter().any(String::is_empty) {
-        let detail = "a prefix is empty: leave it out to allow every rule";
+        let detail = "a prefix must not be empty; omit it to allow all rules";
         return Err(Status::invalid_argument(detail));
     }
     if wanted.iter().any(|prefix| prefix.starts_with(GROUP_PREFIX)) {
-        return Err(Status::invalid_argument(format!("no rule id begins with {GROUP_PREFIX}")));
+        return Err(Status::invalid_argument(format!(
+            "a rule id cannot start with {GROUP_PREFIX}"
+        )));
     }
 
     let Some(Caller::Known(identity)) = caller else { return Ok(()) };
@@ -138,7 +143,8 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
         return Ok(());
     }
 
-    let detail = format!("{identity} can grant only rules that begin with {}", own.join(", "));
+    let detail =
+        format!("{identity} can only grant access to rules that start with {}", own.join(", "));
     Err(Status::permission_denied(detail))
 }
 
@@ -151,7 +157,9 @@ fn hosts_and_pools(
     let issuer_has_only_pools =
         caller.and_then(Caller::limited_to_hosts).is_some_and(Identity::has_only_pools);
     if issuer_has_only_pools && !request.hosts.is_empty() {
-        return Err(Status::permission_denied("you can grant no host: your token has only pools"));
+        return Err(Status::permission_denied(
+            "cannot grant access to hosts because your token is limited to pools",
+        ));
     }
 
     let hosts = hosts(caller, request)?;
@@ -169,7 +177,7 @@ fn hosts_and_pools(
 fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let CreateTokenRequest { hosts, write, role, .. } = request;
     if role == Role::Purger.as_str() && hosts.is_empty() {
-        let detail = "a purger needs --host: name its hosts, or give '*' for every host";
+        let detail = "a purger token requires --host; list its hosts, or pass '*' for all hosts";
         return Err(Status::invalid_argument(detail));
     }
 
@@ -193,7 +201,8 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         caller_hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
     let covered = |host: &HostPattern| grantable.iter().any(|own| covers(own, host));
     if !caller_hosts.is_empty() && (wants_all || !wanted.iter().all(covered)) {
-        let detail = format!("you can grant only these hosts: {}", caller_hosts.join(", "));
+        let detail =
+            format!("you can only grant access to these hosts: {}", caller_hosts.join(", "));
         return Err(Status::permission_denied(detail));
     }
 
@@ -222,20 +231,25 @@ fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
 
     if wanted.len() > limits::WRITE_PREFIXES || !wanted.iter().all(|it| is_port_pattern(it)) {
         return Err(Status::invalid_argument(format!(
-            "a token has up to {} ports, each a name such as ssh or a pattern such as 'spare-*'",
+            "a token can list at most {} ports, each a name such as ssh or a pattern such as \
+             'spare-*'",
             limits::WRITE_PREFIXES
         )));
     }
     if role == Role::Node.as_str() || hosts.is_empty() && write.is_empty() {
         return Err(Status::invalid_argument(
-            "--port needs --prefix or --host: a token without limits has all ports",
+            "--port requires --prefix or --host because an unrestricted token already covers all \
+             ports",
         ));
     }
 
     if let Some(Caller::Known(identity)) = caller
         && let Some(foreign) = wanted.iter().find(|pattern| !identity.has_port(pattern))
     {
-        let detail = format!("{identity} cannot grant the port {foreign}, which it does not have");
+        let detail = format!(
+            "{identity} cannot grant access to port {foreign} because its own token does not \
+             include it"
+        );
         return Err(Status::permission_denied(detail));
     }
     Ok(wanted.clone())
@@ -246,22 +260,27 @@ fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
 fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let wanted = &request.pools;
     if wanted.len() > limits::WRITE_PREFIXES {
-        let detail = format!("a token names at most {} pools", limits::WRITE_PREFIXES);
+        let detail = format!("a token can list at most {} pools", limits::WRITE_PREFIXES);
         return Err(Status::invalid_argument(detail));
     }
     if !wanted.is_empty() && request.role == Role::Node.as_str() {
-        return Err(Status::invalid_argument("a node serves all pools, so its token names none"));
+        return Err(Status::invalid_argument(
+            "a node token cannot be limited to pools because nodes serve all pools",
+        ));
     }
     if let Some(invalid) = wanted.iter().find(|pattern| !is_pool_pattern(pattern)) {
         return Err(Status::invalid_argument(format!(
-            "{} is neither the name of a pool nor a pattern such as 'prod/*'",
+            "invalid pool {}: expected a pool name or a pattern such as 'prod/*'",
             quoted(invalid)
         )));
     }
 
     let Some(Caller::Known(identity)) = caller else { return Ok(wanted.clone()) };
     if let Some(foreign) = wanted.iter().find(|pattern| !identity.has_pool(pattern)) {
-        let detail = format!("{identity} cannot grant the pool {foreign}, which it does not have");
+        let detail = format!(
+            "{identity} cannot grant access to pool {foreign} because its own token does not \
+             include it"
+        );
         return Err(Status::permission_denied(detail));
     }
 

@@ -47,8 +47,9 @@ impl Identities {
             || self.is_node_name(&holder_name(name)?, &tokens);
         if is_taken {
             return Err(Status::already_exists(format!(
-                "the name {name} belongs to a node or to a token of another issuer, and `tradewind \
-                 revoke {name}` would revoke both: choose another name, such as {}-{name}",
+                "the name {name} is already used by a node or by another issuer's token, and \
+                 `tradewind revoke {name}` would revoke both; choose another name, such as \
+                 {}-{name}",
                 new.issuer
             )));
         }

@@ -97,8 +97,9 @@ impl Identities {
             followers.iter().any(|node| node.stream.is_some() || node.last_seen.is_some());
         if issuer.name != LOCAL && !has_report && followers.iter().any(|node| !node.shut_down) {
             return Err(Status::unavailable(
-                "no node has connected since this orchestrator started, so it may lack revocations: \
-                 wait for a node, or make the token on the orchestrator's machine",
+                "no node has connected since this orchestrator started, so its revocation list \
+                 may be incomplete; wait for a node to connect, or create the token on the \
+                 orchestrator's machine",
             ));
         }
         Ok(Some(issuer))
@@ -124,7 +125,7 @@ impl Identities {
         // Check the name again, and withdraw the record if it is taken. Another call, perhaps at
         // another orchestrator, may have been faster.
         if let Err(refusal) = self.check_name(record) {
-            let note = CommitNote::new("", "removes the record of a refused token");
+            let note = CommitNote::new("", "remove the record of a refused token");
             let intents = vec![intent(record, Body::Retired)];
             let removed = self.records.write(Write { intents, note, ..Write::default() }).await;
             removed.map_err(|error| status::failed(&error))?;
@@ -194,7 +195,8 @@ impl Identities {
             return Ok(());
         }
         if !request.get_ref().replace {
-            let detail = format!("there is a {node} already: --replace revokes its certificate");
+            let detail =
+                format!("there is a {node} already; pass --replace to revoke its certificate");
             return Err(Status::already_exists(detail));
         }
 
@@ -211,8 +213,8 @@ impl Identities {
         }
 
         Err(Status::resource_exhausted(format!(
-            "{MAX_TEAM_TOKENS} valid tokens derive from that of {team}, which is the limit: wait \
-             until some expire, and use a shorter --valid"
+            "{team} has reached the limit of {MAX_TEAM_TOKENS} valid derived tokens; wait for \
+             some to expire, and use a shorter --valid"
         )))
     }
 
@@ -228,11 +230,11 @@ impl Identities {
             return;
         }
 
-        let note = CommitNote::new("", "removes the records of expired tokens");
+        let note = CommitNote::new("", "remove the records of expired tokens");
         // A failure is harmless: another call may have removed the records, and issuing the next
         // token tries again.
         if let Err(error) = self.records.write(Write { intents, note, ..Write::default() }).await {
-            tracing::debug!(%error, "the records of expired tokens were not removed");
+            tracing::debug!(%error, "failed to remove the records of expired tokens");
         }
     }
 }
@@ -245,5 +247,5 @@ fn intent(record: &TokenRecord, body: Body) -> Intent {
 fn expiry_of_caller<T>(request: &Request<T>) -> Result<WallTime, Status> {
     let authorization = request.metadata().get("authorization").and_then(|it| it.to_str().ok());
     let grant = authorization.and_then(|value| Grant::parse(value.split_once(' ')?.1));
-    grant.map(|grant| grant.expires).ok_or_else(|| Status::internal("the call has no token"))
+    grant.map(|grant| grant.expires).ok_or_else(|| Status::internal("the request has no token"))
 }

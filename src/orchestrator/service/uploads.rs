@@ -53,7 +53,7 @@ pub(super) async fn put(
     let PutCertificateRequest { chain, key, names, source } = request.into_inner();
     check_source(&caller, &source)?;
     if cluster.authority.is_none() {
-        let why = "only nodes that have joined with a certificate get private keys";
+        let why = "private keys are only sent to nodes that joined with a certificate";
         return Err(status::with_next(why, "start the orchestrator with --advertise HOST"));
     }
 
@@ -68,11 +68,11 @@ pub(super) async fn put(
     let pair = pair.map_err(|why| Status::invalid_argument(format!("the certificate {why}")))?;
 
     if let Some(name) = names.iter().find(|name| !pair.names.is_empty() && !pair.covers(name)) {
-        let why = format!("the certificate is for {}, and not for {name}", pair.names.join(", "));
+        let why = format!("the certificate is for {}, not for {name}", pair.names.join(", "));
         return Err(Status::invalid_argument(why));
     }
     if pair.ends <= records.clock.wall() {
-        return Err(Status::invalid_argument("the certificate has expired: renew it first"));
+        return Err(Status::invalid_argument("the certificate has expired; renew it first"));
     }
 
     let team = caller.limited_to_hosts().map(|holder| holder.chain().swap_remove(0).name);
@@ -132,7 +132,7 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
     if !(1..=limits::UPLOAD_SOURCE_BYTES).contains(&source.len()) || !source.bytes().all(is_plain) {
         return Err(Status::invalid_argument(format!(
-            "a source has 1 to {} letters, digits and characters of -._/",
+            "the source must be 1 to {} characters long and contain only letters, digits and -._/",
             limits::UPLOAD_SOURCE_BYTES
         )));
     }
@@ -141,7 +141,9 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::permission_denied(match source {
-        MANUAL_SOURCE => format!("{caller} may not upload or remove certificates: operators may"),
+        MANUAL_SOURCE => {
+            format!("{caller} may not upload or remove certificates; an operator token is required")
+        }
         _ => format!("{caller} may not change the certificates from {source}"),
     }))
 }
@@ -149,7 +151,10 @@ fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
 /// Parses host names. Returns them normalised and deduplicated, and also as host patterns.
 fn read_names(texts: &[String]) -> Result<(Vec<String>, Vec<HostPattern>), Status> {
     if !(1..=limits::UPLOAD_NAMES).contains(&texts.len()) {
-        return Err(Status::invalid_argument(format!("give 1 to {} names", limits::UPLOAD_NAMES)));
+        return Err(Status::invalid_argument(format!(
+            "between 1 and {} names are required",
+            limits::UPLOAD_NAMES
+        )));
     }
 
     let patterns: Result<Vec<_>, _> = texts.iter().map(|text| host_pattern(text)).collect();

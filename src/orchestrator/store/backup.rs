@@ -80,7 +80,8 @@ fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> 
     }
 
     Err(io::Error::other(
-        "the store changed during every copy; name a faster disk, or stop the orchestrator first",
+        "the store changed during every copy attempt; back up to a faster disk or stop the \
+         orchestrator first",
     ))
 }
 

@@ -55,8 +55,8 @@ impl EditConflict {
         let lost = name(&self.lost);
 
         let text = format!(
-            "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \
-             is not; `tradewind rule discard {id}` accepts that"
+            "rule {id} was edited on both sides of a partition: {in_force} is active and {lost} \
+             is not; run `tradewind rule discard {id}` to accept this"
         );
         let next = NextStep::advise(
             "to restore the other edit",

@@ -17,24 +17,24 @@ pub enum StoreError {
         reason: io::Error,
     },
     /// Another process has this directory open.
-    #[error("another orchestrator runs on {}", .0.display())]
+    #[error("another orchestrator is already using {}", .0.display())]
     Locked(PathBuf),
     /// A newer release wrote the store, in the format that the text describes. Nothing was changed.
     #[error("{path} was {1}; start that release or restore a backup", path = .0.display())]
     Newer(PathBuf, String),
     /// The stored data is inconsistent. Nothing was changed.
     #[error(
-        "the store is damaged: {0}; move store.redb away, keep cluster.key, start again and run \
-         `tradewind orchestrator recover`, or replace store.redb with a backup"
+        "the store is corrupt: {0}; restore store.redb from a backup, or move it aside (keep \
+         cluster.key), restart and run `tradewind orchestrator recover`"
     )]
     Damaged(String),
     /// The store exists, but its cluster key is missing.
-    #[error("there is a store, but {} is missing; put a copy of it back", .0.display())]
+    #[error("the store exists, but {} is missing; restore it from a backup", .0.display())]
     KeyLost(PathBuf),
     /// The shared log exists, but its cluster key is missing.
     #[error(
-        "the store in etcd is of a fleet whose key is not here: copy cluster.key of another \
-         orchestrator to {}, and authority.key if there is one",
+        "the cluster key for the store in etcd is missing; copy cluster.key from another \
+         orchestrator to {}, along with authority.key if it exists",
         .0.display()
     )]
     NoSharedKey(PathBuf),
@@ -45,13 +45,13 @@ pub enum StoreError {
     #[error("{0}")]
     Log(String),
     /// The file is not a cluster key.
-    #[error("{} is not a cluster key", .0.display())]
+    #[error("{} is not a valid cluster key", .0.display())]
     BadKey(PathBuf),
     /// The store's file was deleted or replaced while the orchestrator ran; nothing was touched.
     /// The text states whether the cluster key is still on disk.
     #[error(
-        "{path} was deleted or replaced while the orchestrator ran; {1}; start it again and run \
-         `tradewind orchestrator recover`",
+        "{path} was deleted or replaced while the orchestrator was running ({1}); restart the \
+         orchestrator and run `tradewind orchestrator recover`",
         path = .0.display()
     )]
     Deleted(PathBuf, &'static str),

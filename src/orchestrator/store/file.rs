@@ -68,7 +68,8 @@ fn open_with(
 
     // Report a panic as damage, because the database library panics at some kinds of it.
     let opened = catch_unwind(AssertUnwindSafe(|| open(&builder)));
-    let opened = opened.map_err(|_| StoreError::Damaged("its structure is invalid".to_owned()))?;
+    let opened =
+        opened.map_err(|_| StoreError::Damaged("invalid database file structure".to_owned()))?;
     opened.map_err(|error| match error {
         DatabaseError::DatabaseAlreadyOpen => StoreError::Locked(path.to_owned()),
         DatabaseError::Storage(StorageError::Corrupted(what)) => StoreError::Damaged(what),

@@ -137,9 +137,11 @@ impl KeyFile {
 /// A random key for the file at `path`.
 pub(crate) fn new_key(path: &Path) -> Result<PrivateKey, StoreError> {
     let mut seed = [0u8; 32];
-    SysRng
-        .try_fill_bytes(&mut seed)
-        .map_err(|_| StoreError::io("make a key", path)(io::Error::other("no randomness")))?;
+    SysRng.try_fill_bytes(&mut seed).map_err(|_| {
+        StoreError::io("generate a key", path)(io::Error::other(
+            "the system's random number generator failed",
+        ))
+    })?;
     Ok(PrivateKey::from_seed(seed))
 }
 

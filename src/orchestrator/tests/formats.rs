@@ -143,7 +143,7 @@ async fn legacy_nodes_block_only_protection_and_cache_rules() {
     let locked = "TARGETS, filters: [{ basicAuth: { usersFile: staff } }]";
     let elsewhere = &format!("nodes: {{ regions: [nowhere] }}, {locked}");
     let writes = [
-        (locked, Some("rule a protects its hosts, and cannot be put in force at n0,")),
+        (locked, Some("rule a protects its hosts and cannot be activated on n0,")),
         ("site: {}, filters: [{ rateLimit: { rate: 9/day } }]", Some("at 2 nodes (n0, n1),")),
         ("site: {}, limits: { maxInFlight: 9 }", Some("site a protects its hosts")),
         ("TARGETS, filters: [{ cache: {} }]", Some("rule a has a cache filter")),
@@ -151,7 +151,7 @@ async fn legacy_nodes_block_only_protection_and_cache_rules() {
         (elsewhere, None),
         ("site: {}", None),
         // The node would keep the previous version, which is for all nodes.
-        (elsewhere, Some("at n0,")),
+        (elsewhere, Some("on n0,")),
     ];
     for (data, expected) in writes {
         let refusal = refusal(&orchestrator, data).await;

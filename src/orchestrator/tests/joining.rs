@@ -34,8 +34,8 @@ async fn rejects_old_node_that_would_expose_or_block_host() {
     let staff = site("a.test", "staff");
 
     for (held, format, refusal) in [
-        (json!({ "a": protected_database() }), FORMAT_OF_0_4, Some("answer 503 for every host")),
-        (json!({ "a": with_filter(json!({ "clientHeaders": {} })) }), 9, Some("answer 503")),
+        (json!({ "a": protected_database() }), FORMAT_OF_0_4, Some("return 503 for every host")),
+        (json!({ "a": with_filter(json!({ "clientHeaders": {} })) }), 9, Some("return 503")),
         (json!({ "a": staff }), 0, Some("serve a.test without that protection")),
         (json!({ "a": staff, "b": site("a.test", "guests") }), 1, Some("site b")),
         (json!({ "a": staff }), 1, None),

@@ -61,7 +61,7 @@ async fn unknown_port_is_reported_and_rejected_in_new_rules() {
     .await;
 
     let refused = apply(&orchestrator, json!({ "admin": web("spare-2") })).await.unwrap_err();
-    assert!(refused.message().contains("spare-2, which none of its nodes has"), "{refused}");
+    assert!(refused.message().contains("spare-2, which none of its nodes listens on"), "{refused}");
     apply(&orchestrator, json!({ "admin": web("spare-1"), "early": tcp("gone", "eu") }))
         .await
         .unwrap();
@@ -85,7 +85,7 @@ async fn rules_on_different_ports_do_not_shadow_or_protect_each_other() {
         (json!({ "a": web("default"), "b": locked(web("internal")) }), removes, 0),
         (json!({ "b": locked(web("partner")), "site": site(json!({})) }), "", 0),
         (json!({ "site": site(json!({ "ports": ["default"] })) }), removes, 0),
-        (json!({ "b": locked(web("default")) }), "this change serves it at the ordinary ports", 1),
+        (json!({ "b": locked(web("default")) }), "exposes the rule on the default ports", 1),
     ] {
         let warnings = apply(&orchestrator, write.clone()).await.unwrap();
         assert!(

@@ -47,7 +47,7 @@ async fn rejects_pool_fields_while_any_node_is_too_old() {
     ] {
         let refused = apply(&orchestrator, json!({ "a": rule })).await.unwrap_err();
         assert!(refused.message().contains(field), "{refused}");
-        assert!(refused.message().contains("at old,"), "{refused}");
+        assert!(refused.message().contains("on old,"), "{refused}");
     }
     let others = json!({ "held": pool("shop", 1, 1), "a": { "respond": {} } });
     apply(&orchestrator, others).await.unwrap();
@@ -130,7 +130,7 @@ async fn write_warns_about_undefined_pool() {
     let together = json!({ "app": route(&["shop"]), "pool": pool("shop", 1, 0) });
     assert_eq!(apply(&orchestrator, together).await.unwrap(), "");
     let warned = apply(&orchestrator, json!({ "app": route(&["shop", "shpo"]) })).await.unwrap();
-    assert!(warned.starts_with("no rule adds to pool shpo,"), "{warned}");
+    assert!(warned.starts_with("pool shpo is empty"), "{warned}");
     assert_eq!(warned.lines().count(), 1, "{warned}");
 }
 

@@ -104,7 +104,7 @@ async fn protection_unsupported_by_old_node_requires_force() {
     for refused in refusals {
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains("site shop-site protects"), "{refused}");
-        assert!(refused.message().contains("at old,"), "{refused}");
+        assert!(refused.message().contains("on old,"), "{refused}");
     }
 
     assert_eq!(orchestrator.shared().records.view().ledger.live_count(), 1);
@@ -133,7 +133,7 @@ async fn rejects_peer_address_match_unsupported_by_old_node() {
     drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 9).await;
     let refused = apply(&orchestrator, locked("two")).await.unwrap_err();
-    assert!(refused.message().contains("rule locked has a condition peerAddress"), "{refused}");
+    assert!(refused.message().contains("rule locked has a peerAddress condition"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +156,7 @@ async fn rejects_protected_site_shadowed_on_old_nodes() {
         (json!({ "team": plain(&["a.example", "b.example"]) }), "site wiki"),
     ] {
         let refused = apply(&orchestrator, write).await.unwrap_err();
-        let parts = [hidden, "at old,", "applies only the older site team"];
+        let parts = [hidden, "on old,", "applies only the older site team"];
         assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
     }
     apply(&orchestrator, json!({ "x-headers": plain(&["b.example"]) })).await.unwrap();
@@ -193,7 +193,7 @@ async fn warns_when_site_auth_blocks_tls_passthrough() {
     let staff = json!({ "staff": site(json!({ "basicAuth": { "usersFile": "staff" } })) });
     for write in [staff, json!({ "db": passing("https://db2") })] {
         let warnings = apply(&orchestrator, write).await.unwrap();
-        assert!(warnings.contains("for db, because the basicAuth of site staff"), "{warnings}");
+        assert!(warnings.contains("for db because the basicAuth of site staff"), "{warnings}");
     }
     assert!(problems_by_kind(&orchestrator).contains_key("passthrough_closed"));
 
@@ -222,7 +222,7 @@ async fn warns_when_passthrough_bypasses_access_control() {
     let passing = |filter: Value| rule("a.example", json!([{ "passthrough": {} }, filter]));
     let check = async |write: Value, warns: bool, is_problem: bool| {
         let warnings = apply(&orchestrator, write.clone()).await.unwrap();
-        let warning = "rule tls takes HTTPS for a.example from rule admin";
+        let warning = "rule tls takes over HTTPS traffic for a.example from rule admin";
         assert_eq!(warnings.contains(warning), warns, "{write}");
         let problems = problems_by_kind(&orchestrator);
         assert_eq!(problems.contains_key("protection_bypassed"), is_problem, "{write}");
@@ -344,7 +344,7 @@ async fn protection_cannot_be_removed_before_rollout_completes() {
 
     let deleted = json!({ "shop-app": app("a.example", "public"), "site": null });
     let refused = stage(&orchestrator, deleted).await.unwrap_err();
-    assert!(refused.message().contains("the deletion of site would remove"), "{refused}");
+    assert!(refused.message().contains("deleting site would remove"), "{refused}");
     let moved = json!({ "shop-app": app("b.example", "1"), "site": site("b.example", "staff") });
     assert_eq!(stage(&orchestrator, moved).await.unwrap(), ["shop-app", "site"]);
     let both = json!({ "shop-app": null, "site": null });
@@ -373,7 +373,7 @@ async fn rejects_balancing_options_unsupported_by_old_nodes() {
         ("targets[].leaving", rule(json!({ "leaving": true }), json!({}))),
     ] {
         let refused = apply(&orchestrator, json!({ "b": data })).await.unwrap_err();
-        let parts = [field, "at old,", "--force"];
+        let parts = [field, "on old,", "--force"];
         assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
     }
 

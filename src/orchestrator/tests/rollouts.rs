@@ -321,7 +321,7 @@ async fn rollout_stages_use_only_nodes_selected_by_rule() {
 
     let unknown = proto::StageRulesRequest { stages: vec!["su".into()], ..staged("shop", 2) };
     let refused = service.stage_rules(unknown).await.unwrap_err();
-    assert_eq!(refused.message(), "no node is in region su; known: eu");
+    assert_eq!(refused.message(), "no nodes found in region su; known regions: eu");
     orchestrator.shutdown().await;
 }
 

@@ -289,7 +289,7 @@ async fn rules_migrate_to_etcd_and_back() {
     // Other orchestrators must not start a second history from their copies.
     let other = etcd.orchestrator("other").await;
     let refused = rules(&other).await.put_rule(put("a", 9005)).await.unwrap_err();
-    assert!(refused.message().contains("not in etcd any more"), "{refused}");
+    assert!(refused.message().contains("missing from etcd"), "{refused}");
     other.shutdown().await;
     back.shutdown().await;
 
@@ -483,7 +483,7 @@ async fn undecodable_etcd_entry_blocks_writes() {
     let refused = async {
         loop {
             let refused = client.put_rule(put("b", 9001)).await.unwrap_err();
-            if refused.message().contains("cannot be followed") {
+            if refused.message().contains("failed to apply a log entry") {
                 return;
             }
         }

@@ -30,10 +30,16 @@ async fn warns_when_tcp_rule_takes_over_https_host() {
         (json!({ "shop": app("a.test", "1"), "rest": app("*.test", "1") }), ""),
         (broker(json!({ "hosts": ["mqtt.test"] })), ""),
         (broker(json!({ "hosts": ["a.test"], "ports": ["mqtt"] })), ""),
-        (broker(json!({ "hosts": ["a.test"] })), "takes HTTPS for a.test from rule shop"),
+        (
+            broker(json!({ "hosts": ["a.test"] })),
+            "takes over HTTPS traffic for a.test from rule shop",
+        ),
         (json!({ "shop": app("a.test", "2") }), ""),
         (json!({ "plain": plain }), ""),
-        (json!({ "blog": app("a.test", "1") }), "takes HTTPS for a.test from rule blog"),
+        (
+            json!({ "blog": app("a.test", "1") }),
+            "takes over HTTPS traffic for a.test from rule blog",
+        ),
     ])
     .await;
 }
@@ -54,7 +60,7 @@ async fn warns_when_change_admits_more_client_certificates() {
             api(json!({ "commonNames": ["a"], "revokedSerials": ["a1f"] })),
             "removes the revocation of 77",
         ),
-        (api(json!({ "revokedSerials": ["a1f"] })), "removes a list of names"),
+        (api(json!({ "revokedSerials": ["a1f"] })), "removes a list of allowed names"),
     ])
     .await;
 
@@ -72,7 +78,7 @@ async fn warns_when_change_admits_more_client_certificates() {
     expect_warnings(&[
         (api(named.clone()), ""),
         (json!({ "site": site(&json!({})) }), ""),
-        (json!({ "api": app("a.test", "") }), "removes a list of names"),
+        (json!({ "api": app("a.test", "") }), "removes a list of allowed names"),
     ])
     .await;
 }
@@ -83,10 +89,10 @@ async fn warns_about_mirror_to_missing_or_same_rule() {
     let copy = json!({ "match": { "hosts": ["copy.invalid"] }, "targets": ["http://127.0.0.1:2"] });
     expect_warnings(&[
         (json!({ "shop": to("copy"), "copy": copy }), ""),
-        (json!({ "shop": to("cpoy") }), "there is no rule cpoy"),
-        (json!({ "shop": to("shop") }), "never mirrors to itself"),
+        (json!({ "shop": to("cpoy") }), "rule cpoy does not exist"),
+        (json!({ "shop": to("shop") }), "cannot mirror to itself"),
         (json!({ "shop": to("copy") }), ""),
-        (json!({ "copy": null }), "there is no rule copy"),
+        (json!({ "copy": null }), "rule copy does not exist"),
     ])
     .await;
 }

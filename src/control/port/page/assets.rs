@@ -62,7 +62,7 @@ pub(super) fn index() -> String {
 /// serve the same URL.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
     let Some(content) = uri.path().strip_prefix("/page/").and_then(content) else {
-        let detail = format!("there is no file {}", uri.path());
+        let detail = format!("file {} not found", uri.path());
         return problem::response(StatusCode::NOT_FOUND, "no_such_path", &detail);
     };
 

@@ -34,8 +34,8 @@ pub(super) async fn fleet(
         Ok(Err(invalid)) => return problem::bad_query(&invalid.to_string()),
         Err(_) => {
             return problem::bad_query(
-                "the query takes list, name, search, sort, period, rule, region, state and a \
-                 number as limit, once each",
+                "invalid query: supported parameters are list, name, search, sort, period, rule, \
+                 region, state and limit (a number), each at most once",
             );
         }
     };

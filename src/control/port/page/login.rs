@@ -26,17 +26,17 @@ pub(super) fn form(refusal: Option<&str>) -> Response {
 pub(super) async fn log_in(State(site): State<Dashboard>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let Ok(body) = timeout(FORM_TIMEOUT, axum::body::to_bytes(body, FORM_BYTES)).await else {
-        let detail = "the form was not received in time";
+        let detail = "timed out reading the login form";
         return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
     };
     let Ok(body) = body else {
-        let detail = "the form is incomplete, or too large for a token";
+        let detail = "the login form is incomplete or too large";
         return problem::response(StatusCode::BAD_REQUEST, "bad_form", detail);
     };
 
     let request = Request::from_parts(head, ());
     if site.access.page_with_tls(&request).is_some() {
-        let detail = "the token was sent in clear text: use https://, and replace the token";
+        let detail = "the token was sent in clear text; use https:// and replace the token";
         return problem::response(StatusCode::FORBIDDEN, "not_encrypted", detail);
     }
 

@@ -55,7 +55,7 @@ fn health(out: &mut Markup, document: &FleetDocument) {
         out.paragraph(&figures);
     }
     if let Some(detached) = &document.detached {
-        out.paragraph(&format!("This node works without an orchestrator: {detached}."));
+        out.paragraph(&format!("This node is running without an orchestrator: {detached}."));
     }
 
     let rows = problems.iter().filter(|it| it.part_of.is_none()).map(|problem| {
@@ -92,7 +92,7 @@ fn regions_out_of_service(out: &mut Markup, document: &FleetDocument) {
         Some(vec![region.name.clone(), state, rate(region.figures.requests_per_second)])
     });
 
-    let heads = ["region", "state", "requests/s that still arrive"];
+    let heads = ["region", "state", "remaining requests/s"];
     out.table("Regions out of service", &heads, rows);
 }
 
@@ -102,14 +102,14 @@ fn rollouts(out: &mut Markup, document: &FleetDocument) {
         let stage = cell(&rollout.stage);
         vec![rollout.rules.join(", "), stage, nodes, rollout.detail.clone()]
     });
-    let heading = ["rules", "stage", "nodes with the new version", "waits for"];
+    let heading = ["rules", "stage", "nodes with the new version", "waiting for"];
     out.table("Rollouts", &heading, rows);
 }
 
 /// Summarises traffic, such as `4210 requests/s, 0.02 % failed, 1.50 % refused, p99 38 ms`.
 fn figures(traffic: &Figures) -> String {
     match traffic.requests_per_second {
-        None => "No traffic figures yet".to_owned(),
+        None => "No traffic stats yet".to_owned(),
         Some(rate) if rate <= 0.0 => "No requests at the moment".to_owned(),
         Some(rate) => {
             let failed = percent(traffic.failed_share);
@@ -150,7 +150,7 @@ fn traffic(out: &mut Markup, document: &FleetDocument) {
     let rows = first_rows(&document.distances).iter().map(|distance| {
         vec![distance.from.clone(), distance.to.clone(), milliseconds(distance.rtt_ms)]
     });
-    out.table("Round trips between regions", &["from", "to", "time"], rows);
+    out.table("Round-trip times between regions", &["from", "to", "time"], rows);
 }
 
 fn changes(out: &mut Markup, document: &FleetDocument) {
@@ -178,7 +178,7 @@ fn changes(out: &mut Markup, document: &FleetDocument) {
     });
 
     let heads = ["time (UTC)", "rules", "author", "message", "active on"];
-    out.table("What changed in the last hour", &heads, rows);
+    out.table("Changes in the last hour", &heads, rows);
 }
 
 fn nodes(out: &mut Markup, document: &FleetDocument) {
@@ -218,7 +218,7 @@ fn groups(out: &mut Markup, document: &FleetDocument) {
         cells(&[&group.name, &group.region, &group.nodes, &group.lost, &group.attention, &expires])
     });
     let heads = ["group", "region", "nodes", "lost", "need attention", "token expires (UTC)"];
-    out.table("Groups of nodes", &heads, rows);
+    out.table("Node groups", &heads, rows);
 }
 
 fn rules(out: &mut Markup, document: &FleetDocument) {
@@ -261,7 +261,7 @@ fn rules(out: &mut Markup, document: &FleetDocument) {
         "p99",
         "notes",
     ];
-    out.table("What each rule does", &heads, rows);
+    out.table("Rules and their actions", &heads, rows);
 }
 
 fn protection(filter: &FilterEntry) -> String {
@@ -307,7 +307,7 @@ fn sources(out: &mut Markup, document: &FleetDocument) {
         cells(&[&it.name, &it.kind, &it.prefix, &it.rules, &it.state, &it.detail, &reported])
     });
     let heads = ["source", "kind", "prefix", "rules", "state", "detail", "last report (UTC)"];
-    out.table("Sources of sync", &heads, rows);
+    out.table("Sync sources", &heads, rows);
 }
 
 fn label(label: &Label) -> String {

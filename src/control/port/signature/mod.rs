@@ -43,7 +43,7 @@ impl FromStr for PeerAuth {
     type Err = String;
 
     fn from_str(text: &str) -> Result<PeerAuth, String> {
-        PeerAuth::parse(text).ok_or_else(|| String::from("expected compatible or signed"))
+        PeerAuth::parse(text).ok_or_else(|| String::from("expected `compatible` or `signed`"))
     }
 }
 

@@ -152,8 +152,8 @@ impl Signer {
                 if is_new {
                     tracing::warn!(
                         %peer,
-                        "a peer takes no signature: it runs an older release, or does not know \
-                         this address as its own (--peer-advertise)"
+                        "peer does not accept signed requests; it runs an older release or does \
+                         not recognise this address as its own (see --peer-advertise)"
                     );
                 }
                 return false;
@@ -170,8 +170,8 @@ impl Signer {
         if is_new && sends_token {
             tracing::warn!(
                 %peer,
-                "sending the cluster token itself: the peer takes no signature; upgrade it, or set \
-                 its --peer-advertise"
+                "sending the cluster token because the peer does not accept signed requests; \
+                 upgrade the peer or set its --peer-advertise"
             );
         }
 

@@ -31,7 +31,7 @@ use self::traffic::{
 use crate::wire::groups_proto::GroupRow;
 use crate::wire::purges::response::PurgeEntry;
 
-/// The whole document. Only an orchestrator writes `rollouts` and the fields after it.
+/// The fleet document. Only orchestrators set `rollouts` and the fields after it.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FleetDocument {
@@ -47,7 +47,7 @@ pub struct FleetDocument {
     pub window_ms: u64,
     pub traffic: Figures,
     pub healthy: Option<bool>,
-    /// `good`, `idle` if hardly any request is served, or `warn` if rules refuse most of them.
+    /// `good`, `idle` if there is almost no traffic, or `warn` if rules refuse most requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic_tone: Option<String>,
     pub problems: Vec<ProblemEntry>,
@@ -104,7 +104,7 @@ pub struct ForwardedDocument {
     pub rest: Map<String, Value>,
 }
 
-/// The server of a document.
+/// The process that served the document.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Source {
@@ -120,12 +120,12 @@ pub struct Source {
     /// The credential that a node needs, such as `certificate` or `token`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requires: Option<String>,
-    /// A node that has no orchestrator in its settings, and has never had rules from one.
+    /// Whether the node has no orchestrator configured and has never received rules from one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub standalone: bool,
 }
 
-/// The position of the rules that a document describes.
+/// The ledger position of the rules that the document describes.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LedgerPosition {

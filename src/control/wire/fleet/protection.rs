@@ -174,7 +174,7 @@ impl SiteSummary {
     ) -> FilterEntry {
         let mut entry = entry(applied, site, self.has_all_hosts(site, scope));
         if !self.sites[site].ports.includes(&RulePorts::of(rule)) {
-            entry.text.push_str(", at some of its ports");
+            entry.text.push_str(", on some of its ports");
         }
         entry
     }

@@ -44,7 +44,7 @@ impl RegionStates {
 
         let hint = closest(wanted, &names).map(|name| format!(" (did you mean {name}?)"));
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        let cause = format!("no node is in region {wanted}{}", hint.unwrap_or_default());
+        let cause = format!("no nodes found in region {wanted}{}", hint.unwrap_or_default());
         Err(DrainRefused { cause, evidence: format!("regions: {known}") })
     }
 
@@ -63,9 +63,9 @@ impl RegionStates {
         });
         let states: Vec<String> = states.collect();
         let evidence =
-            if states.is_empty() { "there is no other region".into() } else { states.join(", ") };
+            if states.is_empty() { "there are no other regions".into() } else { states.join(", ") };
 
-        let cause = format!("{name} is the last region in service, so it was not drained");
+        let cause = format!("cannot drain {name} because it is the last region in service");
         Err(DrainRefused { cause, evidence })
     }
 }

@@ -48,7 +48,7 @@ pub struct FleetSelection {
     pub limit: u32,
 }
 
-/// The response to a selection.
+/// The result of a list query.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct FleetList {
     pub at: u64,
@@ -56,10 +56,10 @@ pub struct FleetList {
     pub total: usize,
     pub nodes: Vec<NodeEntry>,
     pub rules: Vec<RuleEntry>,
-    /// In a list of rules, those of the matching rules alone.
+    /// In a list of rules, only the targets of the matching rules.
     pub targets: Vec<TargetEntry>,
     pub flows: Vec<Flow>,
-    /// Only with `period`.
+    /// Present only if `period` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
 }
@@ -67,17 +67,17 @@ pub struct FleetList {
 /// Why a selection is not valid.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSelection {
-    #[error("`list` is rules, nodes or targets")]
+    #[error("`list` must be rules, nodes or targets")]
     List,
-    #[error("`sort` is one of {}, with a leading - for the descending order", .0.join(", "))]
+    #[error("`sort` must be one of {}, optionally prefixed with - for descending order", .0.join(", "))]
     Sort(&'static [&'static str]),
-    #[error("`period` is 15m, 1h, 6h or 24h")]
+    #[error("`period` must be 15m, 1h, 6h or 24h")]
     Period,
-    #[error("`state` is one of {}", TARGET_STATES.join(", "))]
+    #[error("`state` must be one of {}", TARGET_STATES.join(", "))]
     State,
     #[error("`rule`, `region`, `state` and `limit` apply only to the list of targets")]
     OnlyForTargets,
-    #[error("`limit` is at most {MAX_LIMIT}")]
+    #[error("`limit` must be at most {MAX_LIMIT}")]
     Limit,
 }
 

@@ -27,7 +27,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(20);
 /// What browsers percent-encode in a path and in a query, besides non-ASCII characters (WHATWG URL).
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 
-/// A request as it was written. `PurgeRequest` in `purge.proto` describes the fields.
+/// A purge request, before validation. `PurgeRequest` in `purge.proto` describes the fields.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct PurgeFields {
@@ -104,20 +104,25 @@ impl PurgeFields {
     fn check_combination(&self, scopes: usize) -> Result<(), InvalidPurge> {
         if scopes + self.urls.len() > MAX_PURGES {
             return invalid(format!(
-                "a request has at most {MAX_PURGES} URLs, prefixes and tags: split it, or purge a \
-                 common prefix or tag"
+                "a request can contain at most {MAX_PURGES} URLs, prefixes and tags; split it, or \
+                 purge a common prefix or tag"
             ));
         }
 
         match (scopes, self.hosts.len()) {
             (0, 0) if self.urls.is_empty() => {
-                invalid("nothing to purge: give a URL, or a host with a prefix, a tag or `all`")
+                invalid("nothing to purge; specify a URL, or a host with a prefix, a tag or `all`")
             }
-            (0, 1..) => invalid("a host needs a prefix, a tag or `all`; a URL names its own host"),
-            (1.., 0) => invalid("a prefix, a tag and `all` need a host; '*' stands for every host"),
-            (_, hosts) if hosts > MAX_HOSTS => {
-                invalid(format!("a request has at most {MAX_HOSTS} hosts: split it"))
+            (0, 1..) => {
+                invalid("a host requires a prefix, a tag or `all`; URLs already include their host")
             }
+            (1.., 0) => invalid(
+                "a host is required to purge a prefix, a tag or `all`; use '*' for all hosts",
+            ),
+            (_, hosts) if hosts > MAX_HOSTS => invalid(format!(
+                "a request can contain at most {MAX_HOSTS} hosts; split it into smaller \
+                     requests"
+            )),
             _ => Ok(()),
         }
     }
@@ -136,7 +141,8 @@ impl PurgeRequest {
         match serde_json::from_slice::<PurgeFields>(body) {
             Ok(fields) => fields.parse(),
             Err(error) => invalid(format!(
-                "the body is not a purge such as {{\"urls\": [\"https://shop.example.com/a\"]}}: {error}"
+                "invalid purge request, expected a body such as {{\"urls\": \
+                 [\"https://shop.example.com/a\"]}}: {error}"
             )),
         }
     }
@@ -150,12 +156,15 @@ impl PurgeRequest {
         let proto::PurgeRequest { urls, hosts, prefixes, tags, all, timeout_ms, .. } = message;
         let has_others = all || [urls, hosts, prefixes, tags].iter().any(|list| !list.is_empty());
         if has_others || message.forwarded.len() > MAX_PURGES {
-            return invalid(format!("`forwarded` has up to {MAX_PURGES} purges, and stands alone"));
+            return invalid(format!(
+                "`forwarded` can contain at most {MAX_PURGES} purges and cannot be combined with \
+                 other purge fields"
+            ));
         }
 
         match Vec::from_wire(&message.forwarded, "forwarded") {
             Ok(purges) => Ok(PurgeRequest { purges, wait: wait(message.wait, timeout_ms)? }),
-            Err(error) => invalid(format!("a forwarded purge is not valid: {error}")),
+            Err(error) => invalid(format!("invalid forwarded purge: {error}")),
         }
     }
 
@@ -174,7 +183,7 @@ impl PurgeRequest {
 fn wait(is_awaited: bool, timeout_ms: u32) -> Result<Option<Duration>, InvalidPurge> {
     match Duration::from_millis(timeout_ms.into()) {
         timeout if timeout > MAX_WAIT => {
-            invalid(format!("the timeout is at most {} seconds", MAX_WAIT.as_secs()))
+            invalid(format!("the timeout must be at most {} seconds", MAX_WAIT.as_secs()))
         }
         _ if !is_awaited => Ok(None),
         Duration::ZERO => Ok(Some(DEFAULT_WAIT)),
@@ -186,8 +195,8 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
     let is_http = |scheme: &str| ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
     let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
         return invalid(format!(
-            "{url:?} is not a URL such as https://shop.example.com/a: begin it with http:// or \
-             https://, which purge the same"
+            "invalid URL {url:?}: must start with http:// or https:// (either purges both), for \
+             example https://shop.example.com/a"
         ));
     };
 
@@ -202,7 +211,8 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
 
     if path.ends_with('*') {
         return invalid(format!(
-            "{url:?}: a URL has no wildcards; purge a prefix to cover everything below a path"
+            "invalid URL {url:?}: wildcards are not supported; purge a prefix to cover everything \
+             below a path"
         ));
     }
 
@@ -216,8 +226,8 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
 fn prefix_scope(prefix: &str) -> Result<PurgeScope, InvalidPurge> {
     if !prefix.starts_with('/') || prefix.contains(['?', '#']) || prefix.ends_with('*') {
         return invalid(format!(
-            "{prefix:?} is not a prefix such as /img: it begins with a slash, and has no query and \
-             no wildcard"
+            "invalid prefix {prefix:?}: must start with a slash and contain no query or wildcard, \
+             for example /img"
         ));
     }
 
@@ -231,7 +241,9 @@ fn prefix_scope(prefix: &str) -> Result<PurgeScope, InvalidPurge> {
 
 fn tag_scope(tag: &str) -> Result<PurgeScope, InvalidPurge> {
     if tag.is_empty() || tag.chars().any(char::is_control) {
-        return invalid(format!("{tag:?} is not a tag: it is empty or has a control character"));
+        return invalid(format!(
+            "invalid tag {tag:?}: must not be empty or contain control characters"
+        ));
     }
     check_length(tag.len())?;
     Ok(PurgeScope::Tag(tag.to_owned()))
@@ -246,7 +258,10 @@ fn read_path(path: &str) -> Result<String, InvalidPurge> {
     let encoded = utf8_percent_encode(path, ENCODED).to_string();
     let normal = matcher::normal(&encoded);
     if normal.split('/').any(|segment| segment == "..") {
-        return invalid(format!("{path:?} has a segment \"..\", which nodes refuse: resolve it"));
+        return invalid(format!(
+            "path {path:?} contains the segment \"..\", which nodes refuse; normalise the path \
+             first"
+        ));
     }
 
     let segments: Vec<&str> = normal.split('/').filter(|segment| *segment != ".").collect();
@@ -256,7 +271,7 @@ fn read_path(path: &str) -> Result<String, InvalidPurge> {
 
 fn check_length(bytes: usize) -> Result<(), InvalidPurge> {
     if bytes > MAX_TEXT_BYTES {
-        return invalid(format!("a URL, a prefix and a tag have at most {MAX_TEXT_BYTES} bytes"));
+        return invalid(format!("each URL, prefix and tag must be at most {MAX_TEXT_BYTES} bytes"));
     }
     Ok(())
 }

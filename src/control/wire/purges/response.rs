@@ -95,7 +95,7 @@ pub fn limit_warnings(purges: &[Purge]) -> Vec<String> {
     let limited = purges.first().filter(|purge| !purge.rule_prefixes.is_empty());
     let warning = |purge: &Purge| {
         let prefixes = purge.rule_prefixes.join("*, ");
-        format!("this token purges only what the rules {prefixes}* have stored")
+        format!("this token only purges responses cached by rules matching {prefixes}*")
     };
     limited.map(warning).into_iter().collect()
 }

@@ -15,9 +15,9 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 /// Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "rule {ready} names rule {required} in ready.rules, but {required} has no health.active, so a \
-     node without clients could not know whether its targets work; give {required} targets with \
-     health.active, or remove it from ready.rules"
+    "rule {ready} lists rule {required} in ready.rules, but {required} has no health.active, so \
+     an idle node cannot tell whether its targets are healthy; configure targets with \
+     health.active in {required}, or remove it from ready.rules"
 )]
 pub struct NoHealthCheck {
     ready: RuleId,

@@ -55,6 +55,6 @@ async fn failed_http_order_does_not_delay_dns_challenge() {
     choose(shared, Challenge::Dns).await;
     let held = until(shared, NAME, "a failure", |state, _| !state.failure.is_empty()).await;
     let failure = held.state.value.failure;
-    assert!(failure.contains("is verified by DNS"), "{failure}");
+    assert!(failure.contains("uses the DNS challenge"), "{failure}");
     orchestrator.shutdown().await;
 }

@@ -158,7 +158,7 @@ async fn rate_limited_order_waits_for_retry_after() {
     let held = until(shared, NAME, "the failure", |state, _| !state.failure.is_empty()).await;
 
     let state = held.state.value;
-    assert_eq!(state.failure, "the certificate authority says: too many certificates");
+    assert_eq!(state.failure, "the certificate authority returned an error: too many certificates");
     let wait = state.retry.0 - shared.clock.wall().0;
     assert!((3_500_000..=3_600_000).contains(&wait), "an hour, as Retry-After says: {wait}");
     let problem = crate::problems::all_problems(shared).remove(0);

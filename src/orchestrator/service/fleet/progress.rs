@@ -76,7 +76,10 @@ pub(crate) fn propagation(
         (revision, _) => Revision(revision),
     };
     if revision > head.revision {
-        return Err(Status::out_of_range(format!("the ledger is at revision {}", head.revision)));
+        return Err(Status::out_of_range(format!(
+            "the ledger is only at revision {}",
+            head.revision
+        )));
     }
 
     // Count only rejections of the rule versions that this revision wrote.
@@ -101,11 +104,11 @@ pub(super) async fn wait_for_rules(
     let share = request.share.unwrap_or(1.0);
     if !(0.0..=1.0).contains(&share) {
         return Err(Status::invalid_argument(format!(
-            "share is {share}; give one from 0 to 1, such as 0.9"
+            "invalid share {share}: must be between 0 and 1, for example 0.9"
         )));
     }
     if request.rules.is_empty() {
-        return Err(Status::invalid_argument("rules is empty; name the rules to wait for"));
+        return Err(Status::invalid_argument("rules must list at least one rule to wait for"));
     }
 
     // Catch up with the caller's revision, and look up the versions to wait for.
@@ -115,7 +118,7 @@ pub(super) async fn wait_for_rules(
     let fleet = shared.fleet.clone();
     let reading =
         tokio::task::spawn_blocking(move || AwaitedRules::read(&request, &view.ledger, &fleet));
-    let awaited = reading.await.map_err(|_| Status::internal("reading the rules failed"))??;
+    let awaited = reading.await.map_err(|_| Status::internal("failed to read the rules"))??;
 
     // Poll until the outcome is final or the time is up.
     loop {

@@ -23,7 +23,7 @@ pub(super) fn page(
     let ListRulesRequest { page_size, page_token, prefix, host } = request;
     if !page_token.is_empty() && RuleId::parse(page_token).is_none() {
         return Err(Status::invalid_argument(
-            "page_token is not from an earlier response; leave it out for the first page",
+            "invalid page_token: it must come from an earlier response; omit it for the first page",
         ));
     }
     let size = match *page_size as usize {
@@ -47,7 +47,7 @@ pub(super) fn page(
 fn rules_naming_host(view: &LedgerView, host: &str) -> Result<BTreeSet<RuleId>, Status> {
     let Ok(pattern) = host_pattern(host) else {
         return Err(Status::invalid_argument(
-            "host is not valid; write it like shop.example.com or *.example.com",
+            "invalid host: expected a name such as shop.example.com or *.example.com",
         ));
     };
     Ok(view.hosts.naming(RuleCategory::All, Some(&pattern)).map(|(_, id)| id.clone()).collect())

@@ -32,7 +32,7 @@ impl NodeStream {
                     }
                 }
                 Ok(()) = changed.changed() => {}
-                else => return Err(Status::unavailable("the orchestrator is going down")),
+                else => return Err(Status::unavailable("the orchestrator is shutting down")),
             }
 
             // Send every batch that the node lacks.

@@ -51,7 +51,7 @@ impl NodeStream {
 
                     let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
                     if is_ledger && self.fetching().is_none() {
-                        return Err(Status::invalid_argument("nobody asked for the ledger"));
+                        return Err(Status::invalid_argument("received a ledger that was not requested"));
                     }
 
                     // A large message arrives in parts, which the reader assembles.
@@ -61,7 +61,7 @@ impl NodeStream {
 
                     if let FromNode::HandIn(overrides) = received {
                         if waiting.len() + overrides.len() > limits::OVERRIDES {
-                            return Err(Status::resource_exhausted("too many overrides wait"));
+                            return Err(Status::resource_exhausted("too many pending overrides"));
                         }
                         waiting.extend(overrides);
                     } else {
@@ -70,7 +70,7 @@ impl NodeStream {
                 }
                 _ = self.wait_until_unfenced(&mut changed), if !waiting.is_empty() => {}
                 () = self.idle_timeout() => {
-                    return Err(Status::aborted("this node has sent nothing for too long"));
+                    return Err(Status::aborted("closing the stream because the node has been idle for too long"));
                 }
             }
 
@@ -109,7 +109,7 @@ impl NodeStream {
         }
 
         match message {
-            FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
+            FromNode::Hello(_) => Err(Status::invalid_argument("duplicate hello message")),
             // The receiving loop collects overrides itself.
             FromNode::HandIn(_) => Ok(()),
             FromNode::Report(report, details) => {
@@ -147,7 +147,7 @@ impl NodeStream {
         let read = tokio::task::spawn_blocking(move || {
             offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
         });
-        let read = read.await.map_err(|_| Status::internal("reading the ledger failed"))?;
+        let read = read.await.map_err(|_| Status::internal("failed to read the ledger"))?;
         let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
 
         let Some(asked) = self.fetching().take() else { return Ok(()) };
@@ -159,7 +159,7 @@ impl NodeStream {
         // End the stream if the node's ledger has changed since its hello. The sending loop would
         // otherwise start from an outdated head.
         if moved_on {
-            Err(Status::aborted("the node has moved on: say hello again"))
+            Err(Status::aborted("the node's ledger has changed since its hello; reconnect"))
         } else {
             Ok(())
         }
@@ -200,9 +200,13 @@ impl NodeStream {
                 self.shared.records.ask(|reply| DriverCommand::HandIn(allowed, reply)).await;
             // If the driver has decided nothing, end the stream so that the node submits its
             // overrides again.
-            let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
+            let adopted = adopted.map_err(|_| {
+                Status::unavailable("the overrides were not processed; submit them again")
+            })?;
             if adopted.is_empty() {
-                return Err(Status::unavailable("hand in again"));
+                return Err(Status::unavailable(
+                    "the overrides were not processed; submit them again",
+                ));
             }
             settled.extend(adopted);
         }

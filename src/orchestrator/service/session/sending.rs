@@ -82,7 +82,7 @@ impl NodeStream {
             // Wait for a new view, or for something else to send.
             tokio::select! {
                 next = changed.changed() => {
-                    next.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
+                    next.map_err(|_| Status::unavailable("the orchestrator is shutting down"))?;
                 }
                 _ = fetches.changed() => {}
                 Ok(()) = members.changed() => {

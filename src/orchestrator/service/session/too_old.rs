@@ -35,7 +35,7 @@ pub(super) async fn check(
     let node = hello.clone();
     let judging = move || records.joining.refusal(&records.view().ledger, &node, &members);
     let judged = tokio::task::spawn_blocking(judging).await;
-    let Some(why) = judged.map_err(|_| Status::internal("the rules cannot be read"))? else {
+    let Some(why) = judged.map_err(|_| Status::internal("failed to read the rules"))? else {
         return Ok(());
     };
     shared.fleet.refusals.note(&hello.node, why.clone(), shared.clock.now());

@@ -15,7 +15,7 @@ pub struct Commit {
     pub rules_total: usize,
 }
 
-/// A commit, and how far it has come among the connected nodes.
+/// A commit, and how far it has propagated to the connected nodes.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Change {
@@ -34,11 +34,11 @@ pub struct Change {
 pub struct VersionChange {
     pub id: String,
     pub from: u64,
-    /// None if the rule was deleted.
+    /// Null if the rule was deleted.
     pub to: Option<u64>,
 }
 
-/// A rollout under way.
+/// A rollout in progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutEntry {

@@ -42,7 +42,7 @@ impl JsonSchema for RecentEvents {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let mut properties = json!({});
         for counter in RuleCounter::ALL {
-            let description = format!("{} Covers the last minute.", counter.description());
+            let description = format!("{} Counted over the last minute.", counter.description());
             let count = json!({ "type": "integer", "minimum": 0, "description": description });
             match keys(counter) {
                 (key, None) => properties[key] = count,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A `sync` process and the rules of its prefix.
+/// A `sync` process and the rules that it manages under its prefix.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SyncEntry {
@@ -17,7 +17,7 @@ pub struct SyncEntry {
     pub last_heard_at: Option<u64>,
 }
 
-/// The certificate of one name.
+/// The certificate for one name.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CertificateEntry {
@@ -35,7 +35,7 @@ pub struct CertificateEntry {
     pub source: Option<String>,
 }
 
-/// A node that forwards requests of other regions.
+/// A node that forwards requests for other regions.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RelayEntry {

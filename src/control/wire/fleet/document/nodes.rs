@@ -38,25 +38,26 @@ pub struct NodeEntry {
     pub p99_ms: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
-    /// Whether more than a handful of requests have failed, and at least 1 %.
+    /// Whether at least 1 % of requests have failed, and more than a handful in total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
-    /// `fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`.
+    /// `fed` if the node gets updates from neighbours instead of its stream, `lost` for a missing
+    /// group node, and otherwise the same as `state`.
     pub condition: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub feed: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arrival: Option<Arrival>,
-    /// Only in small regions, whose nodes the dashboard draws one by one.
+    /// Present only in small regions, where the dashboard draws each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub neighbours: Option<Vec<String>>,
-    /// Only if this node alone was asked for.
+    /// Present only when a single node is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub links: Option<Links>,
-    /// Only if this node alone was asked for.
+    /// Present only when a single node is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Addresses>,
-    /// Whether somebody has to look after it. Such nodes are listed first.
+    /// Whether the node needs an operator's attention. Such nodes are listed first.
     #[serde(skip)]
     pub needs_attention: bool,
     /// What `neighbours` and `links` are made from, and when the node reported it.
@@ -64,29 +65,29 @@ pub struct NodeEntry {
     pub reported_links: Option<(Moment, Arc<NodeLinks>)>,
 }
 
-/// Where a node is reached.
+/// A node's addresses.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Addresses {
     pub traffic: Vec<String>,
-    /// Its named ports, as `--port` has them.
+    /// Its named ports, in the format of `--port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<String>,
     pub peer: Option<String>,
 }
 
-/// The process of a node.
+/// Stats of a node's process.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProcessEntry {
     pub started_at: u64,
     pub memory_bytes: Option<u64>,
     pub memory_limit_bytes: Option<u64>,
-    /// The open connections of clients.
+    /// The number of open client connections.
     pub connections: u64,
 }
 
-/// How the newest revision has reached a node.
+/// How the latest revision reached a node.
 #[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Arrival {
@@ -94,7 +95,7 @@ pub struct Arrival {
     pub by_stream: bool,
 }
 
-/// The neighbours, the targets and the process of a node, as it reported them at the time `at`.
+/// A node's neighbours, targets and process stats, as reported at the time `at`.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Links {
@@ -128,7 +129,7 @@ pub struct LatencyEntry {
     pub handicap: String,
 }
 
-/// The nodes of one region together.
+/// A summary of the nodes in one region.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegionEntry {
@@ -149,14 +150,14 @@ pub struct RegionEntry {
     pub not_ready: Option<NotReady>,
 }
 
-/// The drain of a region.
+/// Details of a region drain.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Drained {
     pub since: u64,
     pub author: String,
     pub message: String,
-    /// Keys of later releases, which `status -o json` passes on.
+    /// Fields from later releases, which `status -o json` passes through.
     #[serde(flatten)]
     pub rest: Map<String, Value>,
 }

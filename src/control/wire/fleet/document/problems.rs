@@ -35,24 +35,25 @@ pub struct ProblemEntry {
     pub revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
-    /// `KIND:SUBJECT`, which stays the same while it lasts.
+    /// `KIND:SUBJECT`, which stays the same while the problem is open.
     pub id: String,
-    /// The ids of earlier problems with the same cause, which it includes.
+    /// The ids of earlier problems with the same cause that were merged into this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub includes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The requests a second that go wrong because of it.
+    /// The number of affected requests per second.
     pub affected: f64,
-    /// The share of its rules' requests that go wrong, at `node` or in `region` if it has one.
+    /// The share of its rules' requests that are affected, on `node` or in `region` if either is
+    /// set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<f64>,
-    /// Such as `POST /checkout`, if only these requests go wrong.
+    /// The affected requests, such as `POST /checkout`, if the problem is limited to them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// How often it has come back since `firstSeen`.
+    /// How often it has recurred since `firstSeen`.
     pub recurrences: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen: Option<u64>,
@@ -60,16 +61,16 @@ pub struct ProblemEntry {
     pub ended: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
-    /// `high` wakes somebody, `low` can wait, and `muted` is never posted.
+    /// `high` pages the on-call engineer, `low` can wait, and `muted` is never posted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub urgency: Option<String>,
-    /// Whom it concerns, unless `title` names that.
+    /// What is affected, unless `title` already says so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// What is wrong, in a few words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
-    /// The beginning of `text`. The places, the evidence and the causes are the rest.
+    /// The first part of `text`, without the fault locations, evidence and causes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -78,18 +79,19 @@ pub struct ProblemEntry {
     pub evidence: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<String>,
-    /// The host, if only its requests go wrong.
+    /// The host, if only its requests are affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
     /// The id of the problem that includes this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
-    /// Why it has ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it goes on without harm.
+    /// Why the problem ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it
+    /// persists but is harmless.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolution: Option<String>,
 }
 
-/// Keeps problems out of alerts and notifications.
+/// A silence, which excludes problems from alerts and notifications.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Silence {
     /// `problem`, `rule` or `node`.

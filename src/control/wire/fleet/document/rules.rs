@@ -23,10 +23,11 @@ pub struct RuleEntry {
     pub figures: Figures,
     pub sites: Vec<String>,
     pub protection: Vec<FilterEntry>,
-    /// All filters in the order in which requests pass them, if this rule alone was asked for.
+    /// All filters in the order in which they are applied. Present only when a single rule is
+    /// requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filters: Option<Vec<FilterEntry>>,
-    /// Only for a site.
+    /// The number of rules that the site affects. Present only for sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rules_affected: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,7 +36,7 @@ pub struct RuleEntry {
     pub tls: Option<Tls>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
-    /// The pool that the rule adds to.
+    /// The pool that the rule adds targets to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pool: Option<PoolEntry>,
     /// The pools that the rule uses.
@@ -43,16 +44,16 @@ pub struct RuleEntry {
     pub pools: Option<Vec<PoolEntry>>,
     #[serde(flatten)]
     pub events: RecentEvents,
-    /// Only while connections are passed through.
+    /// Present only while connections are being passed through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<PassedConnections>,
-    /// `tls` or `tcp` if the rule passes connections through. Its figures then count connections.
+    /// `tls` or `tcp` if the rule passes connections through. Its stats then count connections.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes: Option<String>,
-    /// Its regions and its worst nodes, if this rule alone was asked for.
+    /// Its regions and its worst nodes. Present only when a single rule is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<Origin>,
-    /// What its bad requests have in common, if this rule alone was asked for.
+    /// What its unsuccessful requests have in common. Present only when a single rule is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub traits: Vec<Trait>,
 }
@@ -68,7 +69,7 @@ pub struct Origin {
     pub figures: Figures,
 }
 
-/// A value that most requests with one outcome have at some node.
+/// A value shared by most requests with the same outcome on some node.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Trait {
@@ -78,7 +79,7 @@ pub struct Trait {
     pub value: String,
 }
 
-/// A remark on a rule. Its `kind` decides which other fields it has.
+/// A note about a rule. Its `kind` determines which other fields are set.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Label {
@@ -109,7 +110,7 @@ impl Label {
     }
 }
 
-/// A filter, and the rule or site that has it.
+/// A filter, and the rule or site that defines it.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FilterEntry {
@@ -118,7 +119,7 @@ pub struct FilterEntry {
     pub text: String,
 }
 
-/// Where a redirect leads.
+/// The destination of a redirect.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RedirectEntry {
@@ -135,7 +136,7 @@ pub struct Tls {
     pub expires_at: Option<u64>,
 }
 
-/// The targets that a rule adds to a pool, or has from it.
+/// The targets that a rule adds to a pool, or gets from it.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PoolEntry {

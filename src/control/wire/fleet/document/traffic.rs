@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The recent requests of the fleet, a region or a rule.
+/// Recent request stats for the fleet, a region or a rule.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Figures {
-    /// True if none of the nodes reports its traffic, so that a 0 means nothing.
+    /// True if none of the nodes reports its traffic, in which case zero values are not meaningful.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub traffic_unknown: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
-    /// Whether more than a handful of requests have failed, and at least 1 %.
+    /// Whether at least 1 % of requests have failed, and more than a handful in total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abandoned_share: Option<f64>,
-    /// Only for a rule.
+    /// Present only for rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,7 +32,7 @@ pub struct Figures {
     pub p99_ms: Option<f64>,
 }
 
-/// One target. Flows and rules name it by its index in `targets`.
+/// One target. Flows and rules refer to it by its index in `targets`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TargetEntry {
@@ -42,28 +42,30 @@ pub struct TargetEntry {
     pub requests_per_second: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_share: Option<f64>,
-    /// Whether more than a handful of requests have failed, and at least 1 %.
+    /// Whether at least 1 % of requests have failed, and more than a handful in total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<f64>,
     pub state: String,
     pub detail: String,
-    /// What `check` says about it, and since when.
+    /// The fault that `tradewind check` reports for the target, and when it began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
-    /// Only in the list of targets.
+    /// Present only in the list of targets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub used_by: Option<Vec<TargetUser>>,
-    /// The latency that the nodes of each region expect, if this target alone was asked for.
+    /// The latency that the nodes of each region expect. Present only when a single target is
+    /// requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimates_ms: Option<BTreeMap<String, f64>>,
-    /// For a name with several addresses, in the list of targets or beside a single rule.
+    /// The addresses of a host name that has several. Present in the list of targets, or when a
+    /// single rule is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaEntry>,
-    /// Only while connections are passed through.
+    /// Present only while connections are being passed through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<PassedConnections>,
 }
@@ -88,7 +90,7 @@ pub struct ReplicaEntry {
     pub unused_at: Vec<String>,
 }
 
-/// A rule that has a target, and the requests that it sends there.
+/// A rule that uses a target, and the requests that it sends there.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TargetUser {
@@ -99,12 +101,12 @@ pub struct TargetUser {
     pub failing: Option<bool>,
 }
 
-/// The targets in one region together.
+/// A summary of the targets in one region.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegionTargets {
     pub region: String,
-    /// How many have each `state`.
+    /// The number of targets in each `state`.
     pub states: BTreeMap<String, usize>,
     pub requests_per_second: f64,
 }
@@ -118,7 +120,7 @@ pub struct Flow {
     pub share: f64,
     pub requests_per_second: f64,
     pub failed_share: f64,
-    /// Whether more than a handful of requests have failed, and at least 1 %.
+    /// Whether at least 1 % of requests have failed, and more than a handful in total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,12 +137,13 @@ pub struct RegionFlow {
     pub to: String,
     pub requests_per_second: f64,
     pub failed_share: f64,
-    /// Whether more than a handful of requests have failed, and at least 1 %.
+    /// Whether at least 1 % of requests have failed, and more than a handful in total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
 }
 
-/// The last hour of the fleet, or a period of a rule or a node, with `null` for each step without reports.
+/// Time series for the fleet's last hour, or for a period of a rule or node. Steps without reports
+/// are `null`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
@@ -157,15 +160,16 @@ pub struct History {
     pub refused_share: Option<Vec<Option<f64>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_status: Option<BTreeMap<String, Vec<Option<f64>>>>,
-    /// For a rule or a node: the requests a second with each outcome.
+    /// For a rule or a node: requests per second for each outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_outcome: Option<BTreeMap<String, Vec<Option<f64>>>>,
-    /// For a rule or a node: the most targets of one rule that were down or ejected at one node.
+    /// For a rule or a node: the largest number of one rule's targets that were down or ejected on
+    /// one node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unusable_targets: Option<Vec<Option<u32>>>,
 }
 
-/// A cause of refusals, with the rule or site that decided.
+/// A reason for refusing requests, with the rule or site responsible.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Refusal {
@@ -175,7 +179,7 @@ pub struct Refusal {
     pub requests_per_second: f64,
 }
 
-/// What the caches of all nodes hold and answer.
+/// Cache size and request stats across all nodes.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cache {

@@ -297,7 +297,7 @@ fn sole_target_is_blamed_when_clients_time_out() {
     let rules = Rules::from([(id.clone(), (Version::new(3).unwrap(), rule))]);
 
     for (abandoned, fault) in
-        [(100, json!("does not answer before clients give up")), (0, Value::Null)]
+        [(100, json!("does not respond before clients give up")), (0, Value::Null)]
     {
         let mut traffic = FleetTraffic::default();
         for second in 0..120 {

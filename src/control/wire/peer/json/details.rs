@@ -20,7 +20,7 @@ use super::parts::Binary;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DetailsJson {
-    /// Whether the sender's stream brings it every change in time.
+    /// Whether the sender's stream delivers every change in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     live: Option<bool>,
     /// Nodes whose own reports may not reach the orchestrator.
@@ -29,7 +29,7 @@ pub(super) struct DetailsJson {
     /// Eight bytes for each bucket of the sender's overrides.
     #[serde(skip_serializing_if = "Option::is_none")]
     buckets: Option<Binary>,
-    /// Replaces `beacon` if that has the fields and the key of `head`.
+    /// Replaces `beacon` if the beacon has the same fields and key as `head`.
     #[serde(skip_serializing_if = "Option::is_none")]
     head_beacon: Option<HeadBeaconJson>,
 }

@@ -70,10 +70,10 @@ struct ReplyJson {
     beacon: Option<BeaconJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     overrides: Option<SummaryJson>,
-    /// The rules that the receiver lacks.
+    /// The rules that the receiver is missing.
     #[serde(default)]
     want: Vec<String>,
-    /// The versions that the sender lacks.
+    /// The versions that the sender is missing.
     #[serde(default)]
     newer: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "MarksJson::is_empty")]
@@ -95,7 +95,7 @@ pub(super) struct MessageJson<T> {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct AgreementJson {
-    /// Replaces `head`, `overrides` and `purges` if they are those of the digest.
+    /// Replaces `head`, `overrides` and `purges` if they match the digest.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     same: bool,
 }

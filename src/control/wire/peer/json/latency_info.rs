@@ -19,9 +19,9 @@ use super::parts::{read, write};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct TableJson {
-    /// By the URL of the target.
+    /// Latencies by target URL.
     targets: BTreeMap<String, RowJson>,
-    /// By rule, for up to 100 that have chosen between several places lately.
+    /// Localities by rule, for up to 100 rules that recently chose between several localities.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     places: Option<BTreeMap<String, Vec<PlaceEntry>>>,
 }
@@ -30,25 +30,25 @@ pub(super) struct TableJson {
 #[serde(rename_all = "camelCase", default)]
 #[schemars(rename = "Latency")]
 struct RowJson {
-    /// The expected time of a response.
+    /// The expected response time.
     latency_ms: Option<f64>,
-    /// The part of that which is the network round trip.
+    /// The network round-trip part of the response time.
     net_ms: Option<f64>,
-    /// The part which the target itself takes.
+    /// The target's processing part of the response time.
     svc_ms: Option<f64>,
     /// The share of recent requests that failed.
     err: Option<f64>,
-    /// From 0 to 1.
+    /// The confidence in the estimate, from 0 to 1.
     confidence: Option<f64>,
     samples: u64,
-    /// The time since the last sample. Readers discount the figures by it.
+    /// The time since the last sample. Readers give older measurements less weight.
     age_ms: u64,
-    /// Such as `measured`, `peer` or `default`.
+    /// The source of the estimate, such as `measured`, `peer` or `default`.
     source: String,
     /// The addresses of the target's name, if they differ. Peers do not read them.
     #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<AddressJson>,
-    /// What is wrong with the target. Peers do not read it.
+    /// Why the target is penalised. Peers do not read it.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     handicap: Option<String>,
 }

@@ -32,12 +32,13 @@ pub struct ListedNeighbour {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NeighbourJson {
-    /// The peer port, as other nodes name it. It begins with `http://` even if the port needs TLS.
+    /// The peer port address that other nodes use. It starts with `http://` even if the port
+    /// requires TLS.
     address: String,
-    /// The URL for people and programs. It begins with `https://` in a fleet with certificates.
+    /// The URL for users and tools. It starts with `https://` in a fleet with certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
     url: Option<String>,
-    /// Its name, once it has answered.
+    /// The neighbour's name, once it has responded.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
     #[serde(default)]
@@ -45,7 +46,7 @@ pub(super) struct NeighbourJson {
     /// `near`, `far`, `inbound` or `fixed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
-    /// The smoothed round trip, once it is measured.
+    /// The smoothed round-trip time, once it has been measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     rtt_ms: Option<f64>,
     /// When it became a neighbour.

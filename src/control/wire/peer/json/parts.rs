@@ -81,7 +81,7 @@ pub(super) struct SummaryJson {
     hash: Binary,
 }
 
-/// The name of one override.
+/// The identifier of one override.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct MarkJson {
     id: String,

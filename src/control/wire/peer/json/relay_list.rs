@@ -16,7 +16,7 @@ pub(super) struct RelayJson {
     region: String,
     node: String,
     address: SocketAddr,
-    /// The regions that the node reaches through this relay at present.
+    /// The regions that the node currently reaches through this relay.
     #[serde(default, rename = "detourTo", skip_serializing_if = "Vec::is_empty")]
     detour_to: Vec<String>,
 }

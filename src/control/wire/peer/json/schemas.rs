@@ -61,7 +61,7 @@ fn generated() -> Schemas {
     rules.retain(|name, _| !matches!(&**name, "Rule" | "RuleUnderItsId"));
     let count = rules.len();
     all.extend(rules.into_iter().map(|(name, schema)| (format!("Rule{name}"), schema)));
-    assert_eq!(all.len(), types + count, "a name is used twice");
+    assert_eq!(all.len(), types + count, "duplicate schema name");
     all
 }
 

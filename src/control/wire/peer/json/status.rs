@@ -18,18 +18,18 @@ pub struct StatusDocument {
     pub commit: Option<String>,
     pub cluster: Option<String>,
     pub fingerprint: Option<String>,
-    /// What the node has stored.
+    /// The position of the rules that the node has stored.
     pub accepted: Option<LedgerPosition>,
-    /// What it serves with.
+    /// The position of the rules that the node is serving.
     pub active: Option<LedgerPosition>,
-    /// A newer position that it has heard of.
+    /// A newer position that is known to exist.
     pub known: Option<LedgerPosition>,
     pub behind_ms: u64,
     /// The time since the last beacon, by any path.
     pub staleness_ms: Option<u64>,
-    /// The stream is `live`, `lagging` or `lost`.
+    /// The state of the stream: `live`, `lagging` or `lost`.
     pub feed: String,
-    /// How the last revision has arrived.
+    /// How the last revision arrived.
     pub path: String,
     pub orchestrator: Option<String>,
     pub orchestrators: Vec<KnownOrchestrator>,
@@ -46,7 +46,7 @@ pub struct StatusDocument {
     pub neighbours: usize,
     pub requests: u64,
     pub rules_file: String,
-    /// Why the names of seeds or neighbours have no address.
+    /// Why the host names of seeds or neighbours could not be resolved.
     pub unresolved: BTreeMap<String, String>,
     pub draining: bool,
     pub drain_kept: bool,
