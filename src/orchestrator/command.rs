@@ -138,7 +138,7 @@ impl DriverCommand {
         }
     }
 
-    /// Answers the command with an error. A `HandIn` gets no answer, so the node hands in its
+    /// Replies to the command with an error. A `HandIn` gets no reply, so the node submits its
     /// overrides again.
     pub(crate) fn fail(self, why: &DriverError) {
         let reply = match &self {

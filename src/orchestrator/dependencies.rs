@@ -62,8 +62,8 @@ impl Dependencies {
             .then(|| format!("only {} MiB of disk space left", free >> 20))
     }
 
-    /// Returns a finding for each member of etcd that does not answer. The loss of the majority is
-    /// reported as a separate problem, with its cause.
+    /// Returns a finding for each etcd member that does not respond. Loss of quorum is reported as
+    /// a separate problem that includes the cause.
     pub(crate) fn silent_members(&self) -> Vec<Finding> {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("member {member} of etcd does not answer");

@@ -78,7 +78,7 @@ pub(crate) fn changed_since(
     Ok((changed, String::new()))
 }
 
-/// Finds the state of a rule at `revision`. `versions` are the versions that were in force, newest
+/// Finds the state of a rule at `revision`. `versions` are the versions that were active, newest
 /// first.
 fn earlier<'a>(
     versions: impl Iterator<Item = &'a RuleHistoryEntry>,

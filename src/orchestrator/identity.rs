@@ -193,14 +193,14 @@ impl ClusterIdentity {
         self.verifier.keys()
     }
 
-    /// The former cluster keys whose signatures are no longer valid.
+    /// The previous cluster keys whose signatures are no longer valid.
     pub(crate) fn retired_keys(&self) -> Vec<PublicKey> {
         let valid = self.valid_keys();
         self.trust().keys().into_iter().filter(|key| !valid.contains(key)).collect()
     }
 
-    /// Lists the nodes, groups, people and programs whose certificates or tokens come from a former
-    /// cluster key. Disconnected nodes of groups are left out.
+    /// Lists the nodes, groups, people and programs whose certificates or tokens come from a
+    /// previous cluster key. Disconnected nodes of groups are omitted.
     pub(crate) fn users_of_former_keys(&self, followers: &Followers) -> Vec<String> {
         let current = self.keys.key.public();
         let nodes = followers
@@ -209,9 +209,9 @@ impl ClusterIdentity {
             .filter(|node| node.stream.is_some() || node.hello.group().is_none());
         let nodes = nodes.map(|node| format!("node {}", node.hello.node));
 
-        let mut former = self.valid_keys();
-        former.retain(|key| *key != current);
-        let groups = groups_with_token_of(followers, &former);
+        let mut previous = self.valid_keys();
+        previous.retain(|key| *key != current);
+        let groups = groups_with_token_of(followers, &previous);
         let groups = groups.iter().map(|group| format!("group {group}"));
 
         nodes.chain(groups).chain(self.token.users_of_former_keys()).collect()

@@ -1,4 +1,4 @@
-//! The counters of an orchestrator. `http/metrics.rs` exports them, together with figures about its
+//! The counters of an orchestrator. `http/metrics.rs` exports them, together with gauges for its
 //! state.
 
 use std::sync::Mutex;

@@ -126,7 +126,7 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
 pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let key_file = KeyFile::within(directory);
     let missing = || StoreError::KeyLost(key_file.path().to_owned());
-    let ClusterKeys { key: old, mut links, mut former_account_keys, .. } =
+    let ClusterKeys { key: old, mut links, mut previous_account_keys, .. } =
         key_file.settled()?.ok_or_else(missing)?;
 
     let cluster = links.first().map_or_else(|| old.public(), |link| link.old).cluster();
@@ -147,9 +147,9 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
         key.public(),
         (cluster, serial, Epoch(serial * EPOCHS_PER_KEY)),
     ));
-    former_account_keys.insert(serial, SealingKey::for_account(&old));
+    previous_account_keys.insert(serial, SealingKey::for_account(&old));
     let public = key.public();
-    let keys = ClusterKeys { key, links, vouched, former_account_keys };
+    let keys = ClusterKeys { key, links, vouched, previous_account_keys };
     key_file.replace(&keys)?;
 
     let voucher = Voucher { cluster, key: &keys.key, links: &keys.links, vouched };
@@ -176,7 +176,7 @@ pub fn show_key(data: &Path) -> Result<PublicKey, StoreError> {
 /// The copy does not contain the cluster key.
 ///
 /// # Errors
-/// Fails if `to` already exists, or if the store is damaged.
+/// Fails if `to` already exists, or if the store is corrupt.
 pub fn back_up(data: &Path, to: &Path) -> Result<(), StoreError> {
     backup::write(data, KeyFile::within(data).settled()?.as_ref(), to)
 }

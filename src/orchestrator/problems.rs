@@ -140,7 +140,7 @@ pub(crate) fn problems_of(
     let full_disk = shared.dependencies.full_disk().map(full_disk);
     problems
         .extend(full_disk.map(|it| it.about(shared.others.own_url.get().map_or("", |url| url))));
-    problems.extend(shared.others.colleagues().findings(now));
+    problems.extend(shared.others.peer_orchestrators().findings(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
 
     // Check protection, nodes and node groups, under one lock.
@@ -456,7 +456,7 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     Finding::new(Severity::Notice, ProblemKind::CallRefused, text, next.to_owned())
 }
 
-/// Reports regions that are drained, are not ready or have lost their visitors, and `ready` rules
+/// Reports regions that are drained, are not ready or have lost their clients, and `ready` rules
 /// that lack their intended effect.
 fn readiness(
     shared: &OrchestratorContext,
@@ -476,7 +476,7 @@ fn readiness(
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
 
-    // Report lost visitors. Drained nodes are meant to lose theirs, so reset their baselines.
+    // Report lost clients. Drained nodes are meant to lose theirs, so reset their baselines.
     let is_drained = |node: &NodeId, region: &str| {
         let is_leaving =
             |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
@@ -562,7 +562,7 @@ fn archived_notice(
         .with_node(node.clone())
 }
 
-/// The maximum length of a list of problems. Nobody would read a longer list.
+/// The maximum length of a list of problems. A longer list would be too much to read.
 const MAX_PROBLEMS: usize = 100;
 /// How many archived versions, or hosts in maintenance, get a notice of their own.
 const MAX_INDIVIDUAL_NOTICES: usize = 20;

@@ -160,8 +160,8 @@ impl OrchestratorPurges {
                 continue;
             }
 
-            // Batches of a former key are signed again, because a node that joined after the
-            // rotation cannot verify them.
+            // Batches signed with a previous key are signed again, because a node that joined after
+            // the rotation cannot verify them.
             let root = batch.certificate.as_ref().map_or(batch.key, |node| node.issuer);
             if root == cluster.keys.key.public() {
                 self.insert(batch);

@@ -103,7 +103,7 @@ impl LedgerRecords {
         }))
     }
 
-    /// Sends a command to the driver, and waits for the answer.
+    /// Sends a command to the driver, and waits for the reply.
     pub(crate) async fn ask<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,

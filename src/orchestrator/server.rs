@@ -344,8 +344,8 @@ fn build_shared(
 ) -> std::io::Result<(ErasedArc<OrchestratorContext>, PurgeWriter)> {
     let OpenedStore { store, keys, held: StoreContents { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
-    // Log why writes are blocked. `Unread` is no error: it only means that an empty store is about
-    // to be filled from the shared log.
+    // Log why writes are blocked. `Unread` is not an error: it only means that an empty store is
+    // about to be filled from the shared log.
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
         tracing::error!(%fence, "the orchestrator is fenced and is not accepting writes");
     }

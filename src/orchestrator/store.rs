@@ -48,7 +48,7 @@ use tradewind_platform::storage::{format, private_file};
 
 use self::error::StoreError;
 use self::file::StoreFile;
-use self::history::{HISTORY, read_filed};
+use self::history::{HISTORY, read_history_entry};
 use self::key_file::{ClusterKeys, KeyFile};
 use self::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
 use super::etcd::log::LogPosition;
@@ -415,7 +415,7 @@ impl StoreReader {
             // The kind is checked too, because versions from a merge also name a node.
             let by_hand = [HistoryKind::Adopted, HistoryKind::Conflict].map(|kind| kind as u8);
             if !node.is_empty() && by_hand.contains(&kind) {
-                settled.push(read_filed(kind, node, record)?);
+                settled.push(read_history_entry(kind, node, record)?);
             }
         }
         Ok(settled)

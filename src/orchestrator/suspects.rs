@@ -151,7 +151,7 @@ fn has_moved_protection(
         && rules.any(|other| other != id && is_loosened(other))
 }
 
-/// The versions of a rule that were in force, the newest first. Read errors are ignored, because a
+/// The versions of a rule that were active, newest first. Read errors are ignored, because a
 /// failing store is reported as a problem of its own.
 fn active_versions(records: &LedgerRecords, id: &RuleId) -> Vec<RuleHistoryEntry> {
     let history = records.store.history(id).unwrap_or_default();

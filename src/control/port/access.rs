@@ -1,8 +1,8 @@
 //! Checks the head of a request to a control port: its host, its origin, and the cluster's token.
 //!
 //! A web page can point its own host name at loopback, and so make a browser send requests to local
-//! ports (DNS rebinding). A port on loopback therefore accepts only host names that nobody else
-//! controls. Any other port always requires the token, and accepts any host name.
+//! ports (DNS rebinding). A port on loopback therefore accepts only host names that a third party
+//! cannot control. Any other port always requires the token, and accepts any host name.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! The callers of a control port, and their rights.
+//! The callers of a control port, and their permissions.
 //!
 //! One table lists the right that each endpoint and RPC requires. An unlisted endpoint requires an
 //! operator without limits. docs/reference/permissions.md shows the table, and a test compares the
@@ -17,7 +17,7 @@ use super::host_permissions::has_hosts_of;
 #[derive(Clone, Debug)]
 pub enum Caller {
     /// A caller with the cluster token, or any caller if the port requires no token. Has all
-    /// rights.
+    /// permissions.
     Trusted,
     /// A caller with its own certificate or token.
     Known(Identity),

@@ -7,7 +7,7 @@
 //! Orchestrators and nodes run the same checks, each on its own rules. The checks may parse every
 //! rule that they receive, so call them only where blocking is allowed.
 //!
-//! A limited token also needs rights beyond hosts:
+//! A limited token also needs permissions beyond hosts:
 //!
 //! - It needs the right to each pool that its rules add to or use. Adding to a pool attracts the
 //!   pool's traffic, and using one reaches the pool's targets.
@@ -81,7 +81,7 @@ pub fn refuse_changes(
             ));
         }
 
-        // Only the newest version is checked, because a rollout's old version is already in force.
+        // Only the newest version is checked, because a rollout's old version is already active.
         let newest = NamedHosts::of_newest(data);
         if newest.patterns.is_empty() && !newest.takes_whole_ports || newest.takes_precedence {
             return Some(format!(
@@ -197,8 +197,8 @@ fn claims_any(
     })
 }
 
-/// Whether a token may go on using `host`, although a foreign rule has the pattern `named`. `own`
-/// is a host pattern of one of the token's rules.
+/// Whether a token may keep using `host`, although a foreign rule has the pattern `named`. `own` is
+/// a host pattern of one of the token's rules.
 ///
 /// A wider wildcard, a site or a maintenance page does not take a host from its owner.
 fn keeps(own: &HostPattern, host: &HostPattern, named: &HostPattern, is_route: bool) -> bool {

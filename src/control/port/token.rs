@@ -167,8 +167,8 @@ impl PortAuthenticator {
         self.secret.as_ref().map(|secret| &*secret.verifier)
     }
 
-    /// Verifies a token that a cluster key has signed, and returns its grant: its holder, rights
-    /// and expiry.
+    /// Verifies a token that a cluster key has signed, and returns its grant: its holder,
+    /// permissions and expiry.
     fn grant(&self, token: &[u8], is_exposed: bool) -> Result<Grant, BadToken> {
         let state = self.cluster.as_ref().ok_or(BadToken::OtherCluster)?;
         let keys = state.keys();
@@ -201,7 +201,7 @@ impl PortAuthenticator {
         self.in_use.ending()
     }
 
-    /// Lists the holders of tokens that a former cluster key has signed.
+    /// Lists the holders of tokens that a previous cluster key has signed.
     pub fn users_of_former_keys(&self) -> Vec<String> {
         let Some(state) = &self.cluster else { return Vec::new() };
         self.in_use.of_previous_key(&state.keys())
@@ -347,7 +347,7 @@ mod tests {
         assert!(PortAuthenticator::new(None).admits(None));
     }
 
-    /// A node that heard of an orchestrator at this time, and of one revocation.
+    /// A node that last had contact with an orchestrator at this time, and knows of one revocation.
     struct State(PublicKey, WallTime, Option<WallTime>);
 
     impl ClusterState for State {

@@ -1,5 +1,5 @@
 //! Tracks tokens that are in use and should be replaced, because they expire soon, have expired,
-//! come from an earlier release, or were signed by a former cluster key.
+//! come from an earlier release, or were signed by a previous cluster key.
 //!
 //! Only tokens that this process has received since its start are known.
 
@@ -18,13 +18,13 @@ use tradewind_platform::identity::name::Role;
 #[derive(Clone, Default)]
 pub(super) struct TokensInUse(Arc<Mutex<BTreeMap<String, InUse>>>);
 
-/// A token that somebody should replace.
+/// A token that should be replaced.
 #[derive(Clone, Copy)]
 struct InUse {
     /// The token's expiry, if it is near or has passed.
     ends: Option<WallTime>,
     /// The cluster key that signed the token, unless that is the current key.
-    former_key: Option<PublicKey>,
+    previous_key: Option<PublicKey>,
     /// Whether the token comes from an earlier release, and cannot sign writes at nodes.
     is_old: bool,
     at: Instant,
@@ -37,8 +37,8 @@ impl TokensInUse {
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
         let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
-        let former_key = is_of_previous_key.then_some(grant.key);
-        let in_use = InUse { ends, former_key, is_old, at: Instant::now() };
+        let previous_key = is_of_previous_key.then_some(grant.key);
+        let in_use = InUse { ends, previous_key, is_old, at: Instant::now() };
 
         let holder = grant.identity.to_string();
         let mut held = self.lock();
@@ -55,10 +55,10 @@ impl TokensInUse {
         self.recent().iter().filter_map(of).collect()
     }
 
-    /// Lists the holders of tokens that were signed by a former cluster key that is still
+    /// Lists the holders of tokens that were signed by a previous cluster key that is still
     /// `trusted`.
     pub(super) fn of_previous_key(&self, trusted: &[PublicKey]) -> Vec<String> {
-        self.holders(|in_use| in_use.former_key.is_some_and(|key| trusted.contains(&key)))
+        self.holders(|in_use| in_use.previous_key.is_some_and(|key| trusted.contains(&key)))
     }
 
     /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.

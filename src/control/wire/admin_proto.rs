@@ -65,7 +65,7 @@ pub fn write_from_apply(
         findings.note("/writes", ProblemCode::Missing, "at least one write is required");
     }
 
-    // Parse each write, with the former id of a renamed rule, and note duplicate ids.
+    // Parse each write, with the previous id of a renamed rule, and note duplicate ids.
     let mut intents = Vec::with_capacity(request.writes.len());
     let mut ids = std::collections::BTreeSet::new();
     let mut renamed = BTreeMap::new();

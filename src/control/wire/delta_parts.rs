@@ -180,8 +180,8 @@ fn basis(part: &proto::DeltaPart) -> Result<Basis, WireError> {
 /// The space reserved for a part's position, signed head, index and end mark. Their encoding takes
 /// at most 250 bytes.
 const PART_BYTES: usize = 512;
-/// The encoded size of a branch point, which records where a new epoch left the former one. It has
-/// three hashes or keys, a signature and three numbers.
+/// The encoded size of a branch point, which records where a new epoch left the previous one. It
+/// has three hashes or keys, a signature and three numbers.
 const BRANCH_BYTES: usize = 224;
 
 #[cfg(test)]

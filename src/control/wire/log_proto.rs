@@ -198,12 +198,16 @@ fn entry_to_proto(entry: &LogEntry) -> proto::LogEntry {
 
     proto::LogEntry {
         delta: delta.into_iter().flat_map(delta_to_parts).collect(),
-        filed: entry.filed.iter().map(|filed| filed_to_proto(filed, &records)).collect(),
+        filed: entry.filed.iter().map(|filed| history_entry_to_proto(filed, &records)).collect(),
         answers: answers.collect(),
         pinned: entry.pinned.to_wire(),
         known: entry.known.as_ref().map(known_to_proto),
         dismissed: entry.dismissed.to_wire(),
-        discarded: entry.discarded.iter().map(|filed| filed_to_proto(filed, &none)).collect(),
+        discarded: entry
+            .discarded
+            .iter()
+            .map(|filed| history_entry_to_proto(filed, &none))
+            .collect(),
         links: entry.links.to_wire(),
     }
 }
@@ -225,13 +229,13 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
     // Decode the versions for the rules' histories, which may refer to the delta's records.
     let records = records_of(delta.as_ref());
     let none = BTreeMap::new();
-    let filed = entry.filed.into_iter().map(|filed| filed_from_proto(filed, &records));
+    let filed = entry.filed.into_iter().map(|filed| history_entry_from_proto(filed, &records));
     let filed = filed.collect::<Result<_, _>>()?;
     let answers = entry.answers.into_iter().map(|answer| {
         let id = WriteId::parse(&answer.id).ok_or(WireError::Invalid("write id"))?;
         Ok((id, decode_remembered(&answer.answer)?))
     });
-    let discarded = entry.discarded.into_iter().map(|filed| filed_from_proto(filed, &none));
+    let discarded = entry.discarded.into_iter().map(|filed| history_entry_from_proto(filed, &none));
 
     Ok(LogEntry {
         filed,
@@ -247,7 +251,7 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
 
 /// Converts a version that is filed in a rule's history. If the entry's delta has the same record,
 /// only the rule's id is written.
-fn filed_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> proto::LogFiled {
+fn history_entry_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> proto::LogFiled {
     let is_in_delta = records.get(&filed.record.id) == Some(&&filed.record);
     let (rule, record) = if is_in_delta {
         (filed.record.id.as_str().to_owned(), Bytes::new())
@@ -266,7 +270,7 @@ fn filed_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> proto::Log
     }
 }
 
-fn filed_from_proto(
+fn history_entry_from_proto(
     filed: proto::LogFiled,
     records: &Records<'_>,
 ) -> Result<RuleHistoryEntry, WireError> {

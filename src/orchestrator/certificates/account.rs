@@ -217,8 +217,8 @@ impl AccountManager {
         restored.await.map_err(|error| self.at_authority(&error))
     }
 
-    /// Creates an account that replaces `former`, unless another orchestrator replaces it first.
-    async fn create(&self, former: Option<&AcmeAccount>) -> Result<(), AcmeFailure> {
+    /// Creates an account that replaces `previous`, unless another orchestrator replaces it first.
+    async fn create(&self, previous: Option<&AcmeAccount>) -> Result<(), AcmeFailure> {
         let AcmeSettings { directory, contacts, external_account, .. } = &self.settings;
         let contacts: Vec<String> =
             contacts.iter().map(|contact| format!("mailto:{contact}")).collect();
@@ -246,20 +246,20 @@ impl AccountManager {
 
         let credentials = AcmeCredentials::from_library(&credentials);
         let credentials = credentials.map_err(|error| AcmeFailure::late(error.to_string()))?;
-        if self.store(former, &credentials, account.key_thumbprint()).await? {
+        if self.store(previous, &credentials, account.key_thumbprint()).await? {
             tracing::info!(%directory, "registered an account with the certificate authority");
         }
         Ok(())
     }
 
-    /// Replaces the credentials of `former` in the ledger. Returns `false` if another orchestrator
+    /// Replaces the credentials of `previous` in the ledger. Returns `false` if another orchestrator
     /// has already replaced them.
     ///
     /// A conflict with any other write is retried. Giving up would lose the credentials, and the CA
     /// may not grant another account.
     async fn store(
         &self,
-        former: Option<&AcmeAccount>,
+        previous: Option<&AcmeAccount>,
         credentials: &AcmeCredentials,
         thumbprint: &str,
     ) -> Result<bool, AcmeFailure> {
@@ -269,7 +269,7 @@ impl AccountManager {
         loop {
             let held = self.records.certificates();
             let current = held.account.as_ref().map(|held| &held.value);
-            if current.map(|it| &it.credentials) != former.map(|it| &it.credentials) {
+            if current.map(|it| &it.credentials) != previous.map(|it| &it.credentials) {
                 return Ok(false);
             }
 
@@ -316,8 +316,8 @@ impl AccountManager {
     }
 }
 
-/// Resets the state of a name when the fleet moves to another CA, because failures at the former CA
-/// no longer apply.
+/// Resets the state of a name when the fleet moves to another CA, because failures at the previous
+/// CA no longer apply.
 ///
 /// Writing the record back also stores its `issued_by` field, which is missing from the records of
 /// earlier releases.

@@ -29,45 +29,45 @@ use crate::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Returns how long all names
 /// should wait if the CA has reported a rate limit of the whole account.
-pub(super) async fn attempt(keeper: &CertificateReconciler, name: &str) -> Option<Duration> {
-    if is_unwanted(keeper, name).await {
-        forget_unneeded(&keeper.records, name).await;
+pub(super) async fn attempt(reconciler: &CertificateReconciler, name: &str) -> Option<Duration> {
+    if is_unwanted(reconciler, name).await {
+        forget_unneeded(&reconciler.records, name).await;
         return None;
     }
 
-    let held = match claim(keeper, name).await {
+    let held = match claim(reconciler, name).await {
         Ok(claimed) => claimed?,
         Err(error) => {
             tracing::debug!(name, %error, "failed to start a certificate order");
-            tokio::time::sleep(keeper.authority.settings.pace.look).await;
+            tokio::time::sleep(reconciler.authority.settings.pace.look).await;
             return None;
         }
     };
 
     // Obtain the certificate, but give up before the claim expires and another orchestrator takes
     // over.
-    let most = keeper.authority.settings.pace.order * 9 / 10;
-    let obtained = tokio::time::timeout(most, obtain(keeper, name, &held)).await;
+    let most = reconciler.authority.settings.pace.order * 9 / 10;
+    let obtained = tokio::time::timeout(most, obtain(reconciler, name, &held)).await;
     let obtained = obtained.unwrap_or_else(|_| {
         Err(AcmeFailure::late(format!("the certificate was not issued within {most:?}")))
     });
 
     match obtained {
         Ok(issued) => {
-            store_certificate(keeper, name, &issued).await;
+            store_certificate(reconciler, name, &issued).await;
             None
         }
         Err(failed) => {
             tracing::warn!(name, why = %failed.why, "failed to obtain a certificate");
-            note_failure(keeper, name, held.state.value.challenge, &failed).await;
+            note_failure(reconciler, name, held.state.value.challenge, &failed).await;
             failed.account_limit(name)
         }
     }
 }
 
 /// Whether the application of `--acme-ask` refuses the renewal of an on-demand certificate.
-async fn is_unwanted(keeper: &CertificateReconciler, name: &str) -> bool {
-    let held = keeper.records.certificates().names.remove(name);
+async fn is_unwanted(reconciler: &CertificateReconciler, name: &str) -> bool {
+    let held = reconciler.records.certificates().names.remove(name);
     let is_renewal = held.is_some_and(|held| {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
     });
@@ -75,7 +75,7 @@ async fn is_unwanted(keeper: &CertificateReconciler, name: &str) -> bool {
         return false;
     }
 
-    let settings = &keeper.authority.settings;
+    let settings = &reconciler.authority.settings;
     match &settings.ask {
         Some(url) => agrees(&settings.ask_dialer, url, name).await == Some(false),
         None => false,
@@ -85,34 +85,34 @@ async fn is_unwanted(keeper: &CertificateReconciler, name: &str) -> bool {
 /// Records in the ledger that this orchestrator is ordering for the name. Returns `None` if the
 /// name is no longer due, or another orchestrator has claimed it first.
 async fn claim(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     name: &str,
 ) -> Result<Option<HeldName>, DriverError> {
-    let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
-    let now = keeper.records.clock.wall();
-    if keeper.due(&held) > now {
+    let Some(held) = reconciler.records.certificates().names.remove(name) else { return Ok(None) };
+    let now = reconciler.records.clock.wall();
+    if reconciler.due(&held) > now {
         return Ok(None);
     }
 
     let url = held.state.value.order.as_ref().map_or_else(String::new, |order| order.url.clone());
-    let until = WallTime(now.0 + millis(keeper.authority.settings.pace.order));
-    let order = Some(OrderUnderWay { by: keeper.own.clone(), until, url });
+    let until = WallTime(now.0 + millis(reconciler.authority.settings.pace.order));
+    let order = Some(OrderUnderWay { by: reconciler.own.clone(), until, url });
     let state = ManagedName { order, ..held.state.value };
 
     let note = CommitNote::new("", &format!("order a certificate for {name}"));
     let intent = put(&CertificateRecord::Name(state), held.state.version);
-    if !write(&keeper.records, vec![intent], note).await? {
+    if !write(&reconciler.records, vec![intent], note).await? {
         return Ok(None);
     }
-    Ok(keeper.records.certificates().names.remove(name))
+    Ok(reconciler.records.certificates().names.remove(name))
 }
 
 async fn obtain(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     name: &str,
     held: &HeldName,
 ) -> Result<Issued, AcmeFailure> {
-    let authority = &keeper.authority;
+    let authority = &reconciler.authority;
     let settings = &authority.settings;
     let solver = solver(&held.state.value, settings)?;
     let account = authority.account().await?;
@@ -120,7 +120,7 @@ async fn obtain(
 
     if matches!(solver, Solver::Nodes) {
         // Nodes have to know the name and the account's current key before the CA asks them.
-        keeper.wait_for_nodes().await;
+        reconciler.wait_for_nodes().await;
         if settings.rehearses && held.certificate.is_none() {
             rehearse(name, account.key_thumbprint(), settings.http_port).await?;
         }
@@ -132,14 +132,14 @@ async fn obtain(
     let mut order = match resumed {
         Some(order) => order,
         None => {
-            let former = leaf_from(held, &settings.directory);
+            let previous = leaf_from(held, &settings.directory);
             let profile = settings.profile.as_deref();
-            let begun = order::begin(&account, name, profile, former.map(|der| &der[..])).await;
+            let begun = order::begin(&account, name, profile, previous.map(|der| &der[..])).await;
             begun.map_err(|error| fail(&error))?
         }
     };
 
-    note_order(keeper, name, order.url()).await;
+    note_order(reconciler, name, order.url()).await;
     order::prove(&mut order, name, solver, &fail).await?;
     order::finish(&mut order, name, &fail).await
 }
@@ -173,8 +173,8 @@ fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
 }
 
 /// Stores the order's URL, so that another orchestrator can resume the order if this one is killed.
-async fn note_order(keeper: &CertificateReconciler, name: &str, url: &str) {
-    change(keeper, name, &format!("order a certificate for {name}"), |state| {
+async fn note_order(reconciler: &CertificateReconciler, name: &str, url: &str) {
+    change(reconciler, name, &format!("order a certificate for {name}"), |state| {
         let order = state.order.clone().map(|order| OrderUnderWay { url: url.to_owned(), ..order });
         ManagedName { order, ..state.clone() }
     })
@@ -182,17 +182,17 @@ async fn note_order(keeper: &CertificateReconciler, name: &str, url: &str) {
 }
 
 async fn note_failure(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     name: &str,
     attempted: Challenge,
     failed: &AcmeFailure,
 ) {
-    let now = keeper.records.clock.wall();
-    let pace = keeper.authority.settings.pace;
-    let held = keeper.records.certificates().names.remove(name);
+    let now = reconciler.records.clock.wall();
+    let pace = reconciler.authority.settings.pace;
+    let held = reconciler.records.certificates().names.remove(name);
     let ends = held.and_then(|held| Some(held.certificate?.value.ends));
 
-    change(keeper, name, &format!("failed to obtain a certificate for {name}"), |state| {
+    change(reconciler, name, &format!("failed to obtain a certificate for {name}"), |state| {
         if state.challenge != attempted {
             // An operator has chosen the other challenge during this attempt. It is tried at once.
             return ManagedName { order: None, ..state.clone() };
@@ -206,14 +206,14 @@ async fn note_failure(
     .await;
 }
 
-/// Changes the state of a name, unless somebody has removed it.
+/// Changes the state of a name, unless the name has been removed.
 async fn change(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     name: &str,
     why: &str,
     changed: impl Fn(&ManagedName) -> ManagedName,
 ) {
-    let written = names::change(&keeper.records, name, CommitNote::new("", why), |held| {
+    let written = names::change(&reconciler.records, name, CommitNote::new("", why), |held| {
         let state = CertificateRecord::Name(changed(&held.state.value));
         vec![put(&state, held.state.version)]
     });
@@ -223,15 +223,16 @@ async fn change(
 }
 
 /// Stores a new certificate in the ledger, from which nodes receive it.
-async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &Issued) {
+async fn store_certificate(reconciler: &CertificateReconciler, name: &str, issued: &Issued) {
     for _ in 0..MAX_WRITE_ATTEMPTS {
-        let mut held = keeper.records.certificates();
-        // Somebody may have removed the name meanwhile.
-        let Some(former) = held.names.remove(name) else { return };
+        let mut held = reconciler.records.certificates();
+        // The name may have been removed in the meantime.
+        let Some(previous) = held.names.remove(name) else { return };
         let Some(account) = held.account else { return };
 
         // Encrypt the private key.
-        let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
+        let key =
+            SealingKey::for_certificates(&reconciler.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {
             return tracing::error!(name, "failed to encrypt the certificate's private key");
         };
@@ -245,11 +246,11 @@ async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &
 
         // Mark the order as complete. Queue the old certificate for revocation if its key is
         // exposed.
-        let directory = &keeper.authority.settings.directory;
-        let is_exposed = former.state.value.revoke;
-        let mut to_revoke = former.state.value.to_revoke.clone();
+        let directory = &reconciler.authority.settings.directory;
+        let is_exposed = previous.state.value.revoke;
+        let mut to_revoke = previous.state.value.to_revoke.clone();
         if is_exposed {
-            to_revoke.extend(leaf_from(&former, directory).cloned());
+            to_revoke.extend(leaf_from(&previous, directory).cloned());
         }
         let state = ManagedName {
             issued_by: directory.clone(),
@@ -260,28 +261,28 @@ async fn store_certificate(keeper: &CertificateReconciler, name: &str, issued: &
             retry: WallTime(0),
             renew: jittered_renewal(name, &certificate),
             revoke: false,
-            ..former.state.value.clone()
+            ..previous.state.value.clone()
         };
 
         // Write both records together, and start again after a conflict.
-        let version = former.certificate.as_ref().map_or(0, |held| held.version);
+        let version = previous.certificate.as_ref().map_or(0, |held| held.version);
         let intents = vec![
             put(&CertificateRecord::Certificate(certificate), version),
-            put(&CertificateRecord::Name(state), former.state.version),
+            put(&CertificateRecord::Name(state), previous.state.version),
         ];
         let note = CommitNote::new("", &format!("store a new certificate for {name}"));
 
-        match write(&keeper.records, intents, note).await {
+        match write(&reconciler.records, intents, note).await {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!(name, "obtained a new certificate");
-                if is_exposed && leaf_from(&former, directory).is_none() {
+                if is_exposed && leaf_from(&previous, directory).is_none() {
                     tracing::warn!(
                         name,
                         "not revoking the replaced certificate because a different CA issued it"
                     );
                 } else if is_exposed {
-                    keeper.replaced.notify_one();
+                    reconciler.replaced.notify_one();
                 }
                 return;
             }

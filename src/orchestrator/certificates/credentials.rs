@@ -35,14 +35,14 @@ pub(super) struct AcmeCredentials {
 pub(super) struct AccountKey(String);
 
 impl AcmeCredentials {
-    /// Decrypts credentials that were encrypted with the current or a former cluster key. Returns
+    /// Decrypts credentials that were encrypted with the current or a previous cluster key. Returns
     /// `None` if the key file lacks that key, which happens if an earlier release rotated it.
     pub(super) fn open(
         sealed: &Sealed,
         keys: &ClusterKeys,
     ) -> Result<Option<AcmeCredentials>, AcmeFailure> {
         let current = SealingKey::for_account(&keys.key);
-        let mut known = keys.former_account_keys.values().chain([&current]);
+        let mut known = keys.previous_account_keys.values().chain([&current]);
         let key = known.find(|key| key.id() == sealed.key);
         let Some(secret) = key.and_then(|key| key.open(sealed, SEALING_LABEL).ok()) else {
             return Ok(None);

@@ -1,6 +1,6 @@
 //! Orders certificates for the whole fleet.
 //!
-//! `keeper` decides which name is due, and `attempt` obtains the certificate of one name. All
+//! `reconciler` decides which name is due, and `attempt` obtains the certificate of one name. All
 //! orchestrators of a cluster read and write the same records (`certificate_records.rs`), so that
 //! only one of them orders a certificate at a time. Nodes answer the HTTP challenges, for which
 //! they need no data about the individual order. `uploads` stores the certificates that were issued

@@ -33,9 +33,9 @@ pub(crate) enum NameError {
 
 /// Checks that a CA can certify a name, and returns its normal form.
 pub(crate) fn read_name(text: &str) -> Result<String, NameError> {
-    let pattern = host_pattern(text).map_err(|flaw| {
-        let hint = flaw.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
-        NameError::Invalid(format!("{}{hint}", flaw.detail))
+    let pattern = host_pattern(text).map_err(|error| {
+        let hint = error.hint.as_ref().map_or_else(String::new, |hint| format!(" ({hint})"));
+        NameError::Invalid(format!("{}{hint}", error.detail))
     })?;
 
     let (HostPattern::Exact(host) | HostPattern::Suffix(host)) = &pattern;

@@ -1,4 +1,4 @@
-//! Repeats a call to the CA while the CA refuses its nonce (RFC 8555, section 6.5).
+//! Retries a call to the CA while the CA rejects its nonce (RFC 8555, section 6.5).
 //!
 //! The ACME library gives up after three refusals in a row. A refused request had no effect, so it is
 //! safe to repeat, and it must not count as a failed order that delays the certificate.

@@ -20,7 +20,7 @@ pub(super) async fn begin(
     account: &Account,
     name: &str,
     profile: Option<&str>,
-    former: Option<&[u8]>,
+    previous: Option<&[u8]>,
 ) -> Result<Order, Error> {
     let identifiers = [Identifier::Dns(name.to_owned())];
     let new = || {
@@ -28,8 +28,8 @@ pub(super) async fn begin(
         profile.into_iter().fold(order, NewOrder::profile)
     };
 
-    if let Some(former) = former.and_then(identifier) {
-        match with_fresh_nonce!(account.new_order(&new().replaces(former.clone())).await) {
+    if let Some(previous) = previous.and_then(identifier) {
+        match with_fresh_nonce!(account.new_order(&new().replaces(previous.clone())).await) {
             // Fall back to a plain order. The CA does not support `replaces`, or considers the
             // certificate already replaced.
             Err(Error::Unsupported(_) | Error::Api(_) | Error::Other(_)) => {}
@@ -90,8 +90,8 @@ pub(super) async fn prove(
     })
 }
 
-/// Publishes the answer to each challenge, and asks the CA to validate it. For HTTP-01, nodes
-/// already know the answer.
+/// Publishes the response to each challenge, and asks the CA to validate it. For HTTP-01, nodes
+/// already know the response.
 async fn answer_challenges(
     order: &mut Order,
     name: &str,

@@ -75,7 +75,7 @@ pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     };
 
     let own = shared.cluster.advertised.clone().unwrap_or_default();
-    let keeper = Arc::new(CertificateReconciler {
+    let reconciler = Arc::new(CertificateReconciler {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
         cluster: shared.cluster.clone(),
@@ -87,12 +87,12 @@ pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     });
 
     tokio::select! {
-        () = keeper.clone().order_all() => {}
-        () = keeper.update_account() => {}
-        () = follow_windows(&keeper) => {}
-        () = follow_rules(&keeper) => {}
-        () = revoke_replaced(&keeper) => {}
-        () = keeper.clone().offer_on_demand() => {}
+        () = reconciler.clone().order_all() => {}
+        () = reconciler.update_account() => {}
+        () = follow_windows(&reconciler) => {}
+        () = follow_rules(&reconciler) => {}
+        () = revoke_replaced(&reconciler) => {}
+        () = reconciler.clone().offer_on_demand() => {}
         () = shared.stopping.cancelled() => {}
     }
 }
@@ -127,10 +127,10 @@ impl CertificateReconciler {
                     continue;
                 }
 
-                let keeper = self.clone();
+                let reconciler = self.clone();
                 let task = attempts.spawn({
                     let name = name.clone();
-                    async move { attempt(&keeper, &name).await }
+                    async move { attempt(&reconciler, &name).await }
                 });
                 running.insert(task.id(), name);
             }

@@ -1,7 +1,7 @@
 //! Asks the CA when each certificate should be renewed (RFC 9773).
 //!
-//! Certificates with an exposed private key are left out. The CA does not know about the exposure,
-//! so its answer would postpone their replacement.
+//! Certificates with an exposed private key are skipped. The CA does not know about the exposure,
+//! so its response would postpone their replacement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,13 +22,13 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// Fetches the renewal window of each certificate at least once a day, until the orchestrator
 /// stops.
-pub(super) async fn follow_windows(keeper: &CertificateReconciler) {
-    let settings = &keeper.authority.settings;
+pub(super) async fn follow_windows(reconciler: &CertificateReconciler) {
+    let settings = &reconciler.authority.settings;
     let mut next: BTreeMap<String, WallTime> = BTreeMap::new();
     loop {
-        let mut names = keeper.names();
+        let mut names = reconciler.names();
         if names.values().any(|held| held.state.value.revoke)
-            && let Err(error) = restore_postponed(&keeper.records).await
+            && let Err(error) = restore_postponed(&reconciler.records).await
         {
             tracing::warn!(%error, "failed to schedule the replacement of exposed keys");
         }
@@ -40,11 +40,11 @@ pub(super) async fn follow_windows(keeper: &CertificateReconciler) {
         next.retain(|name, _| names.contains_key(name));
 
         for (name, held) in names {
-            let now = keeper.records.clock.wall();
+            let now = reconciler.records.clock.wall();
             if next.get(&name).is_some_and(|at| *at > now) {
                 continue;
             }
-            let again = ask_window(keeper, &name, &held).await.unwrap_or(DAY);
+            let again = ask_window(reconciler, &name, &held).await.unwrap_or(DAY);
             next.insert(name, WallTime(now.0 + millis(again.clamp(HOUR, DAY))));
         }
 
@@ -55,12 +55,12 @@ pub(super) async fn follow_windows(keeper: &CertificateReconciler) {
 /// Stores a renewal time within the window that the CA suggests; returns when to ask again. Nothing is
 /// stored if the name has changed since `held` was read, for example because its key was exposed.
 async fn ask_window(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     name: &str,
     held: &HeldName,
 ) -> Option<Duration> {
     let leaf = held.certificate.as_ref()?.value.chain.first()?;
-    let account = keeper.account_or_log().await?;
+    let account = reconciler.account_or_log().await?;
     let (window, again) = match account.renewal_info(&identifier(leaf)?).await {
         Ok((information, again)) => (information.suggested_window, again),
         Err(Error::Unsupported(_)) => return None,
@@ -84,7 +84,7 @@ async fn ask_window(
     tracing::info!(name, "the CA suggested a different renewal time");
     let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });
     let note = CommitNote::new("", &format!("reschedule the certificate renewal for {name}"));
-    match write(&keeper.records, vec![put(&state, held.state.version)], note).await {
+    match write(&reconciler.records, vec![put(&state, held.state.version)], note).await {
         Ok(true) => Some(again),
         // The record has changed meanwhile, so the CA is asked again soon.
         Ok(false) => Some(HOUR),

@@ -1,4 +1,4 @@
-//! Plans the replacement of certificates whose private keys somebody else may have.
+//! Plans the replacement of certificates whose private keys may be compromised.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const ORDER_INTERVAL: Duration = Duration::from_secs(40);
 /// How often a write is tried when it conflicts with concurrent writes.
 const MAX_WRITE_ATTEMPTS: usize = 10;
 
-/// The certificates whose private keys somebody else has.
+/// The certificates whose private keys are compromised.
 #[derive(Debug, Default)]
 pub(crate) struct Exposed {
     /// The number of ordered certificates that will be replaced.

@@ -1,4 +1,4 @@
-//! Revokes replaced certificates whose private keys somebody else may have.
+//! Revokes replaced certificates whose private keys may be compromised.
 //!
 //! Such a certificate stays in the record of its name until the CA has answered, so neither a crash
 //! nor an outage of the CA loses a revocation.
@@ -17,11 +17,11 @@ use super::reconciler::{CertificateReconciler, retry_delay};
 use super::writing::put;
 
 /// Revokes replaced certificates in a loop, until the orchestrator stops.
-pub(super) async fn revoke_replaced(keeper: &CertificateReconciler) {
-    let pace = keeper.authority.settings.pace;
+pub(super) async fn revoke_replaced(reconciler: &CertificateReconciler) {
+    let pace = reconciler.authority.settings.pace;
     let mut failures = 0;
     loop {
-        let pause = match revoke_waiting(keeper).await {
+        let pause = match revoke_waiting(reconciler).await {
             Ok(()) => {
                 failures = 0;
                 pace.look
@@ -34,7 +34,7 @@ pub(super) async fn revoke_replaced(keeper: &CertificateReconciler) {
         };
 
         tokio::select! {
-            () = keeper.replaced.notified() => {}
+            () = reconciler.replaced.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
@@ -42,33 +42,33 @@ pub(super) async fn revoke_replaced(keeper: &CertificateReconciler) {
 
 /// Revokes all certificates that await revocation. Continues after a failure, and returns the first
 /// error.
-async fn revoke_waiting(keeper: &CertificateReconciler) -> Result<(), AcmeFailure> {
-    let mut names = keeper.names();
+async fn revoke_waiting(reconciler: &CertificateReconciler) -> Result<(), AcmeFailure> {
+    let mut names = reconciler.names();
     names.retain(|_, held| !held.state.value.to_revoke.is_empty());
     if names.is_empty() {
         return Ok(());
     }
 
     // Nodes must have the replacement first, so that clients never receive a revoked certificate.
-    keeper.wait_for_nodes().await;
-    let account = keeper.authority.account().await?;
+    reconciler.wait_for_nodes().await;
+    let account = reconciler.authority.account().await?;
 
     let mut result = Ok(());
     for (name, held) in names {
         for der in &held.state.value.to_revoke {
-            result = result.and(revoke_and_forget(keeper, &account, &name, der).await);
+            result = result.and(revoke_and_forget(reconciler, &account, &name, der).await);
         }
     }
     result
 }
 
 async fn revoke_and_forget(
-    keeper: &CertificateReconciler,
+    reconciler: &CertificateReconciler,
     account: &Account,
     name: &str,
     der: &Bytes,
 ) -> Result<(), AcmeFailure> {
-    let now = keeper.records.clock.wall().0 / 1_000;
+    let now = reconciler.records.clock.wall().0 / 1_000;
     if X509::parse(der).is_ok_and(|certificate| certificate.validity().1 > now) {
         match revoke(account, der).await {
             Ok(()) => tracing::info!(name, "revoked the replaced certificate"),
@@ -78,12 +78,12 @@ async fn revoke_and_forget(
                 "the CA refused to revoke the replaced certificate; it remains valid until it \
                  expires"
             ),
-            Err(error) => return Err(keeper.authority.failed(&error, account)),
+            Err(error) => return Err(reconciler.authority.failed(&error, account)),
         }
     }
 
     let note = CommitNote::new("", &format!("stop tracking the replaced certificate for {name}"));
-    let forgotten = names::change(&keeper.records, name, note, |held| {
+    let forgotten = names::change(&reconciler.records, name, note, |held| {
         let mut state = held.state.value.clone();
         state.to_revoke.retain(|other| other != der);
         vec![put(&CertificateRecord::Name(state), held.state.version)]

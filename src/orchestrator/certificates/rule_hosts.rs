@@ -26,21 +26,21 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
 /// orchestrator stops.
-pub(super) async fn follow_rules(keeper: &CertificateReconciler) {
-    if !keeper.authority.settings.from_rules {
+pub(super) async fn follow_rules(reconciler: &CertificateReconciler) {
+    if !reconciler.authority.settings.from_rules {
         return std::future::pending().await;
     }
 
     let mut index: LedgerIndex<(Vec<String>, RulePorts)> = LedgerIndex::default();
     loop {
-        if keeper.records.view().fence.is_none() {
-            index.follow(&keeper.records.view().ledger, |record| {
+        if reconciler.records.view().fence.is_none() {
+            index.follow(&reconciler.records.view().ledger, |record| {
                 certifiable_hosts(record.body.data()?)
             });
 
             // Collect the hosts of all rules. Leave out those with TLS passthrough, whose
             // certificates are served by their targets.
-            let passed = keeper.records.facts().passthrough.hosts();
+            let passed = reconciler.records.facts().passthrough.hosts();
             let is_passed = |host: &String, ports: &RulePorts| {
                 passed.get(host).is_some_and(|at| {
                     ports.names().all(|name| at.iter().any(|it| it.has(Some(name))))
@@ -51,12 +51,12 @@ pub(super) async fn follow_rules(keeper: &CertificateReconciler) {
                 hosts.extend(named.iter().filter(|host| !is_passed(host, ports)).cloned());
             }
 
-            remove_uploaded(keeper, &mut hosts);
-            add_new(keeper, &hosts).await;
-            forget_unused(keeper, &hosts).await;
+            remove_uploaded(reconciler, &mut hosts);
+            add_new(reconciler, &hosts).await;
+            forget_unused(reconciler, &hosts).await;
         }
 
-        tokio::time::sleep(keeper.authority.settings.pace.look).await;
+        tokio::time::sleep(reconciler.authority.settings.pace.look).await;
     }
 }
 
@@ -75,9 +75,9 @@ fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, RulePorts)> {
 ///
 /// Another ACME client may renew that certificate. If the fleet managed the name, nodes would
 /// intercept that client's HTTP challenges.
-fn remove_uploaded(keeper: &CertificateReconciler, hosts: &mut BTreeSet<String>) {
-    let now = keeper.records.clock.wall();
-    let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value);
+fn remove_uploaded(reconciler: &CertificateReconciler, hosts: &mut BTreeSet<String>) {
+    let now = reconciler.records.clock.wall();
+    let uploads = reconciler.records.uploads().all.into_iter().map(|held| held.value);
     let issued = uploads.filter(|upload| !upload.is_self_signed).map(|upload| upload.certificate);
     let valid = issued.filter(|certificate| (certificate.begins..certificate.ends).contains(&now));
     let names: BTreeSet<String> = valid.map(|certificate| certificate.name).collect();
@@ -88,20 +88,20 @@ fn remove_uploaded(keeper: &CertificateReconciler, hosts: &mut BTreeSet<String>)
     });
 }
 
-async fn add_new(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) {
-    let mut new = due_hosts(keeper, hosts);
-    if keeper.authority.settings.rehearses && !new.is_empty() {
-        new = rehearse_hosts(keeper, new).await;
+async fn add_new(reconciler: &CertificateReconciler, hosts: &BTreeSet<String>) {
+    let mut new = due_hosts(reconciler, hosts);
+    if reconciler.authority.settings.rehearses && !new.is_empty() {
+        new = rehearse_hosts(reconciler, new).await;
     }
     if new.is_empty() {
         return;
     }
 
-    match add(&keeper.records, &new, NameOrigin::Rule, "").await {
-        Ok(_) => keeper.status.skipped_hosts().retain(|host, _| !new.contains(host)),
+    match add(&reconciler.records, &new, NameOrigin::Rule, "").await {
+        Ok(_) => reconciler.status.skipped_hosts().retain(|host, _| !new.contains(host)),
         Err(error) => {
             for host in &new {
-                skip(keeper, host, &error.to_string());
+                skip(reconciler, host, &error.to_string());
             }
         }
     }
@@ -109,15 +109,15 @@ async fn add_new(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) {
 
 /// Returns the next hosts to add as managed names. A host that was skipped is left out until its
 /// retry time.
-fn due_hosts(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) -> Vec<String> {
-    let held = keeper.records.certificates().names;
-    let now = keeper.records.clock.wall();
+fn due_hosts(reconciler: &CertificateReconciler, hosts: &BTreeSet<String>) -> Vec<String> {
+    let held = reconciler.records.certificates().names;
+    let now = reconciler.records.clock.wall();
     let is_managed = |host: &str| {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         held.contains_key(host) || wildcard.is_some_and(|wildcard| held.contains_key(&wildcard))
     };
 
-    let mut skipped = keeper.status.skipped_hosts();
+    let mut skipped = reconciler.status.skipped_hosts();
     skipped.retain(|host, _| hosts.contains(host) && !is_managed(host));
     let is_due = |host: &&String| {
         !is_managed(host) && skipped.get(*host).is_none_or(|skipped| skipped.retry <= now)
@@ -126,19 +126,19 @@ fn due_hosts(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) -> Vec<St
 }
 
 /// Returns the hosts whose DNS records point to the fleet. The others are recorded as skipped.
-async fn rehearse_hosts(keeper: &CertificateReconciler, hosts: Vec<String>) -> Vec<String> {
-    let account = match keeper.authority.account().await {
+async fn rehearse_hosts(reconciler: &CertificateReconciler, hosts: Vec<String>) -> Vec<String> {
+    let account = match reconciler.authority.account().await {
         Ok(account) => account,
         Err(failed) => {
             for host in &hosts {
-                skip(keeper, host, &failed.why);
+                skip(reconciler, host, &failed.why);
             }
             return Vec::new();
         }
     };
 
-    keeper.wait_for_nodes().await;
-    let port = keeper.authority.settings.http_port;
+    reconciler.wait_for_nodes().await;
+    let port = reconciler.authority.settings.http_port;
     let mut checks = JoinSet::new();
     for host in hosts {
         let thumbprint = account.key_thumbprint().to_owned();
@@ -149,7 +149,7 @@ async fn rehearse_hosts(keeper: &CertificateReconciler, hosts: Vec<String>) -> V
     while let Some(checked) = checks.join_next().await {
         match checked {
             Ok((Ok(()), host)) => found.push(host),
-            Ok((Err(failed), host)) => skip(keeper, &host, &failed.why),
+            Ok((Err(failed), host)) => skip(reconciler, &host, &failed.why),
             Err(error) => tracing::error!(%error, "ACME self-check task failed"),
         }
     }
@@ -157,28 +157,28 @@ async fn rehearse_hosts(keeper: &CertificateReconciler, hosts: Vec<String>) -> V
 }
 
 /// Records why a host gets no certificate, and checks it again after a pause that doubles.
-fn skip(keeper: &CertificateReconciler, host: &str, why: &str) {
-    let mut skipped = keeper.status.skipped_hosts();
+fn skip(reconciler: &CertificateReconciler, host: &str, why: &str) {
+    let mut skipped = reconciler.status.skipped_hosts();
     let before = skipped.get(host);
     if before.is_none_or(|before| before.why != why) {
         tracing::warn!(host, why, "not ordering a certificate for this rule host (--acme-rules)");
     }
 
     let failures = before.map_or(0, |before| before.failures);
-    let pause = (keeper.authority.settings.pace.look * 2_u32.pow(failures.min(10))).min(DAY);
-    let retry = WallTime(keeper.records.clock.wall().0 + millis(pause));
+    let pause = (reconciler.authority.settings.pace.look * 2_u32.pow(failures.min(10))).min(DAY);
+    let retry = WallTime(reconciler.records.clock.wall().0 + millis(pause));
     let entry = SkippedHost { why: why.to_owned(), failures: failures + 1, retry };
     skipped.insert(host.to_owned(), entry);
 }
 
 /// Forgets names that came from rules, once they are due for renewal and no rule has them any more.
-async fn forget_unused(keeper: &CertificateReconciler, hosts: &BTreeSet<String>) {
-    let now = keeper.records.clock.wall();
-    for (name, held) in keeper.records.certificates().names {
+async fn forget_unused(reconciler: &CertificateReconciler, hosts: &BTreeSet<String>) {
+    let now = reconciler.records.clock.wall();
+    for (name, held) in reconciler.records.certificates().names {
         let state = &held.state.value;
         let is_over = held.renewal() <= WallTime(now.0 + millis(DAY));
         if state.origin == NameOrigin::Rule && is_over && !hosts.contains(&name) {
-            forget_unneeded(&keeper.records, &name).await;
+            forget_unneeded(&reconciler.records, &name).await;
         }
     }
 }

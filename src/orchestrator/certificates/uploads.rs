@@ -38,7 +38,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 pub(crate) struct UploadKeys {
     current: SealingKey,
     /// The keys with which at least one upload is encrypted. They are derived from the current or a
-    /// former account key, so a key is missing if the key file lacks that account key.
+    /// previous account key, so a key is missing if the key file lacks that account key.
     used: BTreeMap<SealingKeyId, SealingKey>,
 }
 
@@ -59,7 +59,7 @@ impl UploadKeys {
             sealed.map(|upload| (upload.generation, upload.certificate.key.key)).collect();
 
         let find = |(generation, id): (u64, SealingKeyId)| {
-            let roots = [&root].into_iter().chain(keys.former_account_keys.values());
+            let roots = [&root].into_iter().chain(keys.previous_account_keys.values());
             let key = roots.map(|root| root.for_uploads(generation)).find(|key| key.id() == id)?;
             Some((id, key))
         };
@@ -77,7 +77,7 @@ impl UploadKeys {
         self.used.get(&upload.certificate.key.key)
     }
 
-    /// Whether a revoked node, or anyone with a former cluster key, may know the private key.
+    /// Whether a revoked node, or anyone with a previous cluster key, may know the private key.
     pub(crate) fn is_exposed(&self, upload: &Upload) -> bool {
         upload.certificate.key.key != self.current.id()
     }
@@ -225,8 +225,8 @@ fn plan(
     // key, because that is what marks it as exposed.
     let mut exposed = before.values().map(|held| &held.value).filter(|it| keys.is_exposed(it));
     let same_key = exposed.find(|upload| pair.shares_key_with(&upload.certificate.chain));
-    let former = same_key.and_then(|upload| Some((keys.key_of(upload)?, upload.generation)));
-    let (key, generation) = former.unwrap_or((&keys.current, held.generation.value));
+    let previous = same_key.and_then(|upload| Some((keys.key_of(upload)?, upload.generation)));
+    let (key, generation) = previous.unwrap_or((&keys.current, held.generation.value));
 
     let mut planned = Vec::new();
     for name in names {

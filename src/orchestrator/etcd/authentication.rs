@@ -100,8 +100,8 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
         Ok(Ok(answer)) => MetadataValue::try_from(answer.into_inner().token)
             .map(Some)
             .map_err(|_| Status::internal("etcd returned an invalid auth token")),
-        // Continue without a token. This is no error, because the operator may run `auth enable`
-        // later.
+        // Continue without a token. This is not an error, because the operator may run `auth
+        // enable` later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
         Err(_) => Err(Status::deadline_exceeded(

@@ -47,7 +47,8 @@ pub(crate) enum EtcdError {
     /// No member could be reached, or none has a majority. Nothing was done.
     #[error("etcd has no majority or is unreachable: {0}")]
     Unreachable(String),
-    /// A request was sent, but got no answer: it may have been done, or may still be.
+    /// A request was sent, but got no response. It may have been applied, or may still be applied
+    /// later.
     #[error("etcd has no majority or is unreachable: {0}")]
     Unanswered(String),
     /// All members refused. Nothing was done.

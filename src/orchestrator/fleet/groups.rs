@@ -16,7 +16,7 @@ use super::state::FleetState;
 use crate::command::{DriverCommand, DriverError};
 use crate::records::LedgerRecords;
 
-/// How often to check for lost nodes. A node that says goodbye triggers a check at once.
+/// How often to check for lost nodes. A node that shuts down cleanly triggers a check immediately.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets departed nodes until the orchestrator ends.

@@ -30,7 +30,7 @@ pub(crate) struct OtherOrchestrators {
     pub(crate) tick: AtomicU64,
     /// The highest tick received from other orchestrators, whose beacons may be ahead of ours.
     seen: AtomicU64,
-    colleagues: Mutex<PeerOrchestrators>,
+    peer_orchestrators: Mutex<PeerOrchestrators>,
 }
 
 impl OtherOrchestrators {
@@ -52,13 +52,13 @@ impl OtherOrchestrators {
             token,
             tick: AtomicU64::new(0),
             seen: AtomicU64::new(0),
-            colleagues: Mutex::default(),
+            peer_orchestrators: Mutex::default(),
         }
     }
 
-    /// Which of the other orchestrators answer, and the trouble that they report.
-    pub(crate) fn colleagues(&self) -> MutexGuard<'_, PeerOrchestrators> {
-        self.colleagues.locked()
+    /// Which peer orchestrators respond, and the errors that they report.
+    pub(crate) fn peer_orchestrators(&self) -> MutexGuard<'_, PeerOrchestrators> {
+        self.peer_orchestrators.locked()
     }
 
     /// Records the beacon tick of another orchestrator, so that our next ticks are higher. A tick

@@ -161,8 +161,8 @@ impl State {
                 }
                 Update::Change(change) => change(Arc::make_mut(&mut traffic)),
                 Update::Snapshot(reply) => {
-                    // Reset the baseline of visitors if more summaries were dropped. They leave a
-                    // gap in the figures, which may still lie ahead in the queue.
+                    // Reset the baseline of client traffic if more summaries were dropped. They
+                    // leave a gap in the stats, which may still lie ahead in the queue.
                     if self.dropped.load(Relaxed) > known_drops {
                         Arc::make_mut(&mut traffic).forget_usual_visitors();
                     }

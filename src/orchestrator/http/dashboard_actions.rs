@@ -245,8 +245,8 @@ async fn rollback(
 
     // Check that the caller may write this version.
     let body = without_rollout(body);
-    let rights = CallerPermissions::new(Some(caller.clone()));
-    let claim = match rights.check_rollback(&shared.records, &id, &body).await {
+    let permissions = CallerPermissions::new(Some(caller.clone()));
+    let claim = match permissions.check_rollback(&shared.records, &id, &body).await {
         Ok(claim) => claim,
         Err(refusal) => {
             return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());

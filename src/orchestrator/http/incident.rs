@@ -55,7 +55,7 @@ pub(super) fn note(caller: &Caller, message: &str) -> CommitNote {
     CommitNote::new(caller.author().unwrap_or("page"), message)
 }
 
-/// Commits a write whose rights have been checked.
+/// Commits a write whose permissions have been checked.
 pub(super) async fn commit(
     shared: &OrchestratorContext,
     intents: Vec<Intent>,

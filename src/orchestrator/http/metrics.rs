@@ -126,7 +126,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     samples("tradewind_etcd_member_up", "gauge", help, members, text);
 
     // Report on the other orchestrators and on clocks.
-    let silent = shared.others.colleagues().silent(now);
+    let silent = shared.others.peer_orchestrators().silent(now);
     let help = "Number of peer orchestrators that are not responding.";
     value("tradewind_orchestrators_silent", "gauge", help, silent, text);
 

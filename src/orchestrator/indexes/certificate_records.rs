@@ -50,13 +50,13 @@ pub(crate) struct HeldName {
     pub(crate) state: Versioned<ManagedName>,
     pub(crate) certificate: Option<Versioned<FleetCertificate>>,
     /// Whether the account has moved to another CA since the certificate was issued.
-    is_of_former_ca: bool,
+    is_from_previous_ca: bool,
 }
 
 impl HeldName {
     /// Returns when the certificate is due for renewal. 0 means immediately.
     pub(crate) fn renewal(&self) -> WallTime {
-        if self.is_of_former_ca { WallTime(0) } else { self.state.value.renew }
+        if self.is_from_previous_ca { WallTime(0) } else { self.state.value.renew }
     }
 }
 
@@ -162,7 +162,7 @@ impl CertificateRecords {
                     let state = Versioned { version, value };
                     held.names.insert(
                         name,
-                        HeldName { state, certificate: None, is_of_former_ca: false },
+                        HeldName { state, certificate: None, is_from_previous_ca: false },
                     );
                 }
                 CertificateRecord::Certificate(value) => {
@@ -181,7 +181,7 @@ impl CertificateRecords {
                 if issued_by.is_empty() {
                     directory.clone_into(issued_by);
                 }
-                held.is_of_former_ca = issued_by != directory;
+                held.is_from_previous_ca = issued_by != directory;
             }
         }
         held

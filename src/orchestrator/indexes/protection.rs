@@ -50,7 +50,7 @@ pub(crate) struct ProtectionIndex(pub(super) OrdMap<RuleId, Arc<Entry>>);
 
 /// A rule that, in at least one of its versions, has protection or is a site.
 pub(super) struct Entry {
-    /// The version in force. During a rollout, this is the old version.
+    /// The active version. During a rollout, this is the old version.
     settled: Option<Held>,
     /// The version that is being rolled out.
     next: Option<Held>,

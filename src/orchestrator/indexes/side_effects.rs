@@ -114,8 +114,8 @@ pub fn side_effect_warnings(
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum RuleConflict {
     /// The rule `tcp` terminates TLS for exactly the same host as the rule `website`, and so takes
-    /// its HTTPS traffic. A name below the website's wildcard is no conflict, because that is the
-    /// usual way to share a port.
+    /// its HTTPS traffic. A name below the website's wildcard is not a conflict, because that is
+    /// the usual way to share a port.
     TakesHttps { tcp: RuleId, host: HostPattern, website: RuleId },
     /// A mirror names a missing rule or its own rule, and so copies nothing.
     IdleMirror { from: RuleId, to: RuleId },

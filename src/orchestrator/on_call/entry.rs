@@ -10,7 +10,7 @@ use tradewind_engine::fleet::problem::{Finding, Urgency, named, problem_id};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::moment::{Moment, millis};
 
-/// How long an error must last before it pages anybody. A shorter one, such as the restart of a
+/// How long an error must last before it triggers a page. A shorter one, such as the restart of a
 /// node, does not.
 pub(super) const LASTING_MS: u64 = 20_000;
 /// The minimum hold time, which is how long a problem must be absent before it ends. The hold time
@@ -133,7 +133,7 @@ impl JournalEntry {
         self.error_ms >= LASTING_MS || self.should_page()
     }
 
-    /// Whether the problem has been urgent for long enough to page somebody.
+    /// Whether the problem has been urgent for long enough to trigger a page.
     pub(super) fn should_page(&self) -> bool {
         self.urgent_ms >= LASTING_MS
     }
@@ -321,7 +321,7 @@ pub(super) fn merge_group(
     whole.title = whole.title.map(|title| format!("{title}; {likewise}"));
     whole.evidence.push(likewise);
 
-    // Add their rules, nodes and figures.
+    // Add their rules, nodes and stats.
     for (_, other) in others {
         whole.rules.extend(other.rules);
         whole.nodes.extend(other.nodes);

@@ -42,7 +42,7 @@ pub struct OnCall {
     webhook: Option<Webhook>,
     /// The last delivery failure, and the earliest time for the next attempt.
     undelivered: Mutex<Option<(Undelivered, u64)>>,
-    /// The normal traffic figures from before the open incidents began. Without them, a restarted
+    /// The normal traffic stats from before the open incidents began. Without them, a restarted
     /// orchestrator would regard the incidents as normal.
     pub(crate) baselines: Mutex<Vec<Baseline>>,
 }

@@ -82,7 +82,7 @@ pub(crate) async fn advance_rollouts(
     }
 }
 
-/// Gathers the situation of a rollout, and the traffic figures per node for each of its rules.
+/// Gathers the situation of a rollout, and the traffic stats per node for each of its rules.
 pub(crate) fn situation(
     fleet: &FleetState,
     group: &RolloutRules,
@@ -99,20 +99,20 @@ pub(crate) fn situation(
         let followers = fleet.followers();
         followers.iter().map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
     };
-    // Figures of a node that uses the wrong version for this stage are ignored.
+    // Stats from a node that uses the wrong version for this stage are ignored.
     let region = |node: &NodeId, uses_new: bool| {
         let region = regions.get(node)?;
         (rollout.includes(node, region) == uses_new).then_some(region.as_str())
     };
 
-    // Read the traffic figures of each rule.
+    // Read the traffic stats of each rule.
     let (rules, nodes) = {
         let traffic = fleet.traffic();
-        let figures = |one: &Arc<RuleInRollout>| {
+        let stats = |one: &Arc<RuleInRollout>| {
             let (groups, nodes) = traffic.rollouts.by_node(&one.id, one.version, region);
             ((one.id.clone(), groups), nodes)
         };
-        group.0.iter().map(figures).unzip()
+        group.0.iter().map(stats).unzip()
     };
 
     let began = group.0.iter().map(|staged| staged.since).max().unwrap_or(now);

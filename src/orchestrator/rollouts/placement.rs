@@ -38,7 +38,8 @@ pub(super) enum RolloutPlacement {
 /// A rule of a write, or of a rollout that the write touches.
 pub(super) struct Placed {
     pub(super) intent: Intent,
-    /// The version in force before the write. If the rule is in a rollout, this is its old version.
+    /// The version that was active before the write. If the rule is in a rollout, this is its old
+    /// version.
     pub(super) old: Option<Bytes>,
     /// The rollout that the rule is in now.
     running: Option<Rollout>,

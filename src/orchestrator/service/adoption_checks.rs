@@ -19,7 +19,7 @@ use crate::records::LedgerRecords;
 use crate::shared::OrchestratorContext;
 
 /// Whether an override is a deletion, or decodes as a rule of this or a later release. Other bytes
-/// must stay out of the ledger, because nobody could show or edit them.
+/// must stay out of the ledger, because they could not be displayed or edited.
 pub(super) fn has_valid_body(offered: &Override) -> bool {
     offered.body.data().is_none_or(|data| rule_to_proto(&offered.id, data).is_ok())
 }
@@ -52,9 +52,9 @@ pub(super) async fn refused_hosts(
         return Ok(None);
     }
 
-    let rights = CallerPermissions::new(Some(Caller::Known(identity)));
+    let permissions = CallerPermissions::new(Some(Caller::Known(identity)));
     let change = (offered.id.clone(), offered.body.data().cloned());
-    match rights.check_changes(records, vec![change]).await {
+    match permissions.check_changes(records, vec![change]).await {
         Ok(_) => Ok(None),
         Err(status) if status.code() == Code::PermissionDenied => {
             Ok(Some(status.message().to_owned()))

@@ -48,7 +48,7 @@ impl CertificateCalls {
     /// Normalises the names, and checks that the caller may manage their certificates.
     async fn allowed_names(
         &self,
-        rights: CallerPermissions,
+        permissions: CallerPermissions,
         names: &[String],
     ) -> Result<Vec<String>, Status> {
         let names: Result<Vec<String>, NameError> =
@@ -56,8 +56,8 @@ impl CertificateCalls {
         let names = names.map_err(|error| refused(&error))?;
 
         let patterns: Result<Vec<_>, _> = names.iter().map(|name| host_pattern(name)).collect();
-        let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
-        rights.check_certificates(&self.records, patterns).await?;
+        let patterns = patterns.map_err(|error| Status::invalid_argument(error.detail))?;
+        permissions.check_certificates(&self.records, patterns).await?;
         Ok(names)
     }
 
@@ -128,8 +128,12 @@ impl CertificateCalls {
     }
 
     /// Normalises a name, and checks that the caller may manage its certificate.
-    async fn allowed_name(&self, rights: CallerPermissions, name: &str) -> Result<String, Status> {
-        Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
+    async fn allowed_name(
+        &self,
+        permissions: CallerPermissions,
+        name: &str,
+    ) -> Result<String, Status> {
+        Ok(self.allowed_names(permissions, &[name.to_owned()]).await?.remove(0))
     }
 }
 

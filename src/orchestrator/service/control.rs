@@ -144,16 +144,16 @@ impl ControlService for ControlCalls {
         &self,
         request: Request<DiscardArchivedRequest>,
     ) -> Reply<DiscardArchivedResponse> {
-        let rights = CallerPermissions::of(&request);
+        let permissions = CallerPermissions::of(&request);
         let DiscardArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
 
-        // Require the same rights as for restoring these versions.
+        // Require the same permissions as for restoring these versions.
         let wanted = id.clone();
         let named = self.read_store(move |store| store.discardable(&wanted, number)).await?;
         let changes = named.iter().map(|one| (id.clone(), one.record.body.data().cloned()));
-        rights.check_changes(&self.shared.records, changes.collect()).await?;
+        permissions.check_changes(&self.shared.records, changes.collect()).await?;
 
         let discarded = self.discard(id, number).await?;
         Ok(Response::new(DiscardArchivedResponse { discarded }))

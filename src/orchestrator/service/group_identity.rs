@@ -43,7 +43,7 @@ impl Identities {
     }
 
     /// Returns the identity for the renewed certificate of a group member. The node keeps its name,
-    /// and gets the rights of the token that it presents now.
+    /// and gets the permissions of the token that it presents now.
     pub(super) fn renew_in_group(
         &self,
         node: &Identity,

@@ -59,7 +59,8 @@ impl Identities {
         })
     }
 
-    /// Logs why a node may not join. The log is rate-limited, because anybody can call `Join`.
+    /// Logs why a node may not join. The log is rate-limited, because `Join` is open to
+    /// unauthenticated callers.
     pub(super) fn log_refusal(&self, why: &str) {
         let mut logged = self.logged.locked();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
@@ -227,8 +228,9 @@ impl IdentityService for Identities {
         let names = certified_names::of_node(peer_ip, source, &self.addresses()).await;
 
         let peer = request.extensions().get::<GrpcConnectInfo>().and_then(|it| it.peer.as_ref());
-        // If a former cluster key signed the certificate, check it against the newest revocations.
-        // That key may have been retired, which would not affect the renewed certificate.
+        // If a previous cluster key signed the certificate, check it against the newest
+        // revocations. That key may have been retired, which would not affect the renewed
+        // certificate.
         if let Some(peer) = peer.filter(|peer| peer.key != self.cluster.keys.key.public()) {
             self.await_revocations(None).await?;
             if self.cluster.token.is_certificate_revoked(&identity, &peer.key) {
@@ -280,8 +282,8 @@ impl IdentityService for Identities {
 
     async fn retire_keys(&self, request: Request<RetireKeysRequest>) -> Reply<RetireKeysResponse> {
         let current = self.cluster.keys.key.public();
-        let former = self.cluster.valid_keys().into_iter().filter(|key| *key != current);
-        let marks: Vec<RuleId> = former.filter_map(|key| retirement_of_key(&key)).collect();
+        let previous = self.cluster.valid_keys().into_iter().filter(|key| *key != current);
+        let marks: Vec<RuleId> = previous.filter_map(|key| retirement_of_key(&key)).collect();
         let retired = u32::try_from(marks.len()).unwrap_or(u32::MAX);
 
         if retired > 0 {

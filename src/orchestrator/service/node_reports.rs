@@ -100,7 +100,7 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
             }
         };
 
-        // End the stream if it has missed messages, so that the listener starts again.
+        // Close the stream if it has missed messages, so that the listener starts again.
         let message = match message {
             Ok(message) => message,
             Err(RecvError::Lagged(_)) => {

@@ -54,7 +54,7 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<OrchestratorContext>) {
         // task wakes again once that URL is added to the members.
         let own = shared.others.own_url.get();
         let others = || named.iter().filter(|url| own.is_some_and(|own| own != *url));
-        shared.others.colleagues().named(others(), shared.clock.now());
+        shared.others.peer_orchestrators().named(others(), shared.clock.now());
         for url in others() {
             let listen = || ListenerTask(background::spawn(listen_to(shared.clone(), url.clone())));
             listening.entry(url.clone()).or_insert_with(listen);
@@ -107,7 +107,7 @@ async fn listen_to(shared: ErasedArc<OrchestratorContext>, url: String) {
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
                 tracing::debug!(%url, ?ended, "failed to reach a peer orchestrator");
-                remote.shared.others.colleagues().lost(&url, remote.shared.clock.now());
+                remote.shared.others.peer_orchestrators().lost(&url, remote.shared.clock.now());
             }
         }
 
@@ -133,7 +133,7 @@ impl RemoteNodes {
         let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
         let mut reports =
             answer.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner();
-        self.shared.others.colleagues().heard(&self.url, "");
+        self.shared.others.peer_orchestrators().heard(&self.url, "");
 
         // Dispatch each message by its content.
         while let Some(message) = reports.message().await? {
@@ -142,7 +142,7 @@ impl RemoteNodes {
                 continue;
             }
             if let Some(update) = &message.purges {
-                // A malformed update ends the stream. No purges are lost, because the next stream
+                // A malformed update closes the stream. No purges are lost, because the next stream
                 // resumes after the last one that we have.
                 let update = PurgeUpdate::from_wire(update, "purges").map_err(status::malformed)?;
                 self.shared.purges.receive(update.batches);
@@ -172,7 +172,7 @@ impl RemoteNodes {
     fn handle_state(&self, state: &OrchestratorState) {
         let shared = &self.shared;
         let theirs = WallTime(state.time_ms);
-        shared.others.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
+        shared.others.peer_orchestrators().heard(&self.url, &field::reason(state.trouble.clone()));
         shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
 

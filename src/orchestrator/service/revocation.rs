@@ -185,7 +185,7 @@ impl KnownNames {
             similar.take(MAX_SIMILAR_NAMES).cloned().collect()
         };
 
-        // Recognise a former member of a group by the fixed form of its name, because such a node
+        // Recognise a past member of a group by the fixed form of its name, because such a node
         // leaves no record.
         let group = GroupName::suggested_by(node);
         RevokeResponse {

@@ -389,10 +389,10 @@ fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[RolloutRules
         staged.map(|staged| (staged.id.as_str(), staged)).collect();
 
     for result in response.results.iter_mut().filter(|one| one.outcome != "unchanged") {
-        let Some(former) = staged.get(result.id.as_str()) else { continue };
-        let current = after.record(&former.id).and_then(|record| rollout_of(record.body.data()?));
-        let goes_on = current.is_some_and(|current| current.id == former.data.rollout.id);
-        result.ended_rollout = !goes_on && result.previous_version == former.version.get();
+        let Some(previous) = staged.get(result.id.as_str()) else { continue };
+        let current = after.record(&previous.id).and_then(|record| rollout_of(record.body.data()?));
+        let goes_on = current.is_some_and(|current| current.id == previous.data.rollout.id);
+        result.ended_rollout = !goes_on && result.previous_version == previous.version.get();
     }
 }
 

@@ -51,7 +51,7 @@ use crate::command::DriverCommand;
 use crate::records::LedgerRecords;
 use crate::shared::OrchestratorContext;
 
-/// Sends encoded frames to the node. An `Err` ends the stream with that status.
+/// Sends encoded frames to the node. An `Err` closes the stream with that status.
 type Out = mpsc::Sender<Result<Bytes, Status>>;
 
 /// A node's stream, with what the connection reveals about the node.
@@ -183,7 +183,7 @@ impl FollowSession {
     }
 }
 
-/// Waits until the node's certificate is revoked, and returns the status that ends the stream.
+/// Waits until the node's certificate is revoked, and returns the status that closes the stream.
 ///
 /// The stream of a member of a node group also ends when its certificate expires, so that the node
 /// has to prove that it could renew the certificate.
@@ -397,7 +397,7 @@ fn verdict(shared: &OrchestratorContext, signed: &SignedHead) -> HeadVerdict {
 }
 
 async fn notify_driver(records: &LedgerRecords, command: DriverCommand) {
-    // Sending fails only if the driver has stopped, which ends the stream anyway.
+    // Sending fails only if the driver has stopped, which closes the stream anyway.
     drop(records.commands.send(command).await);
 }
 

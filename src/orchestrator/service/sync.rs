@@ -23,13 +23,13 @@ impl SyncService for SyncHeartbeats {
         &self,
         request: Request<SendHeartbeatRequest>,
     ) -> Reply<SendHeartbeatResponse> {
-        let rights = CallerPermissions::of(&request);
+        let permissions = CallerPermissions::of(&request);
         let report = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
         let owner = Marker::Owner.id(&report.heartbeat.prefix);
         let owner = owner.ok_or_else(|| Status::invalid_argument("invalid prefix"))?;
 
         let view = self.records.view();
-        rights.check_access(&view.ledger, &owner)?;
+        permissions.check_access(&view.ledger, &owner)?;
 
         let markers = self.fleet.heartbeats.record(&report, &view.ledger);
         let markers = markers.map_err(|full| Status::resource_exhausted(full.to_string()))?;

@@ -1,6 +1,6 @@
-//! Determines the rights of a new token from the request and from its issuer's rights.
+//! Determines the permissions of a new token from the request and from its issuer's permissions.
 //!
-//! Invariant: no token gives more rights than its issuer has.
+//! Invariant: no token grants more permissions than its issuer has.
 
 use std::time::Duration;
 
@@ -105,8 +105,8 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
 /// the name of the orchestrator's own `operator.token`.
 fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<(), Status> {
     let is_node = request.role == Role::Node.as_str();
-    // Require full rights for a node token, because a node receives all password hashes and private
-    // keys, and serves all hosts.
+    // Require full permissions for a node token, because a node receives all password hashes and
+    // private keys, and serves all hosts.
     if is_node
         && let Some(caller) = caller
         && !caller.has(Right::Operate)
@@ -189,7 +189,7 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
             continue;
         }
         let pattern = text::host_pattern(host);
-        wanted.push(pattern.map_err(|flaw| Status::invalid_argument(flaw.detail))?);
+        wanted.push(pattern.map_err(|error| Status::invalid_argument(error.detail))?);
     }
 
     // A caller that is limited to hosts can grant only those.

@@ -1,4 +1,4 @@
-//! Keeps a limited operator from giving a token a name that belongs to somebody else.
+//! Keeps a limited operator from giving a token a name that another holder already uses.
 //!
 //! A revocation applies to a name. If two teams shared one, revoking the token of one team would
 //! stop the other. Invariant: an issuer can always renew its own token, and the valid ones that

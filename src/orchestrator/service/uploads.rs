@@ -158,7 +158,7 @@ fn read_names(texts: &[String]) -> Result<(Vec<String>, Vec<HostPattern>), Statu
     }
 
     let patterns: Result<Vec<_>, _> = texts.iter().map(|text| host_pattern(text)).collect();
-    let patterns = patterns.map_err(|flaw| Status::invalid_argument(flaw.detail))?;
+    let patterns = patterns.map_err(|error| Status::invalid_argument(error.detail))?;
 
     let mut names: Vec<String> = patterns.iter().map(|it| it.normal().into_owned()).collect();
     names.sort_unstable();

@@ -1,4 +1,4 @@
-//! Copies the store, also while another process writes to it.
+//! Copies the store, even while another process writes to it.
 //!
 //! Between two commits the file is a consistent database, as after a crash. A lock on the data
 //! directory holds commits back during the copy.

@@ -7,7 +7,7 @@ use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_engine::commits::log_entry::LogEntry;
 
 use super::error::StoreError;
-use super::history::{HISTORY, read_filed};
+use super::history::{HISTORY, read_history_entry};
 use super::{Store, archive};
 use crate::etcd::log::LogPosition;
 
@@ -19,7 +19,7 @@ impl Store {
         let lines = table.iter()?.map(|line| {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
-            read_filed(kind, node, record)
+            read_history_entry(kind, node, record)
         });
         let mut filed = lines.collect::<Result<Vec<RuleHistoryEntry>, StoreError>>()?;
 
@@ -58,7 +58,7 @@ impl Store {
         for line in table.iter()? {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
-            filed.push(read_filed(kind, node, record)?);
+            filed.push(read_history_entry(kind, node, record)?);
             flush_above(&mut filed, VERSIONS_PER_ENTRY);
         }
 

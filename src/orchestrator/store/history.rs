@@ -3,7 +3,7 @@
 //! The table keeps the newest `limits::HISTORY` versions of each rule. Versions that lost in a
 //! merge are in `archive`, and are listed first.
 //!
-//! Invariant: the history skips no version that was in force. A merge takes over a whole ledger
+//! Invariant: the history skips no version that was active. A merge takes over a whole ledger
 //! without recording each rule here. While a merged version is current, it is read from the ledger
 //! instead. It is recorded here when a newer version replaces it.
 
@@ -53,7 +53,7 @@ impl Store {
             let (key, value) = line?;
             let (kind, node, record) = value.value();
             let cursor = HistoryCursor { is_archived: false, number: key.value().1 };
-            Ok(HistoryEntry { cursor, filed: read_filed(kind, node, record)? })
+            Ok(HistoryEntry { cursor, filed: read_history_entry(kind, node, record)? })
         });
         let mut filed = filed.collect::<Result<Vec<HistoryEntry>, StoreError>>()?;
 
@@ -116,7 +116,7 @@ struct HistoryState {
     next: u64,
     /// The id of the rollout, if the last version is a stage that the next stage may overwrite.
     rollout: Option<String>,
-    /// The last version that was in force.
+    /// The last version that was active.
     in_force: Option<Record>,
 }
 
@@ -135,7 +135,7 @@ impl HistoryState {
                 let (key, value) = line?;
                 if read.numbers.is_empty() || read.in_force.is_none() {
                     let (kind, node, record) = value.value();
-                    let filed = read_filed(kind, node, record).ok();
+                    let filed = read_history_entry(kind, node, record).ok();
                     if read.numbers.is_empty() {
                         read.next = key.value().1 + 1;
                         read.rollout = filed.as_ref().and_then(replaceable_stage);
@@ -162,8 +162,8 @@ impl HistoryState {
         if rollout.is_some() && rollout == self.rollout {
             // Each stage overwrites the previous one, so that a rollout does not push older
             // versions out of the history.
-            if let Some(former) = self.numbers.pop_back() {
-                table.remove((id, former))?;
+            if let Some(previous) = self.numbers.pop_back() {
+                table.remove((id, previous))?;
             }
         }
 
@@ -208,7 +208,7 @@ fn replaceable_stage(filed: &RuleHistoryEntry) -> Option<String> {
 pub(crate) const OWN_AUTHOR: &str = "tradewind";
 
 /// Whether the history already has the version `held`. `newest` is the last version in the history
-/// that was in force.
+/// that was active.
 fn is_filed(held: &Record, newest: Option<&Record>) -> bool {
     newest.is_some_and(|newest| is_same(newest, held))
 }
@@ -225,7 +225,7 @@ pub(crate) fn is_same(one: &Record, other: &Record) -> bool {
 }
 
 /// Decodes one row of the history table.
-pub(crate) fn read_filed(
+pub(crate) fn read_history_entry(
     kind: u8,
     node: &str,
     record: &[u8],

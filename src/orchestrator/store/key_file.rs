@@ -32,18 +32,23 @@ pub(crate) struct ClusterKeys {
     pub(crate) key: PrivateKey,
     /// The rotations, oldest first.
     pub(crate) links: Vec<KeyLink>,
-    /// The former key's signature on the CA that was created with the current key. It lets nodes
+    /// The previous key's signature on the CA that was created with the current key. It lets nodes
     /// that do not know of the rotation accept that CA.
     pub(crate) vouched: Option<Signature>,
     /// The keys that encrypted the ACME account before each rotation, by the rotation's serial
-    /// number. They let the fleet keep its account, and reveal nothing about the former cluster
+    /// number. They let the fleet keep its account, and reveal nothing about the previous cluster
     /// keys.
-    pub(crate) former_account_keys: BTreeMap<u64, SealingKey>,
+    pub(crate) previous_account_keys: BTreeMap<u64, SealingKey>,
 }
 
 impl ClusterKeys {
     pub(crate) fn first(key: PrivateKey) -> ClusterKeys {
-        ClusterKeys { key, links: Vec::new(), vouched: None, former_account_keys: BTreeMap::new() }
+        ClusterKeys {
+            key,
+            links: Vec::new(),
+            vouched: None,
+            previous_account_keys: BTreeMap::new(),
+        }
     }
 
     /// The id of the cluster, which is derived from its first key.
@@ -170,7 +175,7 @@ fn parse(text: &str) -> Option<ClusterKeys> {
             "link" => {
                 let link = decode_key_link(&value).ok()?;
                 let account_key = SealingKey::read(&decode_previous_account_key(&value));
-                keys.former_account_keys.extend(account_key.map(|key| (link.serial, key)));
+                keys.previous_account_keys.extend(account_key.map(|key| (link.serial, key)));
                 keys.links.push(link);
             }
             "vouched" => keys.vouched = Some(Signature(value.try_into().ok()?)),
@@ -193,7 +198,7 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
         let mut bytes = encode_key_link(link);
         // The account key is stored inside the link, because earlier releases refuse unknown lines
         // but ignore unknown fields.
-        if let Some(key) = keys.former_account_keys.get(&link.serial) {
+        if let Some(key) = keys.previous_account_keys.get(&link.serial) {
             bytes.extend(encode_previous_account_key(&key.bytes()));
         }
         writeln!(file, "link {}", hex(&bytes))?;
@@ -233,7 +238,7 @@ mod tests {
         keys.key = PrivateKey::from_seed([7; 32]);
         keys.links.push(KeyLink::sign(&old, keys.key.public(), (cluster, 1, Epoch(9))));
         keys.vouched = Some(Signature([5; 64]));
-        keys.former_account_keys.insert(1, SealingKey::for_account(&old));
+        keys.previous_account_keys.insert(1, SealingKey::for_account(&old));
         file.replace(&keys).unwrap();
 
         fs::rename(&file.path, &file.new_path).unwrap();
@@ -243,7 +248,7 @@ mod tests {
         let read = file.settled().unwrap().unwrap();
         assert_eq!(read.key.seed(), keys.key.seed());
         assert_eq!(read.cluster(), cluster);
-        assert_eq!(read.former_account_keys, keys.former_account_keys);
+        assert_eq!(read.previous_account_keys, keys.previous_account_keys);
         assert_eq!((read.links, read.vouched), (keys.links, keys.vouched));
 
         fs::write(&file.path, text.replace("link ", "knot ")).unwrap();

@@ -1,4 +1,4 @@
-//! The list of commits: who changed which rules, and why.
+//! The list of commits, with the author, the changed rules and the reason for each.
 //!
 //! The commits of the last hour are kept in memory. Older commits, and all commits after a start,
 //! are reconstructed from the histories of the rules. Such a commit lacks the rules whose versions
@@ -229,7 +229,7 @@ impl RecentChanges {
     }
 }
 
-/// Returns the versions that were in force, newest first. Each comes with the version number of its
+/// Returns the versions that were active, newest first. Each comes with the version number of its
 /// predecessor, or 0 if the rule did not exist.
 fn active_versions(history: &[HistoryEntry]) -> Vec<(&RuleHistoryEntry, u64)> {
     let all: Vec<&RuleHistoryEntry> =

@@ -134,7 +134,7 @@ impl Writer {
         Writer { number, acknowledged: 0, unanswered, done_unanswered: 0, revisions }
     }
 
-    /// Looks, without repeating anything, whether the write that nobody answered was done.
+    /// Checks, without retrying, whether the unacknowledged write was applied.
     async fn look(&mut self, client: &mut RuleServiceClient<Channel>) {
         let id = format!("r{}", self.number);
         let held = match client.get_rule(GetRuleRequest { id }).await {
@@ -154,7 +154,7 @@ impl Writer {
         self.done_unanswered += done as usize;
     }
 
-    /// One write, or the repeat of the one that was not answered; false where nobody answers.
+    /// Sends a write, or retries the unacknowledged one. Returns false if there is no response.
     async fn write(&mut self, client: &mut RuleServiceClient<Channel>) -> bool {
         let next = self.acknowledged + 1;
         let request = self.unanswered.take().unwrap_or_else(|| PutRuleRequest {

@@ -1,4 +1,4 @@
-//! The rights of teams to hosts, and the index by which they are checked.
+//! Teams' permissions for hosts, and the index used to check them.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -29,7 +29,7 @@ use crate::rules_by_host::RulesByHost;
 use crate::service::checked_write::write_and_warn;
 use crate::service::permissions::CallerPermissions;
 
-/// The rights of a token with `--prefix NAME-`.
+/// The permissions of a token with `--prefix NAME-`.
 fn team(name: &str) -> WriterCertificate {
     WriterCertificate {
         cluster: ClusterId([0; 32]),
@@ -58,7 +58,8 @@ fn empty_ledger() -> Ledger {
     Ledger::genesis(node_key(1).public().cluster(), |head| head.sign(&node_key(1)))
 }
 
-/// Passes the first check of a team's rights, and returns the write that has yet to take its turn.
+/// Passes the first check of a team's permissions, and returns the write that has yet to take its
+/// turn.
 async fn claim(
     orchestrator: &Orchestrator,
     name: &str,
@@ -67,8 +68,8 @@ async fn claim(
     let shared = orchestrator.shared();
     let intents =
         vec![intent(&format!("{name}-{number}"), &app(&format!("h{number}.example"), name))];
-    let rights = CallerPermissions::new(Some(Caller::Known(Identity::from(&team(name)))));
-    let claim = rights.check_write(&shared.records, &intents).await.unwrap();
+    let permissions = CallerPermissions::new(Some(Caller::Known(Identity::from(&team(name)))));
+    let claim = permissions.check_write(&shared.records, &intents).await.unwrap();
     let write = Write { intents, ..Write::default() };
     async move { write_and_warn(&shared.records, &shared.fleet, write, claim).await.map(drop) }
 }

@@ -36,7 +36,7 @@ fn staged(id: &str, port: u16) -> proto::StageRulesRequest {
 }
 
 /// So many requests, of which some failed.
-fn figures(answered: u64, failed: u64) -> Figures {
+fn stats(answered: u64, failed: u64) -> Figures {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(10)), answered);
     Figures { requests: Requests { answered, failed }, latencies, ..Figures::default() }
@@ -48,14 +48,14 @@ impl Node {
         Some((record.version, rollout_of(record.body.data()?)?))
     }
 
-    /// Reports the figures of a rule as a node does that has the present stage.
+    /// Reports a rule's stats as a node in the current stage would.
     async fn report_traffic(&self, id: &str, answered: u64, failed: u64) {
         let rollouts = self.staged(id).map(|(version, rollout)| RolloutFigures {
             rule: RuleId::parse(id).unwrap(),
             version,
             uses_new: rollout.includes(&self.id, "eu"),
-            now: figures(answered, failed),
-            before: figures(5_000, 5),
+            now: stats(answered, failed),
+            before: stats(5_000, 5),
             waiting: 0,
         });
         let total = Requests { answered: 100, failed: 0 };

@@ -41,7 +41,7 @@ fn followers_at_same_position_share_encoded_delta() {
         view = next;
         positions.push(view.ledger.position());
     }
-    // None is somebody new; the first is far behind; the last but one is one commit behind.
+    // `None` is a new follower; the first is far behind; the last but one is one commit behind.
     for cursor in [None, Some(positions[0]), Some(positions[9])] {
         let (one, other) = (frame(view.next(cursor)), frame(view.next(cursor)));
         assert!(Arc::ptr_eq(&one, &other));

@@ -106,17 +106,17 @@ async fn index(State(site): State<Dashboard>, request: Request) -> Response {
     page(index.replace("<!-- tables -->", &tables))
 }
 
-/// Renders the reader's rights as HTML attributes, so that the scripts can hide buttons that the
-/// reader may not use.
+/// Renders the reader's permissions as HTML attributes, so that the scripts can hide buttons that
+/// the reader may not use.
 fn permissions(reader: &Caller) -> String {
     let has_all_hosts = reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty());
-    let rights = [
+    let permissions = [
         ("data-operates ", reader.has(Right::Operate)),
         ("data-silences ", reader.has(Right::OperateOwn)),
         ("data-purges ", reader.has(Right::Purge)),
         ("data-has-all-hosts ", has_all_hosts && reader.has(Right::Write)),
     ];
-    let held: String = rights.iter().filter(|(_, has)| *has).map(|(name, _)| *name).collect();
+    let held: String = permissions.iter().filter(|(_, has)| *has).map(|(name, _)| *name).collect();
 
     match reader {
         _ if !reader.has(Right::Write) => held,

@@ -43,16 +43,16 @@ pub(super) fn tables(document: &FleetDocument) -> String {
 
 fn health(out: &mut Markup, document: &FleetDocument) {
     let is_bad = document.healthy == Some(false);
-    let figures = figures(&document.traffic);
+    let stats = stats(&document.traffic);
     let problems = first_rows(&document.problems);
     let worst = if is_bad { problems.first().map(|problem| &problem.text) } else { None };
 
     let _ = write!(out.0, "<p class=\"verdict {}\">", tone(document));
-    out.text(worst.unwrap_or(&figures));
+    out.text(worst.unwrap_or(&stats));
     out.0.push_str("</p>");
 
     if is_bad {
-        out.paragraph(&figures);
+        out.paragraph(&stats);
     }
     if let Some(detached) = &document.detached {
         out.paragraph(&format!("This node is running without an orchestrator: {detached}."));
@@ -107,25 +107,25 @@ fn rollouts(out: &mut Markup, document: &FleetDocument) {
 }
 
 /// Summarises traffic, such as `4210 requests/s, 0.02 % failed, 1.50 % refused, p99 38 ms`.
-fn figures(traffic: &Figures) -> String {
+fn stats(traffic: &Figures) -> String {
     match traffic.requests_per_second {
         None => "No traffic stats yet".to_owned(),
         Some(rate) if rate <= 0.0 => "No requests at the moment".to_owned(),
         Some(rate) => {
             let failed = percent(traffic.failed_share);
-            let mut figures = format!("{rate:.0} requests/s, {failed} failed");
+            let mut stats = format!("{rate:.0} requests/s, {failed} failed");
 
             if traffic.abandoned_share.is_some() {
-                let _ = write!(figures, ", {} abandoned", percent(traffic.abandoned_share));
+                let _ = write!(stats, ", {} abandoned", percent(traffic.abandoned_share));
             }
             if traffic.refused_share.is_some() {
-                let _ = write!(figures, ", {} refused", percent(traffic.refused_share));
+                let _ = write!(stats, ", {} refused", percent(traffic.refused_share));
             }
             if traffic.p99_ms.is_some() {
-                let _ = write!(figures, ", p99 {}", milliseconds(traffic.p99_ms));
+                let _ = write!(stats, ", p99 {}", milliseconds(traffic.p99_ms));
             }
 
-            figures
+            stats
         }
     }
 }

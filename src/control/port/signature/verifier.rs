@@ -109,8 +109,8 @@ impl SignatureVerifier {
         let challenge = challenges.iter_mut().find(|known| known.word == challenge)?;
         hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
 
-        // Accept each nonce only once. Only senders with the token get here, so nobody else can
-        // fill the set of used nonces.
+        // Accept each nonce only once. Only senders with the token get here, so unauthenticated
+        // callers cannot fill the set of used nonces.
         let is_new = challenge.used.len() < 2 * NONCES_PER_CHALLENGE
             && challenge.used.insert(nonce.to_owned());
         is_new.then(|| ContentDigest(digest.to_owned()))

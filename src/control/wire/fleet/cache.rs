@@ -15,7 +15,7 @@ use super::stats::{rate, rounded_share};
 const RULES_MAX: usize = 100;
 
 /// Summarises the caches of all nodes, or returns `None` if no node uses its cache. `seconds` is
-/// the time that the recent figures cover.
+/// the time that the recent stats cover.
 pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option<Cache> {
     let sums = traffic.recent_cache(now);
     let mut size = CacheSize::default();
@@ -30,7 +30,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     rules.sort_by_key(|(_, rule)| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     let rules = rules.into_iter().take(RULES_MAX).map(|(id, rule)| CachedRule {
         id: id.to_string(),
-        figures: figures(&rule.requests, seconds),
+        figures: stats(&rule.requests, seconds),
         unstored: rule.most_frequent_unstored().map(|(reason, count)| Unstored {
             reason: reason.to_owned(),
             share: part(count, &rule.requests),
@@ -38,8 +38,8 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     });
 
     let CacheSize { bytes, limit_bytes, entries } = size;
-    let figures = figures(&sums.total, seconds);
-    Some(Cache { figures, rules: rules.collect(), bytes, limit_bytes, entries })
+    let stats = stats(&sums.total, seconds);
+    Some(Cache { figures: stats, rules: rules.collect(), bytes, limit_bytes, entries })
 }
 
 /// The label of a rule or a site that has `cache` filters of its own.
@@ -59,7 +59,7 @@ pub(super) fn label(rule: &Rule) -> Option<Label> {
     Some(Label::with_text("cache", text.to_owned(), false))
 }
 
-fn figures(requests: &CacheRequests, seconds: f64) -> CacheFigures {
+fn stats(requests: &CacheRequests, seconds: f64) -> CacheFigures {
     let has_requests = requests.total() > 0;
     let entry = |it: CacheResult| (it.as_str().to_owned(), part(requests.with(it), requests));
     CacheFigures {

@@ -11,12 +11,12 @@ use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use super::document::rules::{Origin, Trait};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::stats::{figures, rounded_share};
+use super::stats::{rounded_share, stats};
 
 /// The maximum number of nodes that are listed after the regions.
 const MAX_NODES: usize = 50;
 
-/// Lists a rule's figures for all regions, and then for the worst nodes. Nodes are ranked by
+/// Lists a rule's stats for all regions, and then for the worst nodes. Nodes are ranked by
 /// failures, then by all unsuccessful requests.
 pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<Origin> {
     let by_node = facts.traffic.recent_origins(id, facts.now);
@@ -36,12 +36,12 @@ pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<
 
 fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64) -> Origin {
     let part = |symptom| Some(rounded_share(outcomes[symptom], outcomes.requests));
-    let figures = Figures {
+    let stats = Figures {
         refused_share: part(Symptom::Refused),
         rejected_share: part(Symptom::Rejected),
-        ..figures(outcomes.answered(), outcomes.unanswered(), &Latencies::default(), seconds)
+        ..stats(outcomes.answered(), outcomes.unanswered(), &Latencies::default(), seconds)
     };
-    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), figures }
+    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), figures: stats }
 }
 
 /// Lists what a rule's bad requests have in common. For each outcome, the traits that most nodes

@@ -13,7 +13,7 @@ use super::document::nodes::{
 };
 use super::facts::{FeedSource, FleetFacts};
 use super::refusals;
-use super::stats::{figures, is_failing, rate, rounded, rounded_ms};
+use super::stats::{is_failing, rate, rounded, rounded_ms, stats};
 
 /// The largest number of nodes in a region for which the dashboard still draws each node
 /// (`picture.js`).
@@ -151,12 +151,12 @@ pub(super) fn regions(
 
     let listed = regions.into_iter().map(|(name, region)| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();
-        let mut figures =
-            figures(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
-        refusals::add_share(&mut figures, facts.overview.refusals.regions.get(name));
-        figures.traffic_unknown =
+        let mut stats =
+            stats(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
+        refusals::add_share(&mut stats, facts.overview.refusals.regions.get(name));
+        stats.traffic_unknown =
             !reporting.contains(name) && region.conditions.keys().any(|it| it != "shut_down");
-        RegionEntry { name: name.to_owned(), figures, ..region }
+        RegionEntry { name: name.to_owned(), figures: stats, ..region }
     });
     listed.collect()
 }

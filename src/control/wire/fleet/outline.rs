@@ -1,5 +1,5 @@
 //! The outline of the fleet document: its changes and its list of nodes. A node keeps the outline
-//! even while nobody reads the document, and shows it after losing its orchestrator.
+//! even while no client reads the document, and shows it after losing its orchestrator.
 //!
 //! Nodes request the outline through the metadata of `GetFleet`. Orchestrators up to 0.4.0 ignore
 //! that metadata and send the whole document, which also parses as an outline.

@@ -32,9 +32,9 @@ const MAX_FILTERS: usize = 100;
 #[derive(Default)]
 pub struct SiteSummary {
     index: SiteIndex,
-    /// The index of the sites whose settings apply. Of several sites for one host pattern, only the
-    /// oldest supplies settings. A site is therefore listed only under the patterns for which it is
-    /// the oldest at some node.
+    /// The index of the sites whose settings apply. If several sites have the same host pattern,
+    /// only the oldest supplies settings. A site is therefore listed only under the patterns for
+    /// which it is the oldest at some node.
     oldest: SiteIndex,
     sites: BTreeMap<RuleId, SummarisedSite>,
 }

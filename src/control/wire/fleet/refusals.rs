@@ -38,15 +38,15 @@ pub(crate) fn traffic_tone(document: &FleetDocument) -> &'static str {
     }
 }
 
-/// Adds `refusedShare` to figures that have a `failedShare`, unless only older nodes have reported.
-pub(super) fn add_share(figures: &mut Figures, counts: Option<&RefusedShare>) {
+/// Adds `refusedShare` to stats that have a `failedShare`, unless only older nodes have reported.
+pub(super) fn add_share(stats: &mut Figures, counts: Option<&RefusedShare>) {
     let share = counts.and_then(|counts| counts.share());
-    if figures.failed_share.is_some() {
-        figures.refused_share = share.map(|share| rounded(share, 1e5));
+    if stats.failed_share.is_some() {
+        stats.refused_share = share.map(|share| rounded(share, 1e5));
     }
 }
 
-/// The figures of the requests that a site applied to; none if no node has reported any.
+/// The stats of the requests that a site applied to; none if no node has reported any.
 pub(super) fn site_stats(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
     let requests = sums.sites.get(site).filter(|requests| requests.answered > 0)?;
     let part = |count| rounded_share(count, requests.answered);

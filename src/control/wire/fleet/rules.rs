@@ -22,7 +22,7 @@ use super::document::events::RecentEvents;
 use super::document::rules::{Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::stats::{connections, figures, rounded, rounded_share};
+use super::stats::{connections, rounded, rounded_share, stats};
 use super::targets::ListedTargets;
 use super::{balance, cache, fault_locations, pools, refusals};
 
@@ -60,28 +60,28 @@ pub(super) fn rules(
         (!failing.contains(id), Reverse((failed, answered)), *id)
     });
 
-    // Decide whether a rule without figures can be called idle. Nodes report only their busiest
+    // Decide whether a rule without stats can be called idle. Nodes report only their busiest
     // rules, so that holds only if the reports cover nearly all requests.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
     let is_complete = share(named, facts.overview.requests.answered) > 0.98
         && !facts.traffic.has_waiting_rules(facts.now);
 
     let listed = rows.into_iter().map(|(id, (version, rule))| {
-        // Compute the rule's figures, including the requests that got no answer.
+        // Compute the rule's stats, including the requests that got no response.
         let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));
-        let all = own.map(|own| figures(own.requests, left.unwrap_or(0), &own.latencies, seconds));
-        let mut figures = all.unwrap_or_default();
-        refusals::add_share(&mut figures, refusals.rules.get(id));
-        figures.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
+        let all = own.map(|own| stats(own.requests, left.unwrap_or(0), &own.latencies, seconds));
+        let mut stats = all.unwrap_or_default();
+        refusals::add_share(&mut stats, refusals.rules.get(id));
+        stats.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
             rounded_share(*rejected, own.requests.answered + left.unwrap_or(0))
         });
 
-        // For a site, use the figures of the requests that it applied to.
+        // For a site, use the stats of the requests that it applied to.
         let site = refusals::site_stats(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
-            figures = Figures { p99_ms: figures.p99_ms, ..site };
+            stats = Figures { p99_ms: stats.p99_ms, ..site };
         }
 
         // Label the rule.
@@ -109,7 +109,7 @@ pub(super) fn rules(
         RuleEntry {
             version: version.get(),
             labels,
-            figures,
+            figures: stats,
             connections,
             ..described(id, rule, facts, targets, seconds)
         }

@@ -176,7 +176,7 @@ impl FleetSelection {
     /// Narrows the `found` rules to those that could end up in the list: all `busy` rules, and the
     /// first idle rules by name.
     ///
-    /// Idle rules have no figures, so no order can move the remaining ones to the top. This saves
+    /// Idle rules have no stats, so no order can move the remaining ones to the top. This saves
     /// decoding them.
     pub fn candidates<'a>(&self, found: &'a [RuleId], busy: &BTreeSet<&RuleId>) -> Vec<&'a RuleId> {
         let (mut chosen, mut idle): (Vec<_>, Vec<_>) =

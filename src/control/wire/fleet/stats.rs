@@ -14,9 +14,9 @@ use super::facts::FleetFacts;
 const MIN_FAILURES: u64 = 6;
 const FAILING_SHARE: f64 = 0.01;
 
-/// Computes the figures for the answered and abandoned requests of a window of `seconds`. The
-/// refused and rejected shares are left unset.
-pub(super) fn figures(
+/// Computes the stats for the answered and abandoned requests of a window of `seconds`. The refused
+/// and rejected shares are left unset.
+pub(super) fn stats(
     requests: Requests,
     abandoned: u64,
     latencies: &Latencies,

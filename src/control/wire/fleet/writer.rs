@@ -13,7 +13,7 @@ use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::history::history;
 use super::selection::MAX_LISTED;
-use super::stats::figures;
+use super::stats::stats;
 use super::targets::{ListedTargets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 
@@ -26,7 +26,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     // Sum the traffic of the fleet. Leave it empty if no node has reported any.
     let unanswered = traffic.recent_unanswered(now);
     let abandoned = unanswered.regions.values().sum();
-    let mut totals = figures(overview.requests, abandoned, &overview.latencies, seconds);
+    let mut totals = stats(overview.requests, abandoned, &overview.latencies, seconds);
     refusals::add_share(&mut totals, Some(&overview.refusals.total));
     if traffic.nodes(now).next().is_none() {
         totals = Figures::default();

@@ -1,7 +1,7 @@
 //! Requests to purge: the command line, the JSON of `POST /v1/purge`, and the gRPC message.
 //!
-//! All three are read by `PurgeFields::parse`, which brings hosts and paths into the form in which routing
-//! compares them. It does not check rights.
+//! All three are read by `PurgeFields::parse`, which brings hosts and paths into the form in which
+//! routing compares them. It does not check permissions.
 
 use std::time::Duration;
 
@@ -250,7 +250,7 @@ fn tag_scope(tag: &str) -> Result<PurgeScope, InvalidPurge> {
 }
 
 fn read_host(host: &str) -> Result<HostPattern, InvalidPurge> {
-    host_pattern(host).map_err(|flaw| InvalidPurge(format!("invalid host: {}", flaw.detail)))
+    host_pattern(host).map_err(|error| InvalidPurge(format!("invalid host: {}", error.detail)))
 }
 
 /// Normalises an absolute path into the form in which routing compares it.

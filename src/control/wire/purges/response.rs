@@ -1,4 +1,4 @@
-//! The answer to a purge, and the list of recent purges, as protobuf and as JSON.
+//! The response to a purge, and the list of recent purges, as protobuf and as JSON.
 //!
 //! Invariant: a list never shows the query of a URL, which may contain a secret.
 

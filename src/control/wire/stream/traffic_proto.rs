@@ -41,13 +41,13 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message.relay_problems = fitting_problems(relay_problems, &mut left);
 
     // Add rollouts while a quarter of the space stays free.
-    for figures in rollouts {
-        let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
+    for stats in rollouts {
+        let Some(rest) = left.checked_sub(stats.encoded_len() + ENTRY_BYTES) else { break };
         if rest < SUMMARY_BYTES / 4 {
             break;
         }
         left = rest;
-        message.rollouts.push(figures);
+        message.rollouts.push(stats);
     }
 
     message.file_certificates = files.and_then(|files| fitting_files(files, &mut left));
@@ -203,8 +203,7 @@ const ENTRY_BYTES: usize = 4;
 const FILES_BYTES: usize = 256;
 /// The overhead of the `FileCertificates` message: its tag, its length and the field `partial`.
 const FILES_OVERHEAD_BYTES: usize = 6;
-/// The space for the cache figures of individual rules. The first rule is sent even if it needs
-/// more.
+/// The space for the cache stats of individual rules. The first rule is sent even if it needs more.
 const CACHED_RULES_BYTES: usize = 320;
 
 #[cfg(test)]

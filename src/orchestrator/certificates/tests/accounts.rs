@@ -109,7 +109,7 @@ async fn creates_new_acme_account_when_rollover_is_impossible() {
         if is_rotated_by_earlier_release {
             let file = KeyFile::within(home.path());
             let mut keys = file.settled().unwrap().unwrap();
-            keys.former_account_keys.clear();
+            keys.previous_account_keys.clear();
             file.replace(&keys).unwrap();
         } else {
             authority.state().key_changes = KeyChanges::AreNotOffered;

@@ -1,8 +1,8 @@
 //! A small certificate authority for tests (RFC 8555, with profiles and renewal information), on loopback.
 //!
-//! It issues real certificates and asks the nodes of a name for the answer to each challenge. It checks only
-//! that a request is signed by the key of its account; `pebble` checks the rest. Shared with `tests/it`,
-//! so it uses nothing of this crate.
+//! It issues real certificates and asks the nodes of a name for the response to each challenge. It
+//! checks only that a request is signed by the key of its account; `pebble` checks the rest. Shared
+//! with `tests/it`, so it uses nothing of this crate.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -419,7 +419,7 @@ fn token(number: usize) -> String {
     format!("token-{number}")
 }
 
-/// Asks the next node for the answer to a challenge. DNS is not looked at.
+/// Asks the next node for the response to a challenge. DNS is not checked.
 fn check(state: &Mutex<State>, number: usize) {
     while state.lock().unwrap().holds {
         std::thread::sleep(Duration::from_millis(5));
@@ -447,7 +447,7 @@ fn check(state: &Mutex<State>, number: usize) {
     }
 }
 
-/// The status and the body of an answer.
+/// The status and the body of a response.
 fn ask(node: SocketAddr, name: &str, token: &str) -> String {
     let Ok(mut stream) = TcpStream::connect(node) else { return "no connection".to_owned() };
     let request = format!(

@@ -156,7 +156,7 @@ impl NodeStream {
         let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
         notify_driver(&self.shared.records, DriverCommand::Offer(offer, asked)).await;
 
-        // End the stream if the node's ledger has changed since its hello. The sending loop would
+        // Close the stream if the node's ledger has changed since its hello. The sending loop would
         // otherwise start from an outdated head.
         if moved_on {
             Err(Status::aborted("the node's ledger has changed since its hello; reconnect"))
@@ -198,7 +198,7 @@ impl NodeStream {
         if !allowed.is_empty() {
             let adopted =
                 self.shared.records.ask(|reply| DriverCommand::HandIn(allowed, reply)).await;
-            // If the driver has decided nothing, end the stream so that the node submits its
+            // If the driver has decided nothing, close the stream so that the node submits its
             // overrides again.
             let adopted = adopted.map_err(|_| {
                 Status::unavailable("the overrides were not processed; submit them again")
@@ -226,9 +226,9 @@ pub(in crate::service) fn record_report(
     mut details: ReportDetails,
 ) {
     // A report carries the traffic summaries of neighbours whose own streams do not work.
-    for sighting in &mut details.sightings {
-        for summary in std::mem::take(&mut sighting.summaries) {
-            shared.fleet.take_passed_on(&sighting.node, &summary);
+    for indirect_report in &mut details.sightings {
+        for summary in std::mem::take(&mut indirect_report.summaries) {
+            shared.fleet.take_passed_on(&indirect_report.node, &summary);
         }
     }
 

@@ -41,7 +41,8 @@ pub(super) async fn check(
     shared.fleet.refusals.note(&hello.node, why.clone(), shared.clock.now());
 
     // Drain a node that trusts the fleet. It would otherwise get the rules from other nodes (its
-    // seeds) and become ready. Send a welcome first, because only then does it obey the order.
+    // seeds) and become ready. Send a welcome first, because the node ignores a drain order until
+    // it has received one.
     let trusts_fleet = is_certified || hello.trusted_key.is_some() || hello.head.is_some();
     if trusts_fleet && hello.takes_drain_order {
         let key = trusted_key(shared.cluster.trust(), hello, is_certified);

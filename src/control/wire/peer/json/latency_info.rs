@@ -74,17 +74,17 @@ message!(LatencyInfoRow as RowJson {
     source,
 });
 
-/// Encodes at most `limits::LATENCY_ROWS` rows as JSON. `addresses` has the figures per address for
-/// targets whose addresses differ. `handicaps` describes what is wrong with each target.
+/// Encodes at most `limits::LATENCY_ROWS` rows as JSON. `addresses` has the measurements per
+/// address for targets whose addresses differ. `penalty_reasons` says why each target is penalised.
 pub fn latency_info_to_json(
     rows: &[LatencyInfoRow],
     addresses: &BTreeMap<String, Vec<AddressLatency>>,
-    handicaps: &BTreeMap<String, String>,
+    penalty_reasons: &BTreeMap<String, String>,
     places: Option<BTreeMap<String, Vec<PlaceEntry>>>,
 ) -> Vec<u8> {
     let rows = rows.iter().take(limits::LATENCY_ROWS).map(|row| {
         let addresses = addresses.get(&row.target).into_iter().flatten().map(address_json);
-        let handicap = handicaps.get(&row.target).cloned();
+        let handicap = penalty_reasons.get(&row.target).cloned();
         let mut json = RowJson { addresses: addresses.collect(), handicap, ..row.to_wire() };
         for ms in [&mut json.latency_ms, &mut json.net_ms, &mut json.svc_ms] {
             *ms = ms.and_then(rounded_ms);

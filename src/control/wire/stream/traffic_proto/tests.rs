@@ -124,13 +124,13 @@ fn rollout(number: usize) -> RolloutFigures {
     let mut responses = Responses::default();
     responses.add(0, 3);
     responses.add(8, (1 << 20) - 3);
-    let figures = Figures { requests, latencies, responses };
+    let stats = Figures { requests, latencies, responses };
     RolloutFigures {
         rule: samples::id(&format!("shop-{number}")),
         version: samples::version(9),
         uses_new: number == 0,
-        now: figures,
-        before: figures,
+        now: stats,
+        before: stats,
         waiting: 3,
     }
 }
