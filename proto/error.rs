@@ -6,7 +6,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// These are not the bytes of such a message.
-    #[error("the bytes are not a {0}")]
+    #[error("failed to decode {0}")]
     Undecodable(&'static str),
     /// This field must be there.
     #[error("`{0}` is missing")]
@@ -21,7 +21,7 @@ pub enum WireError {
     #[error("a part of a delta is out of order")]
     OutOfOrder,
     /// The bytes end in the middle of a frame or of a delta.
-    #[error("the body ends too early")]
+    #[error("unexpected end of body")]
     Truncated,
 }
 

@@ -172,7 +172,7 @@ pub(super) fn header(text: &str) -> Result<String, InvalidValue> {
 /// Reads a header value that must not be blank.
 pub(super) fn non_blank_text(text: &str) -> Result<String, InvalidValue> {
     match text.trim() {
-        "" => Err(InvalidValue::new("is empty").hint("leave the key out")),
+        "" => Err(InvalidValue::new("must not be empty").hint("omit this key")),
         _ => text::header_value(text),
     }
 }
@@ -185,9 +185,10 @@ pub(super) fn file_name(text: &str) -> Result<String, InvalidValue> {
         return Ok(text.to_owned());
     }
 
-    let flaw = InvalidValue::new(format!("{} is not the name of a file", quoted(text)));
-    Err(flaw
-        .hint("put the file into the directory `logins` of the node's --data, and name it here"))
+    let flaw = InvalidValue::new(format!("{} is not a valid file name", quoted(text)));
+    Err(flaw.hint(
+        "put the file in the `logins` directory under the node's --data, and use its name here",
+    ))
 }
 
 const RESERVED_HEADERS: [&str; 9] = [

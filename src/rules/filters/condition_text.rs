@@ -26,13 +26,13 @@ pub(crate) fn of(alternative: &Alternative) -> String {
     parts.push(match path {
         Some(PathMatch::Prefix(prefix)) => prefix.clone(),
         Some(PathMatch::Exact(path)) => format!("exactly {path}"),
-        Some(PathMatch::Regex(pattern)) => format!("paths like {pattern}"),
+        Some(PathMatch::Regex(pattern)) => format!("paths matching {pattern}"),
         None => "requests".to_owned(),
     });
 
     parts.extend(scheme.map(|scheme| format!("over {}", scheme.as_str())));
-    parts.extend(headers.iter().map(|(name, _)| format!("with a certain header {name}")));
-    parts.extend(query.iter().map(|(name, _)| format!("with a certain parameter {name}")));
+    parts.extend(headers.iter().map(|(name, _)| format!("with a specific {name} header")));
+    parts.extend(query.iter().map(|(name, _)| format!("with a specific {name} parameter")));
 
     if let Some(further) = further {
         for (party, word) in [(Party::Client, "from"), (Party::Peer, "through")] {
@@ -42,9 +42,12 @@ pub(crate) fn of(alternative: &Alternative) -> String {
             }
         }
 
-        parts.extend(further.host.iter().map(|pattern| format!("to hosts like {pattern}")));
-        parts.extend(further.headers.iter().map(|it| format!("by their header {}", it.name)));
-        parts.extend(further.query.iter().map(|it| format!("by their parameter {}", it.name)));
+        parts.extend(further.host.iter().map(|pattern| format!("to hosts matching {pattern}")));
+        parts
+            .extend(further.headers.iter().map(|it| format!("with a matching {} header", it.name)));
+        parts.extend(
+            further.query.iter().map(|it| format!("with a matching {} parameter", it.name)),
+        );
         if !further.not.is_empty() {
             parts.push(format!("except {}", any_of(&further.not)));
         }
@@ -62,7 +65,7 @@ pub(crate) fn of(alternative: &Alternative) -> String {
 /// interpretation of the path that decided a condition. For `None`, the clause is empty.
 pub fn read_as(reading: Option<&str>) -> String {
     reading
-        .map(|path| format!(", because a target may read the path as `{path}`"))
+        .map(|path| format!(", because a target may interpret the path as `{path}`"))
         .unwrap_or_default()
 }
 

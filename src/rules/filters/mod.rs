@@ -85,8 +85,11 @@ pub(crate) fn read(
             findings,
         );
         if section.has_empty_list("when") {
-            let flaw = InvalidValue::new("has no condition, so that the filter never applies");
-            findings.add(&section.pointer_to("when"), flaw.hint("leave it out for all requests"));
+            let flaw = InvalidValue::new("is empty, so the filter would never apply");
+            findings.add(
+                &section.pointer_to("when"),
+                flaw.hint("omit it to apply the filter to all requests"),
+            );
         }
 
         // Read its settings, which may use the groups that the conditions capture.
@@ -99,16 +102,19 @@ pub(crate) fn read(
 
         // Add the filter, unless it is misplaced or a duplicate.
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
-            let flaw =
-                InvalidValue::new(format!("{} applies to all connections of one rule", kind.name));
-            let hint = "write it without `when`, in the rule that has the targets";
+            let flaw = InvalidValue::new(format!(
+                "{} must apply to all connections of a single rule",
+                kind.name
+            ));
+            let hint = "add it to the rule that has the targets, without `when`";
             findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
         } else if unconditional.contains(&kind.name) && !kind.repeats {
-            let detail = format!("there is a {} filter already", kind.name);
+            let detail = format!("duplicate {} filter", kind.name);
             let flaw = InvalidValue::new(detail).code(ProblemCode::Duplicate);
-            findings.add(&section.at, flaw.hint("put both into one, or give one of them `when`"));
+            findings
+                .add(&section.at, flaw.hint("merge the two filters, or add `when` to one of them"));
         } else {
             unconditional.push(kind.name);
             filters.push(filter);
@@ -121,8 +127,8 @@ pub(crate) fn read(
 /// Returns the key of the filter in an entry of `filters`, which must have exactly one.
 fn key_of(entry: &Section<'_>) -> Result<&'static str, InvalidValue> {
     entry.chosen(&Vec::from_iter(names())).map_err(|flaw| match flaw.code {
-        ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
-        _ if entry.has("when") => flaw.hint("write `when` in the same entry as its filter"),
+        ProblemCode::Conflict => flaw.hint("put each filter in a separate entry of `filters`"),
+        _ if entry.has("when") => flaw.hint("put `when` in the same entry as its filter"),
         _ => flaw,
     })
 }

@@ -38,9 +38,9 @@ impl OriginPattern {
 
         // Split off the scheme. If there is none, suggest `https://`.
         let wrong =
-            |why: &str| InvalidValue::new(format!("{} is not an origin: {why}", quoted(text)));
+            |why: &str| InvalidValue::new(format!("{} is not a valid origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
-            let flaw = wrong("it has no scheme");
+            let flaw = wrong("the scheme is missing");
             let meant = format!("https://{text}");
             let is_valid = OriginPattern::parse(&meant).is_ok();
             return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
@@ -49,7 +49,7 @@ impl OriginPattern {
 
         let authority = authority.strip_suffix('/').unwrap_or(authority);
         if authority.contains('/') {
-            return Err(wrong("it has a path"));
+            return Err(wrong("it must not include a path"));
         }
 
         let (is_pattern, host) = match authority.strip_prefix("*.") {
@@ -57,7 +57,7 @@ impl OriginPattern {
             None => (false, authority),
         };
         if host.contains('*') {
-            return Err(wrong("a wildcard stands for whole labels at the beginning of the host"));
+            return Err(wrong("a wildcard can only replace whole labels at the start of the host"));
         }
 
         // Normalise the host to the form that browsers send.
@@ -111,9 +111,11 @@ fn read_scheme(text: &str) -> Result<String, InvalidValue> {
         && text::client_scheme(&scheme).is_err();
 
     if !is_valid || is_misspelt_http || SCHEMES_WITHOUT_PAGES.contains(&scheme.as_str()) {
-        let flaw =
-            InvalidValue::new(format!("{} is not the scheme of a page or an app", quoted(text)));
-        return Err(flaw.hint("write http, https, or the app's own scheme, such as capacitor"));
+        let flaw = InvalidValue::new(format!(
+            "{} is not a valid scheme for a web page or an app",
+            quoted(text)
+        ));
+        return Err(flaw.hint("use http, https, or the app's own scheme, such as capacitor"));
     }
     Ok(scheme)
 }

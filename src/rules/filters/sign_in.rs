@@ -25,12 +25,13 @@ impl SignInUrl {
         let example = url.fill("GET", "https", "a.example", "/");
         if example.contains(['{', '}', '$']) {
             let flaw = InvalidValue::new(format!(
-                "{} has a value that cannot be filled in",
+                "{} contains a variable that cannot be filled in",
                 quoted(template)
             ));
-            return Err(
-                flaw.hint("it can contain {scheme} and {host}, and in its query {url}, {uri}, {path} and {method}")
-            );
+            return Err(flaw.hint(
+                "the URL can contain {scheme} and {host}, and its query can contain {url}, {uri}, \
+                 {path} and {method}",
+            ));
         }
 
         let has_start = match example.strip_prefix("https://").or(example.strip_prefix("http://")) {
@@ -42,7 +43,9 @@ impl SignInUrl {
         if !has_start || !example.bytes().all(|byte| byte.is_ascii_graphic()) {
             let flaw =
                 InvalidValue::new(format!("{} is neither a URL nor a path", quoted(template)));
-            return Err(flaw.hint("write it like https://login.example.com/oauth2/start?rd={url}"));
+            return Err(
+                flaw.hint("use a URL such as https://login.example.com/oauth2/start?rd={url}")
+            );
         }
 
         Ok(url)

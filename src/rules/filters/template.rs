@@ -39,11 +39,9 @@ pub(super) fn parse(
         // Any other brace must open a placeholder.
         let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
         let Some((name, after)) = inside else {
-            let flaw = InvalidValue::new(format!(
-                "{} has a brace without its other one",
-                quoted(&template)
-            ));
-            return Err(flaw.hint("a brace itself is written twice: {{ or }}"));
+            let flaw =
+                InvalidValue::new(format!("{} contains an unmatched brace", quoted(&template)));
+            return Err(flaw.hint("escape a literal brace by doubling it: {{ or }}"));
         };
 
         if !text.is_empty() {
@@ -59,7 +57,7 @@ pub(super) fn parse(
     }
 
     if parts.is_empty() {
-        Err(InvalidValue::new("an empty template gives no value"))
+        Err(InvalidValue::new("the template must not be empty"))
     } else {
         Ok(parts)
     }
@@ -151,7 +149,7 @@ fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, I
     let names: Vec<&str> = names.chain(captures.iter().map(|it| unscoped(it))).collect();
     let flaw = InvalidValue::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
 
-    let captured = "a part that is captured needs a named group, (?<name>…), in every alternative \
+    let captured = "to use a captured value, add a named group, (?<name>…), to every alternative \
                     of `match` or of the filter's `when`";
     let meant = variable::in_template(name).or_else(|| closest(name, &names).map(str::to_owned));
     Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
@@ -166,7 +164,7 @@ fn unscoped(name: &str) -> &str {
 fn header_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = InvalidValue::new("requests over HTTP/2 and HTTP/3 have no header \"host\"");
+        let flaw = InvalidValue::new("HTTP/2 and HTTP/3 requests do not have a \"host\" header");
         return Err(flaw.hint("did you mean {host}?"));
     }
     Ok(TemplatePart::Header(name))
@@ -175,8 +173,8 @@ fn header_part(name: &str) -> Result<TemplatePart, InvalidValue> {
 fn parameter_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     if name.is_empty() || name.contains(['&', '=', '%', '{']) {
         let flaw =
-            InvalidValue::new(format!("{} is not the name of a query parameter", quoted(name)));
-        return Err(flaw.hint("write one name, without percent-encoding, such as {query.page}"));
+            InvalidValue::new(format!("{} is not a valid query parameter name", quoted(name)));
+        return Err(flaw.hint("use a single name without percent-encoding, such as {query.page}"));
     }
     Ok(TemplatePart::Parameter(name.to_owned()))
 }

@@ -68,7 +68,9 @@ fn method(text: &str, is_new_rule: bool) -> Result<String, InvalidValue> {
         never_matches::method(text)?;
     }
     if text == "CONNECT" || text == "TRACE" {
-        let flaw = InvalidValue::new("the proxy answers CONNECT and TRACE itself");
+        let flaw = InvalidValue::new(
+            "CONNECT and TRACE cannot be matched, because the proxy handles them itself",
+        );
         return Err(flaw.code(ProblemCode::Unsupported));
     }
     text::method(text)
@@ -108,8 +110,8 @@ fn further(
         let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
         further.add_networks(party, networks);
         if state.is_new() && section.has_empty_list(key) {
-            let flaw = InvalidValue::new("has no address, so that it would match every client");
-            let hint = "list the addresses, or leave it out for all clients";
+            let flaw = InvalidValue::new("is empty, so it would match every client");
+            let hint = "list the addresses, or omit the key to match all clients";
             findings.add(&section.pointer_to(key), flaw.hint(hint));
         }
     }
@@ -142,7 +144,7 @@ fn texts(
 
         let text = text_condition(&mut section, ignore_case, state, findings);
         if ignore_case && matches!(text, Some(TextCondition::Present | TextCondition::Absent)) {
-            let detail = "present compares no text";
+            let detail = "has no effect with `present`, which does not compare values";
             findings.note(&section.pointer_to("ignoreCase"), ProblemCode::Conflict, detail);
         }
 
@@ -199,11 +201,12 @@ fn checked_regex(
     never_matches: impl Fn(&str) -> Result<(), InvalidValue>,
 ) -> Result<String, InvalidValue> {
     if text.len() > REGEX_BYTES {
-        let flaw = InvalidValue::new(format!("an expression has at most {REGEX_BYTES} bytes"));
+        let flaw =
+            InvalidValue::new(format!("a regular expression must not exceed {REGEX_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     if text.is_empty() {
-        return Err(InvalidValue::new("an empty expression is no condition"));
+        return Err(InvalidValue::new("the regular expression must not be empty"));
     }
 
     if state.is_exceeded() {
@@ -238,13 +241,16 @@ impl Normal for Network {
 /// Reads a network or a single address.
 pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
     let wrong = || {
-        let flaw = InvalidValue::new(format!("{} is not an address or a network", quoted(text)));
-        flaw.hint("such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
+        let flaw =
+            InvalidValue::new(format!("{} is not a valid IP address or network", quoted(text)));
+        flaw.hint("use a value such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
     };
 
     if text.to_ascii_lowercase().starts_with("::ffff:") {
-        let flaw = InvalidValue::new(format!("{} is an IPv4 address in IPv6 form", quoted(text)));
-        return Err(flaw.hint("write it as IPv4: clients are compared in that form"));
+        let flaw = InvalidValue::new(format!("{} is an IPv4-mapped IPv6 address", quoted(text)));
+        return Err(
+            flaw.hint("use the plain IPv4 form, which is how client addresses are compared")
+        );
     }
     Network::parse(text).ok_or_else(wrong)
 }
@@ -252,22 +258,22 @@ pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
 fn header_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     if name == "host" {
-        let flaw = InvalidValue::new("the Host header is matched by match.hosts");
-        return Err(flaw.hint("or by hostRegex"));
+        let flaw = InvalidValue::new("the Host header cannot be used in a header condition");
+        return Err(flaw.hint("use match.hosts or hostRegex instead"));
     }
     Ok(name)
 }
 
 fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() || text.contains('=') {
-        return Err(InvalidValue::new("a query parameter has a name without \"=\""));
+        return Err(InvalidValue::new("a query parameter name must not be empty or contain \"=\""));
     }
     text::query_part(text)
 }
 
 /// Reads the name of a query parameter that is written without percent-encoding.
 fn decoded_name(text: &str) -> Result<String, InvalidValue> {
-    if text.is_empty() { Err(InvalidValue::new("is empty")) } else { compared_text(text) }
+    if text.is_empty() { Err(InvalidValue::new("must not be empty")) } else { compared_text(text) }
 }
 
 /// Reads the text with which a condition compares a header or a query parameter.
@@ -281,7 +287,9 @@ fn compared_text(text: &str) -> Result<String, InvalidValue> {
 
 fn part_of_text(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() {
-        return Err(InvalidValue::new("is part of every text").hint("write present: true"));
+        return Err(
+            InvalidValue::new("must not be empty").hint("to match any value, use `present: true`")
+        );
     }
     compared_text(text)
 }
@@ -322,7 +330,7 @@ mod tests {
         let problems = rules_from_yaml_or_json(&rule_of(r"/\p{L}{9}")).unwrap_err();
         let [problem] = problems.list() else { panic!("told more than once: {problems}") };
         assert_eq!(problem.code, ProblemCode::TooLarge);
-        assert!(problem.detail.ends_with("take more than 32 MiB once compiled"), "{problem}");
+        assert!(problem.detail.ends_with("exceed 32 MiB once compiled"), "{problem}");
     }
 
     #[test]
@@ -347,13 +355,13 @@ mod tests {
             ("clientAddress: []", "clientAddress", "would match every client"),
             ("peerAddress: []", "peerAddress", "would match every client"),
             ("peerAddress: [10.0.0.0/33]", "peerAddress/0", "10.0.0.0/8"),
-            ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "write it as IPv4"),
-            ("headerText: [{ name: a }]", "headerText/0", "needs one of exact, contains, regex"),
+            ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "plain IPv4 form"),
+            ("headerText: [{ name: a }]", "headerText/0", "requires one of exact, contains, regex"),
             ("headerText: [{ contains: a }]", "headerText/0/name", "is required"),
             ("headerText: [{ name: a, contains: '' }]", "headerText/0/contains", "present: true"),
             ("headerText: [{ name: host, contains: a }]", "headerText/0/name", "hostRegex"),
             ("queryText: [{ name: a, regex: '(' }]", "queryText/0/regex", "unclosed group"),
-            ("not: [{ not: [] }]", "not/0/not", "is not a key here"),
+            ("not: [{ not: [] }]", "not/0/not", "unknown key"),
             ("hostRegex: '('", "hostRegex", "unclosed group"),
         ] {
             let text = format!(

@@ -30,12 +30,12 @@ static FIELDS: [InheritedList; 2] = [
     InheritedList {
         key: "methods",
         is_set: |it| !it.methods.is_empty(),
-        remedy: "write `methods: [GET]` to repeat only the default methods",
+        remedy: "use `methods: [GET]` to retry only the default methods",
     },
     InheritedList {
         key: "grpcStatuses",
         is_set: |it| !it.grpc_statuses.is_empty(),
-        remedy: "write `attempts: 1` in its place to repeat no call",
+        remedy: "use `attempts: 1` instead to disable retries",
     },
 ];
 
@@ -58,7 +58,10 @@ impl EmptyList {
     /// The problem and its remedy. `site` describes the site whose list applies.
     pub fn message(&self, site: &str) -> String {
         let EmptyList { rule, field: InheritedList { key, remedy, .. } } = self;
-        format!("{rule}: the empty list in retry.{key} does not replace that of {site}; {remedy}")
+        format!(
+            "{rule}: an empty retry.{key} list does not override the list inherited from \
+             {site}; {remedy}"
+        )
     }
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
     }
 
     if !fields.is_complete() {
-        return Err(MalformedMessage("it ends within a field, or is no message"));
+        return Err(MalformedMessage("the data is truncated or is not a protobuf message"));
     }
 
     // Convert the values to a tree, decoding nested messages.
@@ -210,7 +210,7 @@ fn single(kind: &FieldKind, content: WireValue<'_>) -> Result<Tree, MalformedMes
     match (kind, content) {
         (FieldKind::Text, WireValue::Bytes(text)) => match std::str::from_utf8(text) {
             Ok(text) => Ok(Tree::text(text)),
-            Err(_) => Err(MalformedMessage("a text is not UTF-8")),
+            Err(_) => Err(MalformedMessage("a string is not valid UTF-8")),
         },
         // As in protobuf, a number is cut to its lower 32 bits, and any flag other than 0 is true.
         (FieldKind::Number, WireValue::Number(number)) => {
@@ -218,7 +218,7 @@ fn single(kind: &FieldKind, content: WireValue<'_>) -> Result<Tree, MalformedMes
         }
         (FieldKind::Flag, WireValue::Number(flag)) => Ok(Tree::Flag(flag != 0)),
         (FieldKind::Message(inner), WireValue::Bytes(bytes)) => decode(MESSAGES.at(*inner), bytes),
-        _ => Err(MalformedMessage("a field has another type")),
+        _ => Err(MalformedMessage("a field has an unexpected type")),
     }
 }
 

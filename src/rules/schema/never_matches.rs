@@ -11,10 +11,8 @@ use crate::schema::problems::{InvalidValue, quoted};
 /// Refuses `_`, which other proxies use for any host.
 pub(crate) fn host(text: &str) -> Result<(), InvalidValue> {
     match text {
-        "_" => {
-            Err(InvalidValue::new("\"_\" is the name of no host")
-                .hint("leave hosts out for any host"))
-        }
+        "_" => Err(InvalidValue::new("\"_\" is not a valid host name")
+            .hint("omit `hosts` to match any host")),
         _ => Ok(()),
     }
 }
@@ -22,8 +20,8 @@ pub(crate) fn host(text: &str) -> Result<(), InvalidValue> {
 /// Refuses the words that other proxies use for any method.
 pub(crate) fn method(text: &str) -> Result<(), InvalidValue> {
     match text {
-        "*" | "ANY" | "ALL" => Err(InvalidValue::new(format!("{text:?} is the name of no method"))
-            .hint("leave methods out for any method")),
+        "*" | "ANY" | "ALL" => Err(InvalidValue::new(format!("{text:?} is not an HTTP method"))
+            .hint("omit `methods` to match any method")),
         _ => Ok(()),
     }
 }
@@ -37,30 +35,31 @@ pub(crate) fn path(text: &str) -> Result<(), InvalidValue> {
     let Some(index) = text.split('/').position(stands_for_any) else { return Ok(()) };
 
     let segments: Vec<&str> = text.split('/').collect();
-    let flaw = InvalidValue::new(format!("{} would match only these characters", quoted(text)));
+    let flaw =
+        InvalidValue::new(format!("{} would be matched literally, not as a pattern", quoted(text)));
     if index + 1 == segments.len() && matches!(segments[index], "*" | "**") {
         let prefix = segments[..index].join("/");
         let prefix = if prefix.is_empty() { "/" } else { &prefix };
-        return Err(flaw.hint(format!("write prefix: {prefix}, which covers all paths below it")));
+        return Err(flaw.hint(format!("use prefix: {prefix}, which matches all paths below it")));
     }
-    Err(flaw.hint("write a regex with [^/]+ for a segment and .* for any rest"))
+    Err(flaw.hint("use a regex, with [^/]+ for one segment and .* for the rest of the path"))
 }
 
 /// Refuses an expression that matches no path, or that was written to match only the start of a
 /// path.
 pub(crate) fn regex(text: &str) -> Result<(), InvalidValue> {
     if !expression::can_match_a_path(text) {
-        let flaw = InvalidValue::new(format!("{} matches no path", quoted(text)));
-        return Err(flaw.hint("it has to match the whole path: begin it with / or .*"));
+        let flaw = InvalidValue::new(format!("{} cannot match any path", quoted(text)));
+        return Err(flaw.hint("the regex must match the whole path; start it with / or .*"));
     }
 
     // Refuse an expression such as `^/api`, which was meant as a prefix. One that ends in `$` or in
     // a repetition is assumed to be meant for the whole path.
     let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
     if is_open {
-        let flaw = InvalidValue::new(format!("{} has to match the whole path", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} must match the whole path", quoted(text)));
         let longer = format!("{}.*", &text[1..]);
-        return Err(flaw.hint(format!("write {longer} for all paths that begin so")));
+        return Err(flaw.hint(format!("use {longer} to match all paths with this prefix")));
     }
     Ok(())
 }
@@ -76,17 +75,17 @@ mod tests {
     #[test]
     fn unmatchable_condition_is_rejected_with_hint() {
         for (matching, at, correction) in [
-            ("any: [{ path: { prefix: '/api/*' } }]", "any/0/path/prefix", "write prefix: /api,"),
-            ("any: [{ path: { exact: '/**' } }]", "any/0/path/exact", "write prefix: /,"),
+            ("any: [{ path: { prefix: '/api/*' } }]", "any/0/path/prefix", "use prefix: /api,"),
+            ("any: [{ path: { exact: '/**' } }]", "any/0/path/exact", "use prefix: /,"),
             ("any: [{ path: { prefix: '/a/{id}/b' } }]", "any/0/path/prefix", "[^/]+"),
-            ("any: [{ path: { prefix: '/img*' } }]", "any/0/path/prefix", ".* for any rest"),
-            ("any: [{ methods: ['*'] }]", "any/0/methods/0", "leave methods out"),
-            ("any: [{ methods: [GET, ANY] }]", "any/0/methods/1", "leave methods out"),
-            ("hosts: ['_']", "hosts/0", "leave hosts out"),
-            ("hosts: ['*']", "hosts/0", "leave hosts out"),
-            ("any: [{ path: { regex: '^/img' } }]", "any/0/path/regex", "write /img.* for all"),
-            ("any: [{ path: { regex: '\\.png$' } }]", "any/0/path/regex", "begin it with / or .*"),
-            ("any: [{ path: { regex: 'img/.*' } }]", "any/0/path/regex", "begin it with / or .*"),
+            ("any: [{ path: { prefix: '/img*' } }]", "any/0/path/prefix", ".* for the rest"),
+            ("any: [{ methods: ['*'] }]", "any/0/methods/0", "omit `methods`"),
+            ("any: [{ methods: [GET, ANY] }]", "any/0/methods/1", "omit `methods`"),
+            ("hosts: ['_']", "hosts/0", "omit `hosts`"),
+            ("hosts: ['*']", "hosts/0", "omit `hosts`"),
+            ("any: [{ path: { regex: '^/img' } }]", "any/0/path/regex", "use /img.* to match"),
+            ("any: [{ path: { regex: '\\.png$' } }]", "any/0/path/regex", "start it with / or .*"),
+            ("any: [{ path: { regex: 'img/.*' } }]", "any/0/path/regex", "start it with / or .*"),
         ] {
             let text = format!("{{ id: a, data: {{ match: {{ {matching} }}, respond: {{}} }} }}");
             let problems = rules_from_yaml_or_json(&text).unwrap_err();

@@ -243,7 +243,7 @@ impl Findings {
         match value {
             Some(value) if self.listed.is_empty() => Ok(value),
             _ if self.listed.is_empty() => {
-                Err(Problems::whole(ProblemCode::Invalid, "nothing could be read"))
+                Err(Problems::whole(ProblemCode::Invalid, "failed to parse the input"))
             }
             _ => Err(Problems { listed: self.listed, more: self.more }),
         }

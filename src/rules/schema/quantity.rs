@@ -74,7 +74,7 @@ fn read_duration(text: &str) -> Option<Duration> {
     None
 }
 
-/// Explains why a text is not a duration, and suggests the intended duration if possible.
+/// Explains why a text is not a valid duration, and suggests the intended duration if possible.
 fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> InvalidValue {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let with_unit = |unit: &str| spell_duration(digits, unit, fits);
@@ -87,17 +87,17 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> InvalidValue {
             .filter_map(|(unit, name)| Some(format!("{} for {name}", with_unit(unit)?)))
             .collect();
         let hint =
-            if readings.is_empty() { usage } else { format!("write {}", readings.join(" or ")) };
+            if readings.is_empty() { usage } else { format!("use {}", readings.join(" or ")) };
         return InvalidValue::new(format!("{} has no unit", quoted(text))).hint(hint);
     }
 
     // If the unit is valid, the number may only be too long.
     match with_unit(unit) {
         Some(meant) => {
-            InvalidValue::new(format!("{} has a number of more than 5 digits", quoted(text)))
-                .hint(format!("write {meant}"))
+            InvalidValue::new(format!("the number in {} has more than 5 digits", quoted(text)))
+                .hint(format!("use {meant}"))
         }
-        None => InvalidValue::new(format!("{} is not a duration", quoted(text))).hint(usage),
+        None => InvalidValue::new(format!("{} is not a valid duration", quoted(text))).hint(usage),
     }
 }
 
@@ -117,7 +117,7 @@ fn duration_usage(fits: &dyn Fn(Duration) -> bool) -> String {
         Some((last, others)) if !others.is_empty() => format!("{} or {last}", others.join(", ")),
         _ => examples.concat(),
     };
-    format!("write it such as {listed}")
+    format!("use a duration such as {listed}")
 }
 
 /// Prints a duration in the largest units first: `1m30s`, `250ms`, `0s`.
@@ -140,9 +140,9 @@ pub fn parse_size(text: &str) -> Result<u64, InvalidValue> {
     let shift = SIZE_UNITS.into_iter().find(|(name, _)| *name == unit).map(|(_, shift)| shift);
 
     match (amount.parse::<u64>(), shift) {
-        (Ok(amount), Some(shift)) => amount.checked_mul(1 << shift).ok_or_else(|| {
-            InvalidValue::new(format!("{} is more than a size can be", quoted(text)))
-        }),
+        (Ok(amount), Some(shift)) => amount
+            .checked_mul(1 << shift)
+            .ok_or_else(|| InvalidValue::new(format!("{} exceeds the maximum size", quoted(text)))),
         _ => Err(size_flaw(text, amount, unit)),
     }
 }
@@ -163,7 +163,7 @@ impl Percent {
     pub(crate) fn parse(text: &str) -> Result<Percent, InvalidValue> {
         let wrong = || {
             InvalidValue::new(format!("{} is not a percentage from 0% to 100%", quoted(text)))
-                .hint("write it such as 20%")
+                .hint("use a percentage such as 20%")
         };
 
         let number = text.strip_suffix('%').ok_or_else(wrong)?;
@@ -208,7 +208,7 @@ impl Normal for Percent {
 }
 
 fn size_flaw(text: &str, amount: &str, unit: &str) -> InvalidValue {
-    let flaw = InvalidValue::new(format!("{} is not a size", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} is not a valid size", quoted(text)));
     let wanted = match unit.trim().to_ascii_lowercase().as_str() {
         "k" | "kb" | "ki" | "kib" => Some("KiB"),
         "m" | "mb" | "mi" | "mib" => Some("MiB"),
@@ -220,7 +220,7 @@ fn size_flaw(text: &str, amount: &str, unit: &str) -> InvalidValue {
 
     match wanted {
         Some(unit) if !amount.is_empty() => flaw.did_you_mean(&format!("{amount}{unit}")),
-        _ => flaw.hint("write it such as 64KiB or 1GiB"),
+        _ => flaw.hint("use a size such as 64KiB or 1GiB"),
     }
 }
 
@@ -256,11 +256,19 @@ mod tests {
     #[test]
     fn invalid_duration_error_includes_hint() {
         for (text, detail, hint) in [
-            ("120000ms", "\"120000ms\" has a number of more than 5 digits", "write 2m"),
-            ("300", "\"300\" has no unit", "write 300s for seconds or 300ms for milliseconds"),
-            ("five", "\"five\" is not a duration", "write it such as 250ms, 5s or 1m30s"),
-            ("99999999999999999999s", "\"99999999999999999999s\" is not a duration", "write it"),
-            ("999999999h", "\"999999999h\" is not a duration", "write it such"),
+            ("120000ms", "the number in \"120000ms\" has more than 5 digits", "use 2m"),
+            ("300", "\"300\" has no unit", "use 300s for seconds or 300ms for milliseconds"),
+            (
+                "five",
+                "\"five\" is not a valid duration",
+                "use a duration such as 250ms, 5s or 1m30s",
+            ),
+            (
+                "99999999999999999999s",
+                "\"99999999999999999999s\" is not a valid duration",
+                "use a duration",
+            ),
+            ("999999999h", "\"999999999h\" is not a valid duration", "use a duration"),
         ] {
             let flaw = parse_duration(text).unwrap_err();
             assert_eq!(flaw.detail, detail);

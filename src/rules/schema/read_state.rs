@@ -146,11 +146,9 @@ impl ReadState {
             return Ok(());
         };
 
-        let detail = format!(
-            "up to here, the expressions of {whose} take more than {} MiB once compiled",
-            limit >> 20
-        );
-        let hint = "use prefix or exact where they do, and [A-Za-z] instead of \\p{L}";
+        let detail =
+            format!("the regular expressions of {whose} exceed {} MiB once compiled", limit >> 20);
+        let hint = "use `prefix` or `exact` where possible, and [A-Za-z] instead of \\p{L}";
         Err(InvalidValue::new(detail).code(ProblemCode::TooLarge).hint(hint))
     }
 

@@ -89,8 +89,8 @@ impl<'a> Section<'a> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
         let (code, detail) = match given[..] {
             [key] => return Ok(key),
-            [] => (ProblemCode::Missing, format!("needs one of {}", keys.join(", "))),
-            _ => (ProblemCode::Conflict, format!("only one of {} may be given", given.join(", "))),
+            [] => (ProblemCode::Missing, format!("requires one of {}", keys.join(", "))),
+            _ => (ProblemCode::Conflict, format!("only one of {} may be set", given.join(", "))),
         };
         Err(InvalidValue::new(detail).code(code))
     }
@@ -105,7 +105,7 @@ impl<'a> Section<'a> {
     pub(crate) fn require_any(&self, findings: &mut Findings) {
         let keys = self.message.map(MessageType::keys).unwrap_or_default();
         if !keys.iter().any(|key| self.has(key)) {
-            let detail = format!("needs one of {}", keys.join(", "));
+            let detail = format!("requires one of {}", keys.join(", "));
             findings.note(&self.at, ProblemCode::Missing, detail);
         }
     }
@@ -186,7 +186,7 @@ impl<'a> Section<'a> {
             if let Tree::Text(text) = tree
                 && text.parse::<u32>().is_ok()
             {
-                flaw = flaw.hint("write it without quotes");
+                flaw = flaw.hint("remove the quotes");
             }
             findings.add(&self.pointer_to(key), flaw);
             return None;
@@ -218,7 +218,7 @@ impl<'a> Section<'a> {
     /// Reads a flag that must be `true` if it is present.
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
-        let flaw = InvalidValue::new("can only be true").hint("leave the key out");
+        let flaw = InvalidValue::new("can only be true").hint("omit this key");
         findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(flaw))
     }
 
@@ -250,7 +250,8 @@ impl<'a> Section<'a> {
             && items.iter().all(Tree::is_scalar)
         {
             // A list of scalars is reported as one mistake, however long it is.
-            let detail = format!("expected mappings in the list, found {}", items[0].describe());
+            let detail =
+                format!("expected a list of mappings, found {} in the list", items[0].describe());
             findings.note(&self.pointer_to(key), ProblemCode::WrongType, detail);
             return Vec::new();
         }
@@ -313,9 +314,9 @@ impl<'a> Section<'a> {
                 other => other.clone(),
             };
             let meant = Tree::List(items.iter().take(most_lists).map(wrapped).collect());
-            let flaw = wrong_type("lists in the list", scalar);
+            let flaw = wrong_type("a list of lists", scalar);
             findings
-                .add(&self.pointer_to(key), flaw.hint(format!("write {key}: {}", meant.inline())));
+                .add(&self.pointer_to(key), flaw.hint(format!("use {key}: {}", meant.inline())));
             return Vec::new();
         }
 
@@ -333,7 +334,8 @@ impl<'a> Section<'a> {
             }
 
             if matches!(tree, Tree::List(items) if items.is_empty()) {
-                findings.add(&at, InvalidValue::new("this list is empty").hint("leave it out"));
+                findings
+                    .add(&at, InvalidValue::new("the list must not be empty").hint("remove it"));
             }
             lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
         }
@@ -380,7 +382,7 @@ impl<'a> Section<'a> {
             *written_name = name.clone();
             *tree = Tree::text(&value);
             if pairs.insert(name, value).is_some() {
-                let detail = format!("this {what} appears here twice");
+                let detail = format!("duplicate {what}");
                 findings.note(&at, ProblemCode::Duplicate, detail);
             }
         }
@@ -460,7 +462,7 @@ fn read_items<T: PartialEq + Normal>(
         if let Tree::Text(written) = item
             && values.contains(&value)
         {
-            let detail = format!("{} appears here twice", quoted(written));
+            let detail = format!("{} is listed twice", quoted(written));
             findings.note(&at, ProblemCode::Duplicate, detail);
         } else {
             normalise(item, &value);
@@ -492,7 +494,7 @@ fn checked_entries<'a>(
             let flaw = unknown_key(key, &keys());
             findings.add(&pointer_to(at, key), flaw);
         } else if entries[..index].iter().any(|(earlier, _)| earlier == key) {
-            findings.note(&pointer_to(at, key), ProblemCode::Duplicate, "this key appears twice");
+            findings.note(&pointer_to(at, key), ProblemCode::Duplicate, "duplicate key");
         }
     }
 
@@ -500,10 +502,10 @@ fn checked_entries<'a>(
 }
 
 fn unknown_key(key: &str, keys: &[&str]) -> InvalidValue {
-    let flaw = InvalidValue::new(format!("{} is not a key here", quoted(key)))
-        .code(ProblemCode::UnknownKey);
+    let flaw =
+        InvalidValue::new(format!("unknown key {}", quoted(key))).code(ProblemCode::UnknownKey);
     if keys.is_empty() {
-        return flaw.hint("this mapping has no keys: write {}");
+        return flaw.hint("this mapping does not accept any keys; use {}");
     }
 
     let close = did_you_mean(key, keys).map(|hint| hint + " ").unwrap_or_default();
@@ -544,7 +546,7 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
         return Some(text);
     }
 
-    let mut flaw = wrong_type("text", tree);
+    let mut flaw = wrong_type("a string", tree);
     if matches!(tree, Tree::Number(_) | Tree::Flag(_)) {
         flaw = flaw.hint("put it in quotes");
     }
@@ -555,10 +557,10 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
 fn wrong_type(wanted: &str, found: &Tree) -> InvalidValue {
     let flaw = InvalidValue::new(format!("expected {wanted}, found {}", found.describe()))
         .code(ProblemCode::WrongType);
-    if *found == Tree::Null { flaw.hint("leave the key out, or give a value") } else { flaw }
+    if *found == Tree::Null { flaw.hint("omit this key, or set a value") } else { flaw }
 }
 
 fn too_many(found: usize, most: usize) -> InvalidValue {
-    InvalidValue::new(format!("{found} entries; at most {most} are allowed"))
+    InvalidValue::new(format!("found {found} entries, but at most {most} are allowed"))
         .code(ProblemCode::TooLarge)
 }

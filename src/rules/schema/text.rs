@@ -31,7 +31,8 @@ pub(crate) enum UrlHost {
 impl UrlHost {
     /// Parses a DNS name, an IPv4 address, or an IPv6 address in brackets.
     pub(crate) fn parse(text: &str) -> Result<UrlHost, InvalidValue> {
-        let wrong = |why: &str| InvalidValue::new(format!("{} is not a host: {why}", quoted(text)));
+        let wrong =
+            |why: &str| InvalidValue::new(format!("{} is not a valid host: {why}", quoted(text)));
         if text.contains('/') {
             return Err(host_of_url(text, |host| UrlHost::parse(host).is_ok()));
         }
@@ -41,14 +42,16 @@ impl UrlHost {
             return inner
                 .parse()
                 .map(UrlHost::V6)
-                .map_err(|_| wrong("the brackets hold no IPv6 address"));
+                .map_err(|_| wrong("the brackets must contain an IPv6 address"));
         }
         if text.matches(':').count() > 1 {
-            return Err(wrong("write an IPv6 address in brackets"));
+            return Err(wrong("an IPv6 address must be enclosed in brackets"));
         }
 
         if !text.is_ascii() {
-            return Err(wrong("only ASCII is allowed").hint("write the name in its xn-- form"));
+            return Err(
+                wrong("only ASCII is allowed").hint("use the Punycode (xn--) form of the name")
+            );
         }
         if let Ok(address) = text.parse() {
             return Ok(UrlHost::V4(address));
@@ -57,7 +60,7 @@ impl UrlHost {
         // Anything else must be a DNS name.
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if name.len() > HOST_BYTES {
-            let flaw = InvalidValue::new(format!("a host name has at most {HOST_BYTES} bytes"));
+            let flaw = InvalidValue::new(format!("a host name must not exceed {HOST_BYTES} bytes"));
             return Err(flaw.code(ProblemCode::TooLarge));
         }
         name.split('.').try_for_each(|label| label_of_name(label).map_err(wrong))?;
@@ -67,7 +70,7 @@ impl UrlHost {
         let hexadecimal =
             last.strip_prefix("0x").is_some_and(|digits| is_all(digits, |b| b.is_ascii_hexdigit()));
         if hexadecimal || is_all(last, |b| b.is_ascii_digit()) {
-            return Err(wrong("neither a name nor an IPv4 address"));
+            return Err(wrong("expected a DNS name or an IPv4 address"));
         }
 
         Ok(UrlHost::Name(name))
@@ -109,8 +112,8 @@ fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> InvalidValue {
 pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
     // Refuse URLs and misplaced wildcards.
     if text == "*" {
-        let flaw = InvalidValue::new("\"*\" is not a host pattern");
-        return Err(flaw.hint("leave hosts out to match any host"));
+        let flaw = InvalidValue::new("\"*\" is not a valid host pattern");
+        return Err(flaw.hint("omit `hosts` to match any host"));
     }
 
     let suffix = text.strip_prefix("*.");
@@ -119,7 +122,10 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
         return Err(host_of_url(text, |host| host_pattern(host).is_ok()));
     }
     if rest.contains('*') {
-        return Err(InvalidValue::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
+        return Err(InvalidValue::new(format!(
+            "{}: a wildcard is only allowed as a leading \"*.\"",
+            quoted(text)
+        )));
     }
 
     // Refuse a port, and suggest the pattern without it.
@@ -129,16 +135,18 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
     {
         let star = if suffix.is_some() { "*." } else { "" };
         let meant = format!("{star}{host}");
-        let flaw = InvalidValue::new(format!("{}: ports are not matched", quoted(text)));
+        let flaw =
+            InvalidValue::new(format!("{}: a host pattern must not include a port", quoted(text)));
         let is_valid = host_pattern(&meant).is_ok();
         return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
     }
 
     match (UrlHost::parse(rest)?, suffix) {
         (UrlHost::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
-        (_, Some(_)) => {
-            Err(InvalidValue::new(format!("{}: a wildcard needs a name", quoted(text))))
-        }
+        (_, Some(_)) => Err(InvalidValue::new(format!(
+            "{}: a wildcard must be followed by a DNS name",
+            quoted(text)
+        ))),
         (host, None) => Ok(HostPattern::Exact(host.in_authority())),
     }
 }
@@ -166,11 +174,12 @@ impl Normal for PoolName {
 
 pub(crate) fn pool_name(text: &str) -> Result<PoolName, InvalidValue> {
     PoolName::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not the name of a pool", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not a valid pool name", quoted(text)));
         match PoolName::parse(&text.to_ascii_lowercase()) {
             Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
             None => flaw.hint(format!(
-                "1 to {POOL_NAME_BYTES} of a-z, 0-9 and, inside, any of \"-_./\", such as prod/shop"
+                "use 1 to {POOL_NAME_BYTES} characters from a-z, 0-9 and \"-_./\", starting and \
+                 ending with a letter or digit, such as prod/shop"
             )),
         }
     })
@@ -215,10 +224,10 @@ pub(crate) fn path(text: &str) -> Result<String, InvalidValue> {
     let path = path_like(text, |meant| path(meant).is_ok())?;
     let wrong = |why: &str| InvalidValue::new(format!("{} {why}", quoted(text)));
     if path.contains('?') {
-        return Err(wrong("contains a \"?\": the query is not part of the path"));
+        return Err(wrong("contains a \"?\", but the query is not part of the path"));
     }
     if path.contains('\\') {
-        return Err(wrong("contains a backslash, which requests may not"));
+        return Err(wrong("contains a backslash, which is not allowed in request paths"));
     }
 
     let path = matcher::normal(&path);
@@ -226,7 +235,7 @@ pub(crate) fn path(text: &str) -> Result<String, InvalidValue> {
     // they would match only by accident.
     let dots = |segment: &str| segment == "." || segment == "..";
     if path.contains("//") || path.split('/').any(dots) {
-        return Err(wrong("contains an empty or a dot segment"));
+        return Err(wrong("contains an empty segment or a dot segment"));
     }
     if path.contains("%2F") {
         return Err(wrong("contains an encoded slash"));
@@ -254,16 +263,16 @@ pub fn target_path(text: &str) -> Result<String, InvalidValue> {
 fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidValue> {
     let wrong = |why: &str| InvalidValue::new(format!("{} {why}", quoted(text)));
     if text.len() > PATH_BYTES {
-        let flaw = InvalidValue::new(format!("a path has at most {PATH_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!("a path must not exceed {PATH_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
 
     // Require a leading slash, and suggest what was probably meant.
     if !text.starts_with('/') {
-        let flaw = wrong("does not begin with \"/\"");
+        let flaw = wrong("must start with \"/\"");
         let meant = format!("/{text}");
         return Err(if variable::find(text).is_some() {
-            flaw.hint("leave it out to keep the requested path, or make one with pathTemplate")
+            flaw.hint("omit it to keep the requested path, or build the path with pathTemplate")
         } else if text.contains("://") || !fits(&meant) {
             flaw
         } else {
@@ -276,13 +285,13 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidV
         return Err(wrong("contains a \"#\""));
     }
     if !text.bytes().all(|b| b.is_ascii_graphic()) {
-        let flaw = wrong("contains a space, a control or a non-ASCII character");
-        return Err(flaw.hint("write it percent-encoded"));
+        let flaw = wrong("contains a space, a control character or a non-ASCII character");
+        return Err(flaw.hint("percent-encode the character"));
     }
     // The HTTP parser refuses such a path in a request, so it could never match.
     if PathAndQuery::try_from(text).is_err() {
         let flaw = wrong("contains a character that is not allowed in a path");
-        return Err(flaw.hint("write it percent-encoded"));
+        return Err(flaw.hint("percent-encode the character"));
     }
 
     Ok(text.to_owned())
@@ -292,14 +301,14 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidV
 pub(crate) fn header_name(text: &str) -> Result<String, InvalidValue> {
     if text.len() > HEADER_NAME_BYTES {
         let flaw =
-            InvalidValue::new(format!("a header name has at most {HEADER_NAME_BYTES} bytes"));
+            InvalidValue::new(format!("a header name must not exceed {HEADER_NAME_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
 
     if is_token(text) {
         Ok(text.to_ascii_lowercase())
     } else {
-        Err(InvalidValue::new(format!("{} is not a header name", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a valid header name", quoted(text))))
     }
 }
 
@@ -307,7 +316,7 @@ pub fn cookie_name(text: &str) -> Result<String, InvalidValue> {
     if is_token(text) && text.len() <= LABEL_BYTES {
         Ok(text.to_owned())
     } else {
-        Err(InvalidValue::new(format!("{} is not a cookie name", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a valid cookie name", quoted(text))))
     }
 }
 
@@ -336,7 +345,7 @@ pub(crate) fn query_part(text: &str) -> Result<String, InvalidValue> {
             "{} contains a character that is not allowed in a query parameter",
             quoted(text)
         ));
-        return Err(flaw.hint("write it percent-encoded, as clients do"));
+        return Err(flaw.hint("percent-encode the character, as clients do"));
     }
     Ok(value)
 }
@@ -344,7 +353,8 @@ pub(crate) fn query_part(text: &str) -> Result<String, InvalidValue> {
 pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, InvalidValue> {
     let schemes = [ClientScheme::Http, ClientScheme::Https];
     schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is neither http nor https", quoted(text)));
+        let flaw =
+            InvalidValue::new(format!("invalid scheme {}: expected http or https", quoted(text)));
         flaw.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
     })
 }
@@ -353,9 +363,9 @@ pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, InvalidValue> {
 pub(crate) fn method(text: &str) -> Result<String, InvalidValue> {
     let upper = text.to_ascii_uppercase();
     if !is_token(text) || text.len() > LABEL_BYTES {
-        Err(InvalidValue::new(format!("{} is not a method", quoted(text))))
+        Err(InvalidValue::new(format!("{} is not a valid HTTP method", quoted(text))))
     } else if upper != text {
-        let flaw = InvalidValue::new(format!("{} is not in upper case", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} must be in upper case", quoted(text)));
         Err(flaw.did_you_mean(&upper))
     } else {
         Ok(upper)
@@ -372,8 +382,11 @@ pub fn label(text: &str) -> Result<String, InvalidValue> {
         && text.bytes().all(inner);
 
     let wrong = || {
-        let detail = format!("{} is not 1 to {LABEL_BYTES} of", quoted(text));
-        InvalidValue::new(format!("{detail} letters, digits and, inside, any of \"-_./\""))
+        InvalidValue::new(format!(
+            "{} must be 1 to {LABEL_BYTES} letters, digits or \"-_./\", starting and ending with a \
+             letter or digit",
+            quoted(text)
+        ))
     };
     if fits { Ok(text.to_owned()) } else { Err(wrong()) }
 }
@@ -386,7 +399,7 @@ pub(crate) fn is_token(text: &str) -> bool {
 /// Reads a value of at most `FIELD_VALUE_BYTES` bytes.
 pub(crate) fn bounded_value(text: &str) -> Result<String, InvalidValue> {
     if text.len() > FIELD_VALUE_BYTES {
-        let flaw = InvalidValue::new(format!("a value has at most {FIELD_VALUE_BYTES} bytes"));
+        let flaw = InvalidValue::new(format!("a value must not exceed {FIELD_VALUE_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     Ok(text.to_owned())

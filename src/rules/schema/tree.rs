@@ -35,7 +35,7 @@ impl Tree {
             Tree::Null => String::from("nothing"),
             Tree::Flag(flag) => flag.to_string(),
             Tree::Number(number) => format!("the number {number}"),
-            Tree::Text(text) => format!("the text {}", quoted(text)),
+            Tree::Text(text) => format!("the string {}", quoted(text)),
             Tree::List(_) => String::from("a list"),
             Tree::Map(_) => String::from("a mapping"),
         }
@@ -241,7 +241,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
     fn visit_f64<E: Error>(self, number: f64) -> Result<Tree, E> {
         Number::from_f64(number)
             .map(Tree::Number)
-            .ok_or_else(|| E::custom("a number has to be finite"))
+            .ok_or_else(|| E::custom("numbers must be finite"))
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Tree, E> {

@@ -176,8 +176,7 @@ fn made_valid(mut data: Value, choice: Index) -> Option<Value> {
 
 fn take_away(data: &mut Value, problem: &Problem, choice: Index) {
     let Problem { pointer, detail, .. } = problem;
-    let choices =
-        detail.strip_prefix("only one of ").and_then(|it| it.strip_suffix(" may be given"));
+    let choices = detail.strip_prefix("only one of ").and_then(|it| it.strip_suffix(" may be set"));
     if let (Some(choices), Some(Value::Object(entries))) = (choices, data.pointer_mut(pointer)) {
         let choices: Vec<&str> = choices.split(", ").collect();
         // Only rules with targets have most of the fields.
@@ -186,7 +185,7 @@ fn take_away(data: &mut Value, problem: &Problem, choice: Index) {
         entries.retain(|key, _| key == kept || !choices.contains(&key.as_str()));
         return;
     }
-    if detail.contains("needs a prefix path") && choice.index(2) == 0 {
+    if detail.contains("requires a path prefix") && choice.index(2) == 0 {
         data["match"] = json!({ "any": [{ "path": { "prefix": "/old" } }] });
         return;
     }

@@ -143,8 +143,8 @@ fn hint_shows_where_misplaced_key_belongs() {
     assert_corrections("{ id: a, @ }", "match: {}, site: {} => data: { match: {}, site: {} }");
 
     for (rule, wrong, pointer) in [
-        (FILTER, "compression: { when: [{ scheme: http }] }", " beside compression"),
-        (DATA, "site: { hosts: [a] }", " beside site"),
+        (FILTER, "compression: { when: [{ scheme: http }] }", " next to compression"),
+        (DATA, "site: { hosts: [a] }", " next to site"),
         (RULE, "weight: 5", "in the entries of targets"),
     ] {
         let hint = only_hint(&rule.replace('@', wrong));
@@ -250,7 +250,7 @@ fn long_invalid_list_gets_one_abbreviated_hint() {
         (0..1_000).map(|n| format!("10.0.{}.{}", n / 256, n % 256)).collect();
     let access = format!("access: {{ allow: [{}] }}", addresses.join(", "));
     let hint = only_hint(&FILTER.replace('@', &access));
-    assert_eq!(hint, r#"write allow: [{ clientAddress: ["10.0.0.0", "10.0.0.1", …] }]"#);
+    assert_eq!(hint, r#"use allow: [{ clientAddress: ["10.0.0.0", "10.0.0.1", …] }]"#);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn hints_fall_back_to_examples_in_huge_documents() {
     let found = problems(&json!(rules).to_string());
     let hints: Vec<&str> = found.iter().map(|it| it.hint.as_deref().unwrap()).collect();
     assert_eq!(hints.len(), 100);
-    assert_eq!(hints[0], r#"write nodes: { regions: ["sin"] }"#);
+    assert_eq!(hints[0], r#"use nodes: { regions: ["sin"] }"#);
     assert_eq!(hints[99], r#"for example nodes: { regions: ["fra"] }"#);
 }
 

@@ -108,7 +108,7 @@ fn errors_in_multi_rule_file_include_rule_index() {
                   (put it in quotes)";
     assert_eq!(problems(&format!("- {good}\n- {bad}\n")), wanted);
     assert_eq!(problems(&format!("{good}\n---\n{bad}\n")), wanted);
-    let wanted = "/1/id: duplicate: there is a rule a in this text already";
+    let wanted = "/1/id: duplicate: rule a is defined more than once";
     assert_eq!(problems(&format!("- {good}\n- {good}\n")), wanted);
 }
 
@@ -136,7 +136,7 @@ fn static_response_rejects_forwarding_settings() {
     ];
     for text in needless {
         let found = problems(&format!("{{ id: a, data: {{ respond: {{}}, {text} }} }}"));
-        let detail = "has no effect in a rule with respond; it needs targets";
+        let detail = "has no effect in a rule with respond; it only applies to rules with targets";
         assert!(found.contains(&format!("conflict: {detail}")), "{text}: {found}");
     }
 }
@@ -149,9 +149,9 @@ fn parser_validates_ids_and_versions_in_saved_config() {
         "blog": { "version": 7, "origin": "ledger", "data": data, "overlay": { "ttl": "5m" } },
         "wiki": { "version": 0, "data": data },
     });
-    let wanted = "/shop~1api: invalid: \"shop/api\" is not a rule id (1 to 128 of a-z, 0-9 and, \
-                  inside, any of \"-._\")\n\
-                  /wiki/version: invalid: the number 0 is not a version: 1, 2, 3 …";
+    let wanted = "/shop~1api: invalid: \"shop/api\" is not a valid rule id (use 1 to 128 characters \
+                  from a-z, 0-9 and \"-._\", starting and ending with a letter or digit)\n\
+                  /wiki/version: invalid: expected a version number (1, 2, 3 …), found the number 0";
     assert_eq!(problems(&saved.to_string()), wanted);
     let saved = json!({ "blog": { "version": 7, "origin": "ledger", "data": data } });
     let rule = one(&saved.to_string());
@@ -180,29 +180,29 @@ fn cli_output_can_be_reapplied() {
 #[test]
 fn malformed_document_error_includes_location() {
     let cases = [
-        ("", "document: missing: there is no rule in this text"),
-        ("# nothing\n", "document: missing: there is no rule in this text"),
-        ("id: [a", "document: syntax: not YAML: line 1, column 5: unclosed bracket '['"),
+        ("", "document: missing: no rules found in the input"),
+        ("# nothing\n", "document: missing: no rules found in the input"),
+        ("id: [a", "document: syntax: invalid YAML: line 1, column 5: unclosed bracket '['"),
         (
             "{\"id\": \"a\",\n \"data\" {}}",
-            "document: syntax: not JSON: line 2, column 9: expected `:`",
+            "document: syntax: invalid JSON: line 2, column 9: expected `:`",
         ),
         (
             "a:\n- [*.example.com, b]",
-            "document: syntax: not YAML: line 2, column 4: alias references unknown anchor \
+            "document: syntax: invalid YAML: line 2, column 4: alias references unknown anchor \
              (put it in quotes: \"*.example.com\")",
         ),
         (
             "id:\u{a0}a\ndata: {}\n",
             "document: syntax: line 1 has a no-break space: put a space in its place",
         ),
-        ("just text", "document: wrong_type: expected a mapping, found the text \"just text\""),
+        ("just text", "document: wrong_type: expected a mapping, found the string \"just text\""),
         (
             "id: a\ndata:\n  match: { any: [{ path: /api }] }\n  targets: [a:80]\n",
-            "/data/match/any/0/path: wrong_type: expected a mapping, found the text \"/api\" \
-             (write path: { prefix: \"/api\" })\n\
-             /data/targets/0: wrong_type: expected a mapping, found the text \"a:80\" \
-             (write { url: \"http://a:80\" })",
+            "/data/match/any/0/path: wrong_type: expected a mapping, found the string \"/api\" \
+             (use path: { prefix: \"/api\" })\n\
+             /data/targets/0: wrong_type: expected a mapping, found the string \"a:80\" \
+             (use { url: \"http://a:80\" })",
         ),
         ("{}", "/id: missing: is required\n/data: missing: is required"),
     ];
@@ -227,7 +227,10 @@ fn parser_rejects_deep_nesting_and_yaml_bombs() {
     }
     let keys: String = (0..100_000).map(|key| format!("\"k{key}\": 1,")).collect();
     let wide = format!("{{{keys} \"id\": \"a\"}}");
-    assert_eq!(problems(&wide), "document: too_large: 100001 entries; at most 64 are allowed");
+    assert_eq!(
+        problems(&wide),
+        "document: too_large: found 100001 entries, but at most 64 are allowed"
+    );
 }
 
 #[test]
@@ -236,7 +239,7 @@ fn oversized_rule_is_rejected() {
     let targets = |count| (0..count).map(target).collect::<Vec<Value>>();
     assert!(rule_data_from_json("a", &json!({ "targets": targets(4096) })).is_ok());
     let too_many = rule_data_from_json("a", &json!({ "targets": targets(4097) })).unwrap_err();
-    let wanted = "/data/targets: too_large: 4097 entries; at most 4096 are allowed";
+    let wanted = "/data/targets: too_large: found 4097 entries, but at most 4096 are allowed";
     assert!(too_many.to_string().starts_with(wanted));
 
     let header = |index| json!({ "name": format!("x-{index}"), "value": "v".repeat(4096) });
@@ -272,7 +275,7 @@ fn rule_decoder_rejects_invalid_or_unsupported_protobuf() {
     assert_eq!(
         problems.to_string(),
         "/data/match/any/0/methods/0: unsupported: \
-         the proxy answers CONNECT and TRACE itself"
+         CONNECT and TRACE cannot be matched, because the proxy handles them itself"
     );
 
     let problems = rule_from_proto(proto::Rule::default()).unwrap_err();
@@ -287,7 +290,8 @@ fn static_response_rejects_balance_and_rewrite() {
         "balance": { "policy": "latency" },
     });
     let problems = rule_data_from_json("a", &data).unwrap_err().under("/a").to_string();
-    let why = "conflict: has no effect in a rule with respond; it needs targets";
+    let why =
+        "conflict: has no effect in a rule with respond; it only applies to rules with targets";
     assert_eq!(problems, format!("/a/data/balance: {why}\n/a/data/filters/0/rewrite: {why}"));
 }
 

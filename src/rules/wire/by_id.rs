@@ -32,13 +32,17 @@ pub fn read_rules<T>(
 
     let entries = serde_json::from_str::<RawEntries<'_>>(text).map_err(JsonRulesError::Syntax)?.0;
     if entries.len() > COMMIT_RULES {
-        return Err(too_large(format!("one write has at most {COMMIT_RULES} rules")));
+        return Err(too_large(format!(
+            "a single write must not contain more than {COMMIT_RULES} rules"
+        )));
     }
 
     // Read an object that is a single rule as a whole.
     if !is_by_id(&entries) {
         if values > 2 * RULE_VALUES {
-            return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
+            return Err(too_large(format!(
+                "a rule must not contain more than {RULE_VALUES} values"
+            )));
         }
         let rules = read_text(text, state).map_err(JsonRulesError::Rules)?;
         return Ok(rules.into_iter().map(keep).collect());
@@ -55,7 +59,7 @@ pub fn read_rules<T>(
         }
 
         if let Some(id) = ids.replace(id) {
-            let detail = format!("there is a rule {id} in this text already");
+            let detail = format!("rule {id} is defined more than once");
             findings.note(&pointer_to("", &id), ProblemCode::Duplicate, detail);
         }
     }
@@ -71,7 +75,7 @@ pub fn read_rule(
 ) -> Result<Vec<ParsedRule>, JsonRulesError> {
     let values = count_json(text)?;
     if values > 2 * RULE_VALUES {
-        return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
+        return Err(too_large(format!("a rule must not contain more than {RULE_VALUES} values")));
     }
     rules_under(id, text, state).map_err(JsonRulesError::Rules)
 }
@@ -164,9 +168,9 @@ mod tests {
         assert!(matches!(ids("[1, 2]"), Err(JsonRulesError::NotAnObject)));
         assert!(matches!(ids("{"), Err(JsonRulesError::Syntax(_))));
         let many = (0..=COMMIT_RULES).map(|id| format!("\"{id}\":{{}}")).collect::<Vec<_>>();
-        assert!(problems(&format!("{{{}}}", many.join(","))).contains("at most 200000 rules"));
+        assert!(problems(&format!("{{{}}}", many.join(","))).contains("more than 200000 rules"));
         let lists = "[],".repeat(RULE_VALUES);
         let large = format!(r#"{{"a": {{"data": {{"targets": [{lists}[]]}}}}}}"#);
-        assert!(problems(&large).contains("at most 500000 values"));
+        assert!(problems(&large).contains("more than 500000 values"));
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn count_json(text: &str) -> Result<usize, JsonRulesError> {
 
     match (count.exceeded.get(), read.and_then(|()| reader.end())) {
         (Some(detail), Err(error)) => {
-            let detail = format!("{detail}, counted up to line {}", error.line());
+            let detail = format!("{detail}; the limit was reached at line {}", error.line());
             Err(JsonRulesError::Rules(Problems::whole(ProblemCode::TooLarge, detail)))
         }
         (_, Err(error)) => Err(JsonRulesError::Syntax(error)),
@@ -66,8 +66,8 @@ fn check_request_within(limit: usize, request: &str, bytes: &[u8]) -> Result<(),
     }
 
     let detail = format!(
-        "the request has too many rules, targets or conditions: decoded it takes more than \
-         {} MiB; send it in parts",
+        "the request has too many rules, targets or conditions (more than {} MiB once decoded); \
+         split it into smaller requests",
         limit >> 20
     );
     Err(Problems::whole(ProblemCode::TooLarge, detail))
@@ -89,9 +89,9 @@ impl ValueCount {
         self.element.set(element);
 
         let exceeded = if all > DOCUMENT_NODES {
-            "a document has at most 8000000 values"
+            "a document must not contain more than 8000000 values"
         } else if element > RULE_VALUES {
-            "a rule has at most 500000 values"
+            "a rule must not contain more than 500000 values"
         } else {
             return Ok(());
         };
@@ -234,10 +234,10 @@ mod tests {
         // The list, and a mapping with one value for each rule.
         let rules = |count: usize| format!("[{}{{}}]", "{},".repeat(count - 1));
         assert_eq!(count_json(&rules(DOCUMENT_NODES - 1)).unwrap(), DOCUMENT_NODES);
-        assert!(refused(&rules(DOCUMENT_NODES)).contains("at most 8000000 values"));
+        assert!(refused(&rules(DOCUMENT_NODES)).contains("more than 8000000 values"));
         let rule = |values: usize| format!("{{\"a\": [{}0]}}", "0,".repeat(values - 2));
         assert_eq!(count_json(&rule(RULE_VALUES)).unwrap(), RULE_VALUES + 1);
-        assert!(refused(&rule(RULE_VALUES + 1)).contains("at most 500000 values"));
+        assert!(refused(&rule(RULE_VALUES + 1)).contains("more than 500000 values"));
         let several = format!("[{0}, {0}, {0}]", rule(RULE_VALUES - 1));
         assert_eq!(count_json(&several).unwrap(), 3 * RULE_VALUES + 1);
     }

@@ -115,7 +115,7 @@ fn read_entries(
 
         let Some(parsed) = parsed else { continue };
         if pointers.insert(parsed.id.clone(), at.clone()).is_some() {
-            let detail = format!("there is a rule {} in this text already", parsed.id);
+            let detail = format!("rule {} is defined more than once", parsed.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
         }
         rules.push(parsed);
@@ -272,7 +272,7 @@ pub fn rule_to_yaml(id: &RuleId, bytes: &[u8]) -> Result<String, Problems> {
         (String::from("data"), stored_tree(bytes)?),
     ]);
     document_to_yaml(&document).map_err(|error| {
-        Problems::whole(ProblemCode::Invalid, format!("cannot be shown as YAML: {error}"))
+        Problems::whole(ProblemCode::Invalid, format!("failed to format as YAML: {error}"))
     })
 }
 
@@ -433,7 +433,10 @@ fn parse_parts(
     let rule = read_data(data, at.clone(), state, findings)?;
     let data = Bytes::from(message::encode(rule_data(), data));
     if data.len() > RULE_BYTES {
-        let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", data.len());
+        let detail = format!(
+            "a rule must not exceed {RULE_BYTES} bytes, but this one is {} bytes",
+            data.len()
+        );
         findings.note(&at, ProblemCode::TooLarge, detail);
     }
 
@@ -444,11 +447,14 @@ fn parse_parts(
 
 pub fn read_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a rule id", quoted(text)));
+        let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
         let lower = text.to_ascii_lowercase().replace(' ', "-");
         match RuleId::parse(&lower) {
             Some(id) => flaw.hint(format!("did you mean \"{id}\"?")),
-            None => flaw.hint("1 to 128 of a-z, 0-9 and, inside, any of \"-._\""),
+            None => flaw.hint(
+                "use 1 to 128 characters from a-z, 0-9 and \"-._\", starting and ending with a \
+                 letter or digit",
+            ),
         }
     })
 }
@@ -459,14 +465,20 @@ fn read_version(tree: &Tree) -> Result<Version, InvalidValue> {
         _ => None,
     };
     number.and_then(Version::new).ok_or_else(|| {
-        InvalidValue::new(format!("{} is not a version: 1, 2, 3 …", tree.describe()))
+        InvalidValue::new(format!(
+            "expected a version number (1, 2, 3 …), found {}",
+            tree.describe()
+        ))
     })
 }
 
 /// Decodes the stored bytes of a rule into a document.
 fn stored_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     if bytes.len() > RULE_BYTES {
-        let detail = format!("a rule has at most {RULE_BYTES} bytes, not {}", bytes.len());
+        let detail = format!(
+            "a rule must not exceed {RULE_BYTES} bytes, but this one is {} bytes",
+            bytes.len()
+        );
         return Err(Problems::whole(ProblemCode::TooLarge, detail));
     }
     data_tree(&shown(bytes))
@@ -482,7 +494,7 @@ fn decode(bytes: &[u8]) -> Result<proto::RuleData, Problems> {
 }
 
 fn no_rule(error: impl std::fmt::Display) -> Problems {
-    Problems::whole(ProblemCode::Syntax, format!("no rule in these bytes: {error}"))
+    Problems::whole(ProblemCode::Syntax, format!("failed to decode the rule: {error}"))
 }
 
 /// The fields that hold regular expressions.

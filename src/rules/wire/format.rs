@@ -36,7 +36,7 @@ fn visit_features(data: &[u8], visit: &mut impl FnMut(Feature)) {
     if data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
         && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when())
     {
-        visit(feature(WHEN_GROUPS_FORMAT, "a template with a group of when"));
+        visit(feature(WHEN_GROUPS_FORMAT, "a template that uses a group captured in `when`"));
     }
 
     visit_message(rule_data(), data, DOCUMENT_DEPTH, visit);
@@ -74,11 +74,11 @@ fn visit_message(
 /// Returns the feature that a value needs, if this kind of value is newer than its field.
 fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
     Some(match (message, field) {
-        ("Cors", "origins") if filters::is_app_origin(text) => feature(3, "the origin of an app"),
+        ("Cors", "origins") if filters::is_app_origin(text) => feature(3, "an app origin"),
         (_, "template" | "pathTemplate") if filters::has_named_value(text) => {
             feature(3, "a template with a header or a query parameter")
         }
-        ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a rate per day"),
+        ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a per-day rate"),
         ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
         ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
         ("Target", "url") if text.starts_with("tcp://") => feature(17, "a target with tcp://"),

@@ -26,7 +26,7 @@ pub(crate) fn include(data: &mut Tree, at: &str, read: FileReader<'_>, findings:
                     *value = Tree::Text(text);
                 }
                 Err(why) => {
-                    let detail = format!("{} cannot be read: {why}", quoted(path));
+                    let detail = format!("failed to read {}: {why}", quoted(path));
                     findings.note(&format!("{at}/file"), ProblemCode::Invalid, detail);
                 }
             }

@@ -79,16 +79,17 @@ impl OtherProxy {
     pub fn translation(self) -> Option<&'static str> {
         Some(match self {
             OtherProxy::Nginx => {
-                "each `location` with a proxy_pass becomes a rule: server_name is match.hosts, the \
-                 servers of the upstream are targets; what a `server` says for all of them becomes a site"
+                "each `location` with a proxy_pass becomes a rule, with server_name as \
+                 match.hosts and the upstream's servers as targets; settings shared by a whole \
+                 `server` block become a site"
             }
             OtherProxy::Caddy => {
-                "each reverse_proxy becomes a rule: the site address is match.hosts, its matcher is \
-                 match.any; what the site block says for all of them becomes a site"
+                "each reverse_proxy becomes a rule, with the site address as match.hosts and its \
+                 matcher as match.any; settings shared by a whole site block become a site"
             }
             OtherProxy::HaProxy => {
-                "each use_backend becomes a rule: its acl is match, the servers of the backend are \
-                 targets; what a frontend says for all of them becomes a site"
+                "each use_backend becomes a rule, with its acl as match and the backend's servers \
+                 as targets; settings shared by a whole frontend become a site"
             }
             OtherProxy::Traefik | OtherProxy::Kubernetes => return None,
         })

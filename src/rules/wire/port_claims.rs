@@ -90,7 +90,7 @@ impl PortClaim {
 
 impl PortConflict {
     /// Advice on resolving a port conflict.
-    pub const REMEDY: &str = "give one of them another port, or other `nodes`";
+    pub const REMEDY: &str = "use a different port or different `nodes` for one of the rules";
 
     pub fn among<'c>(claims: impl Iterator<Item = &'c PortClaim>) -> Vec<PortConflict> {
         let mut by_port: BTreeMap<&String, Vec<&PortClaim>> = BTreeMap::new();
@@ -151,7 +151,8 @@ impl fmt::Display for PortConflict {
         let PortConflict { port, owner, other } = self;
         write!(
             f,
-            "rules {owner} and {other} cannot share the port {port}, because {owner} takes all of its connections for TCP"
+            "rules {owner} and {other} cannot share the port {port}, because {owner} forwards all \
+             connections on it as TCP"
         )
     }
 }

@@ -166,7 +166,7 @@ mod tests {
         let accepted = read_file(&text, &no_files, &mut ReadState::of_accepted_file());
         for read in [rules_from_yaml_or_json(&text), accepted] {
             let refused = read.unwrap_err().to_string();
-            assert!(refused.contains("not shown here"), "{refused}");
+            assert!(refused.contains("redacted"), "{refused}");
         }
     }
 
@@ -210,6 +210,6 @@ mod tests {
         assert!(!json.to_string().contains("s3cret"));
         let problems =
             rules_from_yaml_or_json(&format!("{{ id: a, data: {json} }}")).unwrap_err().to_string();
-        assert_eq!(problems.matches("is not shown here").count(), 2, "{problems}");
+        assert_eq!(problems.matches("is redacted").count(), 2, "{problems}");
     }
 }

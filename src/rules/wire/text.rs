@@ -15,7 +15,7 @@ use crate::wire::counted::{JsonRulesError, count_json};
 /// Parses a text into its documents, of which there is at least one.
 pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
     if text.len() > RULE_TEXT_BYTES {
-        let detail = format!("a text of rules has at most {RULE_TEXT_BYTES} bytes");
+        let detail = format!("the input must not exceed {RULE_TEXT_BYTES} bytes");
         return Err(Problems::whole(ProblemCode::TooLarge, detail));
     }
 
@@ -49,7 +49,8 @@ fn likelier_error(text: &str, json_error: Problems, yaml_error: Problems) -> Pro
 
     let has_comment = text.lines().any(|line| line.trim_start().starts_with("//"));
     if has_comment {
-        json_error.hint("JSON has no comments; YAML has, with #".to_owned())
+        json_error
+            .hint("JSON does not support comments; use YAML with # comments instead".to_owned())
     } else {
         json_error
     }
@@ -90,7 +91,7 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
         .map_err(|error| yaml_problems(text, &error))?;
 
     if documents.is_empty() {
-        return Err(Problems::whole(ProblemCode::Missing, "there is no rule in this text"));
+        return Err(Problems::whole(ProblemCode::Missing, "no rules found in the input"));
     }
     Ok(documents)
 }
@@ -124,7 +125,7 @@ fn unquoted_wildcard(text: &str, (line, column): (u64, u64)) -> Option<&str> {
 
 fn syntax(form: &str, line: u64, column: u64, why: &str) -> Problems {
     let why: String = why.split_whitespace().collect::<Vec<&str>>().join(" ");
-    let detail = format!("not {form}: line {line}, column {column}: {why}");
+    let detail = format!("invalid {form}: line {line}, column {column}: {why}");
     Problems::whole(ProblemCode::Syntax, detail)
 }
 

@@ -10,9 +10,9 @@ use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 use crate::schema::variable::{self, Braces, ProxyVariable};
 
-const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme}, {method}, \
-    {path}, {query}, {header.NAME} and {query.NAME}, and {name} for a named group (?<name>…) of \
-    the match";
+const TEMPLATE_VALUES: &str = "a template supports {clientAddress}, {host}, {scheme}, {method}, \
+                               {path}, {query}, {header.NAME} and {query.NAME}, as well as {name} \
+                               for a named group (?<name>…) in `match`";
 
 /// What a text is used for.
 #[derive(Clone, Copy, PartialEq)]
@@ -83,26 +83,28 @@ fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
     // Say what happens to the text, and then what to write instead.
     let effect = match role {
         TextRole::KeyTemplate if !text.contains('{') => {
-            "is fixed text, so all clients share one limit"
+            "is literal text, so all clients share one limit"
         }
-        TextRole::KeyTemplate => "is fixed text, the same for all clients",
-        TextRole::KeyName => "is taken as the name, not as a variable",
-        _ => "is sent as it is written",
+        TextRole::KeyTemplate => "is literal text, so it is the same for all clients",
+        TextRole::KeyName => "is treated as a literal name, not as a variable",
+        _ => "is sent literally",
     };
 
     let hint = match (role, variable::translate(text, braces)) {
         (TextRole::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
         (TextRole::Path, _) => {
-            "pathTemplate makes a path for each request; without any the requested one stays".into()
+            "use pathTemplate to build a path for each request, or omit the path to keep \
+             the requested one"
+                .into()
         }
         (TextRole::AuthPath, _) => {
             "the auth service receives the requested URL in the X-Forwarded headers".to_owned()
         }
-        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| "write only the name".to_owned()),
+        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| "use only the name".to_owned()),
         (TextRole::EditedHeader, Some(template)) => {
-            format!("write template: {} instead of value", quoted(&template))
+            format!("use template: {} instead of value", quoted(&template))
         }
-        (_, Some(template)) => format!("write {}", quoted(&template)),
+        (_, Some(template)) => format!("use {}", quoted(&template)),
         (TextRole::KeyTemplate, None) => {
             key_of(found).unwrap_or_else(|| TEMPLATE_VALUES.to_owned())
         }
@@ -125,7 +127,7 @@ fn key_of(variable: ProxyVariable<'_>) -> Option<String> {
         ("$cookie", name) => ("cookie", name.to_owned()),
         _ => return None,
     };
-    Some(format!("write {kind}: {} instead", quoted(&name)))
+    Some(format!("use {kind}: {} instead", quoted(&name)))
 }
 
 #[cfg(test)]

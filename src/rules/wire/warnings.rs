@@ -75,7 +75,7 @@ fn unreachable_limits(timeouts: &proto::Timeouts, warnings: &mut Vec<Problem>) {
         if let Some((outer, end)) = first.filter(|(_, end)| *end <= inner) {
             let inner = show_duration(inner);
             let end = show_duration(end);
-            let detail = format!("{inner} is never reached: {outer} ends at {end}");
+            let detail = format!("{inner} is never reached, because {outer} expires after {end}");
             warnings.push(warning(&format!("timeouts/{name}"), detail, None));
         }
     }
@@ -93,17 +93,18 @@ fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: 
     let repeats_silence = retry.on.iter().any(|on| on == "504");
     match (limit(&timeouts.per_try), attempts) {
         (Some(_), 1) => {
-            let detail = "is the same as request: retry.attempts is 1";
-            warnings.push(warning("timeouts/perTry", detail, Some("give request instead")));
+            let detail = "is equivalent to timeouts.request, because retry.attempts is 1";
+            warnings.push(warning("timeouts/perTry", detail, Some("set timeouts.request instead")));
         }
         (Some(_), _) if !repeats_silence => {
-            let detail = "ends the request: retry.on does not name 504, so nothing is repeated";
-            let hint = "add \"504\" to retry.on, or give request instead";
+            let detail = "ends the request without a retry, because retry.on does not include 504";
+            let hint = "add \"504\" to retry.on, or set timeouts.request instead";
             warnings.push(warning("timeouts/perTry", detail, Some(hint)));
         }
         (None, 2..) if repeats_silence => {
-            let detail = "504 leaves a silent target all of request, and no time for another one";
-            warnings.push(warning("retry/on", detail, Some("give timeouts.perTry")));
+            let detail = "an unresponsive target uses up the whole request timeout, leaving no \
+                          time to retry on 504";
+            warnings.push(warning("retry/on", detail, Some("set timeouts.perTry")));
         }
         _ => {}
     }
@@ -115,14 +116,14 @@ fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
 
     let policy = data.balance.as_ref().map(|balance| balance.policy.as_str());
     let (detail, hint) = if retry.attempts == Some(1) {
-        ("a copy is an attempt, and retry.attempts is 1", "allow 2 attempts")
+        ("a hedged request counts as an attempt, but retry.attempts is 1", "allow 2 attempts")
     } else if matches!(policy, Some("first" | "hash")) {
         (
-            "balance.policy binds each request to one target",
-            "use another policy, or leave hedge out",
+            "balance.policy pins each request to one target",
+            "use a different policy, or remove `hedge`",
         )
     } else if matches!(&data.targets[..], [only] if only.pool.is_empty()) {
-        ("there is no second target for a copy", "list each server as a target of its own")
+        ("there is no second target for a hedged request", "list each server as a separate target")
     } else {
         return;
     };
@@ -138,9 +139,9 @@ fn unknown_groups(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
             && data.site.is_none()
             && !data.targets.iter().any(|target| target.group == *group && target.pool == *pool)
         {
-            let detail = format!("no entry of targets has the group or pool {group}{pool}");
+            let detail = format!("no target has the group or pool {group}{pool}");
             let at = format!("filters/{index}/groupHeaders");
-            warnings.push(warning(&at, detail, Some("correct the name")));
+            warnings.push(warning(&at, detail, Some("check the name")));
         }
     }
 }
@@ -229,7 +230,7 @@ mod tests {
         let told =
             |retry: &str| warnings(&rule(&format!("timeouts: {{ perTry: 5s }}{retry}")).data);
         assert!(told(", retry: { attempts: 1 }")[0].detail.contains("retry.attempts is 1"));
-        assert!(told("")[0].detail.contains("does not name 504"));
+        assert!(told("")[0].detail.contains("does not include 504"));
         assert!(told(", retry: { on: ['504'] }").is_empty());
         assert!(warnings(&rule("").data).is_empty());
     }

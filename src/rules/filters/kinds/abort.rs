@@ -48,7 +48,7 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    filter.settings().map(|Abort(share)| format!("fails {} of the requests", show_share(*share)))
+    filter.settings().map(|Abort(share)| format!("fails {} of requests", show_share(*share)))
 }
 
 impl FilterSettings for Abort {

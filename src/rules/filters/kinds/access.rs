@@ -66,14 +66,14 @@ fn read(
         conditions::list(settings, (key, ALTERNATIVES_PER_RULE), reading.state, findings)
     });
     if !settings.has_content("allow") && !settings.has_content("deny") {
-        let detail = "needs at least one condition in allow or deny";
+        let detail = "requires at least one condition in `allow` or `deny`";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }
 
     let status = settings.whole("status", 400..=599, findings);
     let closes = settings.flag("close", findings).unwrap_or_default();
     if closes && settings.has("status") {
-        let detail = "a connection that is closed gets no status";
+        let detail = "cannot be combined with `close`, which sends no response";
         findings.note(&settings.pointer_to("status"), ProblemCode::Conflict, detail);
     }
 
@@ -143,7 +143,7 @@ pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
     })
 }
 
-const TOO_MANY_READINGS: &str = "its path is too long to check every way in which it can be read";
+const TOO_MANY_READINGS: &str = "its path is too long to check all possible interpretations";
 
 impl FilterSettings for AccessSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {

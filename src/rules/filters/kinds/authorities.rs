@@ -15,8 +15,8 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let all: Option<Vec<Vec<u8>>> = pem.split("-----BEGIN ").skip(1).map(certificate).collect();
 
     all.filter(|all| !all.is_empty() && pem.trim().contains('\n')).ok_or_else(|| {
-        let flaw = InvalidValue::new("is not a list of certificates in PEM form");
-        flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key")
+        let flaw = InvalidValue::new("must be a list of PEM-encoded certificates");
+        flaw.hint("use `ca: |` followed by the contents of the CA file, without any private key")
     })
 }
 

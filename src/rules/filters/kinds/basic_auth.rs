@@ -46,7 +46,7 @@ fn read(
     let users = Arc::new(settings.read_list("users", MAX_USERS, user, findings));
     let file = settings.read("usersFile", file_name, findings);
     if !settings.has_content("users") && !settings.has("usersFile") {
-        let detail = "needs users or usersFile";
+        let detail = "either `users` or `usersFile` is required";
         findings.note(&settings.at, ProblemCode::Missing, detail);
     }
 

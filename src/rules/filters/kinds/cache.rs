@@ -63,7 +63,8 @@ fn read(
     let off = settings.flag("off", findings).unwrap_or(false);
     if off && let Some(key) = settings.other_keys(&["off"]).first() {
         let flaw = InvalidValue::new("has no effect with off: true").code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to(key), flaw.hint("remove off, or all other settings"));
+        findings
+            .add(&settings.pointer_to(key), flaw.hint("remove either `off` or all other settings"));
     }
 
     let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
@@ -82,7 +83,7 @@ fn describe(filter: &Filter) -> Option<String> {
     let settings = filter.settings::<CacheFilter>()?;
     let mut parts = vec![match settings.ttl {
         _ if settings.off => "turns the cache off".to_owned(),
-        Some(ttl) => format!("caches responses, for {} if they state no time", show_duration(ttl)),
+        Some(ttl) => format!("caches responses, with a default TTL of {}", show_duration(ttl)),
         None => "caches responses".to_owned(),
     }];
 
@@ -94,7 +95,7 @@ fn describe(filter: &Filter) -> Option<String> {
         parts.push(format!("revalidates in the background for {}", show_duration(time)));
     }
     if let Some(time) = settings.error_ttl {
-        parts.push(format!("keeps errors for at most {}", show_duration(time)));
+        parts.push(format!("caches errors for at most {}", show_duration(time)));
     }
     if !settings.purge_from.is_empty() {
         let networks: Vec<String> = settings.purge_from.iter().map(ToString::to_string).collect();
@@ -106,9 +107,13 @@ fn describe(filter: &Filter) -> Option<String> {
 
 fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Option<SessionCookies> {
     let key = "sessionCookies";
-    let hint = "list the cookies that the application reads, or write [none] if no cookie matters";
+    let hint = "list the cookies that the application reads, or use [none] if it does not \
+                depend on cookies";
     if settings.has_empty_list(key) {
-        findings.add(&settings.pointer_to(key), InvalidValue::new("has no name").hint(hint));
+        findings.add(
+            &settings.pointer_to(key),
+            InvalidValue::new("must list at least one cookie").hint(hint),
+        );
     }
 
     let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
@@ -117,7 +122,8 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     }
 
     if names.iter().any(|name| name == NO_COOKIE) {
-        let flaw = InvalidValue::new("has none beside other names").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("`none` cannot be combined with other cookie names")
+            .code(ProblemCode::Conflict);
         findings.add(&settings.pointer_to(key), flaw.hint(hint));
     }
 
@@ -127,8 +133,8 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
 fn ttl(text: &str) -> Result<Duration, InvalidValue> {
     let ttl = duration(text)?;
     if ttl.is_zero() {
-        let hint = "leave it out to store only responses that state a lifetime";
-        return Err(InvalidValue::new("must be longer than zero").hint(hint));
+        let hint = "omit it to cache only responses that specify their own lifetime";
+        return Err(InvalidValue::new("must be greater than zero").hint(hint));
     }
     Ok(ttl)
 }
@@ -136,9 +142,8 @@ fn ttl(text: &str) -> Result<Duration, InvalidValue> {
 fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_UNCONFIRMED)?;
     if time > MAX_UNCONFIRMED {
-        let flaw =
-            InvalidValue::new("is longer than the 30 days for which a node keeps a response");
-        return Err(flaw.hint(format!("write at most {}", show_duration(MAX_UNCONFIRMED))));
+        let flaw = InvalidValue::new("exceeds the maximum cache retention of 30 days");
+        return Err(flaw.hint(format!("use at most {}", show_duration(MAX_UNCONFIRMED))));
     }
     Ok(time)
 }
@@ -148,8 +153,8 @@ fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::query_part(text)?;
     if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {
         let flaw =
-            InvalidValue::new(format!("{} is not the name of a query parameter", quoted(text)));
-        return Err(flaw.hint("write a name such as fbclid, or a beginning such as \"utm_*\""));
+            InvalidValue::new(format!("{} is not a valid query parameter name", quoted(text)));
+        return Err(flaw.hint("use a name such as fbclid, or a prefix such as \"utm_*\""));
     }
     Ok(name)
 }
@@ -185,16 +190,16 @@ mod tests {
         let targets = "targets: [{ url: 'http://10.0.0.1' }]";
 
         for (invalid, cause) in [
-            ("{ ttl: 0s }", "must be longer than zero"),
-            ("{ ttl: 721h }", "write at most 720h"),
-            ("{ staleIfError: soon }", "is not a duration"),
-            ("{ ignoreQuery: ['a*b'] }", "is not the name of a query parameter"),
-            ("{ ignoreQuery: ['a=1'] }", "is not the name of a query parameter"),
+            ("{ ttl: 0s }", "greater than zero"),
+            ("{ ttl: 721h }", "at most 720h"),
+            ("{ staleIfError: soon }", "not a valid duration"),
+            ("{ ignoreQuery: ['a*b'] }", "not a valid query parameter name"),
+            ("{ ignoreQuery: ['a=1'] }", "not a valid query parameter name"),
             ("{ parent: 'a b' }", "letters, digits"),
-            ("{ sessionCookies: [] }", "write [none]"),
-            ("{ sessionCookies: [none, id] }", "beside other names"),
-            ("{ sessionCookies: ['id=1'] }", "is not a cookie name"),
-            ("{ purgeFrom: [cms] }", "is not an address or a network"),
+            ("{ sessionCookies: [] }", "use [none]"),
+            ("{ sessionCookies: [none, id] }", "with other cookie names"),
+            ("{ sessionCookies: ['id=1'] }", "not a valid cookie name"),
+            ("{ purgeFrom: [cms] }", "not a valid IP address or network"),
             ("{ off: true, errorTtl: 5m }", "has no effect with off"),
             ("{ off: true, ttl: 5m }", "has no effect with off"),
         ] {
@@ -202,6 +207,6 @@ mod tests {
             assert!(found.contains(cause), "{invalid}: {found}");
         }
 
-        assert!(problems("{}", "respond: { status: 200 }").contains("it needs targets"));
+        assert!(problems("{}", "respond: { status: 200 }").contains("rules with targets"));
     }
 }

@@ -50,11 +50,13 @@ fn read(
 ) -> Option<Filter> {
     if !reading.matching.has_hosts_or_own_ports && !reading.matching.has_problems {
         let flaw = InvalidValue::new(
-            "needs match.hosts, because browsers would ask for a certificate at every host",
+            "requires match.hosts; otherwise browsers would prompt for a \
+             certificate on every host",
         );
         findings.add(
             &settings.at,
-            flaw.code(ProblemCode::Missing).hint("name the hosts that need one, or a named port"),
+            flaw.code(ProblemCode::Missing)
+                .hint("list the hosts that require a client certificate, or use a named port"),
         );
     }
 
@@ -97,9 +99,11 @@ fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) ->
     let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list(key) {
         let flaw =
-            InvalidValue::new("has no name, so that every certificate of the CAs would pass");
-        findings
-            .add(&settings.pointer_to(key), flaw.hint("list the names, or leave it out for all"));
+            InvalidValue::new("is empty, so any certificate issued by the CAs would be accepted");
+        findings.add(
+            &settings.pointer_to(key),
+            flaw.hint("list the allowed names, or omit the key to allow any name"),
+        );
     }
     names
 }
@@ -128,18 +132,18 @@ fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let all = certificates(pem)?;
     if all.len() > CLIENT_AUTHORITIES {
         let flaw = InvalidValue::new(format!(
-            "has {} CAs, and the limit is {CLIENT_AUTHORITIES}",
+            "contains {} CAs, but the limit is {CLIENT_AUTHORITIES}",
             all.len()
         ));
         return Err(flaw
             .code(ProblemCode::TooLarge)
-            .hint("list only those that issue your clients' certificates"));
+            .hint("list only the CAs that issue your client certificates"));
     }
 
     match all.iter().position(|der| !is_whole(der)) {
         Some(at) => {
-            Err(InvalidValue::new(format!("certificate {} is damaged or incomplete", at + 1))
-                .hint("copy all lines of the CA's file again"))
+            Err(InvalidValue::new(format!("certificate {} is corrupt or incomplete", at + 1))
+                .hint("copy the complete contents of the CA file again"))
         }
         None => Ok(all),
     }
@@ -148,8 +152,8 @@ fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
 /// Reads the name of a client. Any printable text is allowed, because it may be a common name.
 fn client_name(text: &str) -> Result<String, InvalidValue> {
     if text.trim().is_empty() || text.contains(char::is_control) {
-        let flaw = InvalidValue::new("is empty or has a control character");
-        return Err(flaw.hint("write a DNS name, a URI or a common name"));
+        let flaw = InvalidValue::new("must not be empty or contain control characters");
+        return Err(flaw.hint("use a DNS name, a URI or a common name"));
     }
     Ok(text.to_owned())
 }
@@ -160,8 +164,8 @@ fn field_name(text: &str) -> Result<String, InvalidValue> {
         return Ok(text.to_owned());
     }
 
-    let flaw = InvalidValue::new(format!("{} is not a field of a certificate", quoted(text)));
-    Err(flaw.hint(format!("the fields are {}", names.join(", "))))
+    let flaw = InvalidValue::new(format!("unknown certificate field {}", quoted(text)));
+    Err(flaw.hint(format!("valid fields: {}", names.join(", "))))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
@@ -204,19 +208,19 @@ mod tests {
         };
 
         assert_eq!(problem(&["a.example"], json!({ "ca": ca.repeat(64) })), "");
-        assert!(problem(&[], json!({ "ca": ca })).contains("needs match.hosts"));
+        assert!(problem(&[], json!({ "ca": ca })).contains("requires match.hosts"));
 
         for (settings, cause) in [
             (json!({}), "ca"),
-            (json!({ "ca": "/etc/ssl/ca.pem" }), "PEM form"),
+            (json!({ "ca": "/etc/ssl/ca.pem" }), "PEM-encoded"),
             (
                 json!({ "ca": ca.clone() + &ca.replace("CERTIFICATE", "PRIVATE KEY") }),
-                "without any key",
+                "without any private key",
             ),
-            (json!({ "ca": ca.clone() + &pem("MIIBszCC") }), "certificate 2 is damaged"),
+            (json!({ "ca": ca.clone() + &pem("MIIBszCC") }), "certificate 2 is corrupt"),
             (json!({ "ca": ca.repeat(65) }), "the limit is 64"),
-            (json!({ "ca": ca, "names": [] }), "every certificate"),
-            (json!({ "ca": ca, "commonNames": [] }), "every certificate"),
+            (json!({ "ca": ca, "names": [] }), "any certificate"),
+            (json!({ "ca": ca, "commonNames": [] }), "any certificate"),
             (json!({ "ca": ca, "revokedSerials": ["serial=1A"] }), "-serial"),
             (json!({ "ca": ca, "revokedSerials": ["ab".repeat(32)] }), "-serial"),
             (json!({ "ca": ca, "revokedFingerprints": ["ab".repeat(20)] }), "-sha256"),

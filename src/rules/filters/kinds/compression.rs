@@ -161,8 +161,8 @@ fn media_type(text: &str) -> Result<String, InvalidValue> {
             Ok(text.to_ascii_lowercase())
         }
         _ => {
-            let flaw = InvalidValue::new(format!("{} is not a media type", quoted(text)));
-            Err(flaw.hint("write it such as text/css or text/*"))
+            let flaw = InvalidValue::new(format!("{} is not a valid media type", quoted(text)));
+            Err(flaw.hint("use a media type such as text/css or text/*"))
         }
     }
 }

@@ -78,7 +78,8 @@ fn read(
     settings.require("origins", findings);
     let origins = settings.read_list("origins", CONDITIONS, OriginPattern::parse, findings);
     if settings.has_empty_list("origins") {
-        let flaw = InvalidValue::new("names no origin").hint("\"*\" stands for any");
+        let flaw = InvalidValue::new("must list at least one origin")
+            .hint("use \"*\" to allow any origin");
         findings.add(&settings.pointer_to("origins"), flaw);
     }
 
@@ -89,8 +90,10 @@ fn read(
 
     let credentials = settings.flag("credentials", findings).unwrap_or_default();
     if credentials && origins.contains(&OriginPattern::Any) {
-        let flaw = InvalidValue::new("would let every site act in the name of its visitors");
-        let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
+        let flaw = InvalidValue::new(
+            "would allow any website to send requests with your users' credentials",
+        );
+        let flaw = flaw.code(ProblemCode::Conflict).hint("list specific origins instead of \"*\"");
         findings.add(&settings.pointer_to("credentials"), flaw);
     }
 
@@ -113,7 +116,7 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    filter.settings::<CorsSettings>().map(|_| "sets the CORS headers of the response".to_owned())
+    filter.settings::<CorsSettings>().map(|_| "sets CORS response headers".to_owned())
 }
 
 impl FilterSettings for CorsSettings {
@@ -224,7 +227,7 @@ fn max_age(text: &str) -> Result<Duration, InvalidValue> {
     let age = parse_duration_for(text, |age| age.subsec_nanos() == 0)?;
     if age.subsec_nanos() > 0 {
         return Err(InvalidValue::new(format!(
-            "{} is not a number of whole seconds",
+            "{} is not a whole number of seconds",
             quoted(text)
         )));
     }

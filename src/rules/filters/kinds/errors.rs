@@ -67,13 +67,13 @@ fn read(
         if page.has_empty_list("statuses") {
             findings.add(
                 &page.pointer_to("statuses"),
-                InvalidValue::new("names no status").hint(STATUSES_HINT),
+                InvalidValue::new("must list at least one status").hint(STATUSES_HINT),
             );
         }
 
         let html = page.text("html", findings).unwrap_or_default().to_owned();
         if html.len() > RESPOND_BODY_BYTES {
-            let detail = format!("a page has at most {RESPOND_BODY_BYTES} bytes");
+            let detail = format!("an error page must not exceed {RESPOND_BODY_BYTES} bytes");
             findings.note(&page.pointer_to("html"), ProblemCode::TooLarge, detail);
         }
 
@@ -82,7 +82,8 @@ fn read(
     }
 
     if settings.has_empty_list("pages") {
-        findings.add(&settings.pointer_to("pages"), InvalidValue::new("has no page"));
+        findings
+            .add(&settings.pointer_to("pages"), InvalidValue::new("must list at least one page"));
     }
     Some(Filter::Other(Arc::new(ErrorPages(pages))))
 }
@@ -97,7 +98,7 @@ fn describe(filter: &Filter) -> Option<String> {
     let ErrorPages(pages) = filter.settings()?;
     let statuses: Vec<_> =
         pages.iter().flat_map(|page| &page.statuses).map(Normal::normal).collect();
-    Some(format!("has error pages for {}", statuses.join(", ")))
+    Some(format!("serves error pages for {}", statuses.join(", ")))
 }
 
 impl FilterSettings for ErrorPages {
@@ -128,7 +129,7 @@ fn statuses(text: &str) -> Result<ErrorStatuses, InvalidValue> {
         "4xx" => Ok(ErrorStatuses::Client),
         "5xx" => Ok(ErrorStatuses::Server),
         _ => one().map(ErrorStatuses::One).ok_or_else(|| {
-            let flaw = InvalidValue::new(format!("{} is no status of an error", quoted(text)));
+            let flaw = InvalidValue::new(format!("{} is not an error status", quoted(text)));
             let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
             flaw.hint(STATUSES_HINT).suggest(text, &["4xx", "5xx"], &ranges)
         }),
@@ -145,7 +146,7 @@ impl Normal for ErrorStatuses {
     }
 }
 
-const STATUSES_HINT: &str = "400 to 599, 4xx or 5xx";
+const STATUSES_HINT: &str = "use a status from 400 to 599, 4xx or 5xx";
 
 #[cfg(test)]
 mod tests {

@@ -51,7 +51,8 @@ fn read(
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
     if settings.has_empty_list("copyCookies") {
-        let flaw = InvalidValue::new("names no cookie").hint("leave it out to pass on all cookies");
+        let flaw = InvalidValue::new("must list at least one cookie")
+            .hint("omit it to forward all cookies");
         findings.add(&settings.pointer_to("copyCookies"), flaw);
     }
 
@@ -61,9 +62,12 @@ fn read(
         .section("rememberBy", findings)
         .and_then(|mut section| read_remember_by(&mut section, findings));
     if settings.has("rememberBy") && !settings.has("remember") {
-        let flaw = InvalidValue::new("has no effect without remember").code(ProblemCode::Conflict);
-        findings
-            .add(&settings.pointer_to("rememberBy"), flaw.hint("add a time such as remember: 30s"));
+        let flaw =
+            InvalidValue::new("has no effect without `remember`").code(ProblemCode::Conflict);
+        findings.add(
+            &settings.pointer_to("rememberBy"),
+            flaw.hint("add a duration, such as remember: 30s"),
+        );
     }
 
     let sign_in = settings.read("signInUrl", SignInUrl::parse, findings);
@@ -82,13 +86,17 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
     let cookies = section.read_list("cookies", CONDITIONS, text::cookie_name, findings);
     let headers = section.read_list("headers", CONDITIONS, text::header_name, findings);
     if !section.has_content("cookies") && !section.has_content("headers") {
-        let flaw = InvalidValue::new("needs cookies or headers").code(ProblemCode::Missing);
-        findings.add(&section.at, flaw.hint("name the credentials that the auth service reads"));
+        let flaw = InvalidValue::new("either `cookies` or `headers` is required")
+            .code(ProblemCode::Missing);
+        findings.add(
+            &section.at,
+            flaw.hint("list the cookies or headers that the auth service reads credentials from"),
+        );
     }
 
     if !section.has("identityHeader") {
         let flaw = InvalidValue::new("is required").code(ProblemCode::Missing);
-        let hint = "name the header in which the auth service returns the user";
+        let hint = "set it to the header in which the auth service returns the user";
         findings.add(&section.pointer_to("identityHeader"), flaw.hint(hint));
     }
 
@@ -124,16 +132,17 @@ fn rule_id(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
-    Err(flaw.hint("write a rule for the auth service, and its id here"))
+    let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+    Err(flaw.hint("create a rule for the auth service, and use its id here"))
 }
 
 fn remembered(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_REMEMBER_TIME)?;
     if time > MAX_REMEMBER_TIME {
-        return Err(
-            InvalidValue::new("who logs out stays logged in for so long").hint("at most 5m")
-        );
+        return Err(InvalidValue::new(
+            "is too long: users would stay authenticated for this long after logging out",
+        )
+        .hint("use at most 5m"));
     }
     Ok(time)
 }

@@ -74,7 +74,7 @@ fn edited_headers(
         let Some(mut header) = element.open(findings) else { continue };
         header.require("name", findings);
         if header.has("value") && header.has("template") {
-            let detail = "only one of value, template may be given";
+            let detail = "only one of value, template may be set";
             findings.note(&header.at, ProblemCode::Conflict, detail);
         } else if !header.has("template") {
             header.require("value", findings);
@@ -115,8 +115,8 @@ pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
 fn header_name(name: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = InvalidValue::new("\"host\" can't be edited");
-        return Err(flaw.hint("a rewrite filter changes the host"));
+        let flaw = InvalidValue::new("the \"host\" header cannot be edited");
+        return Err(flaw.hint("use a rewrite filter to change the host"));
     }
     if NOT_EDITABLE.contains(&name.as_str()) {
         return Err(InvalidValue::new(format!("{} is set by the proxy", quoted(&name))));
@@ -181,7 +181,7 @@ pub(super) fn describe(edits: &HeaderEdits) -> String {
         edits.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
     };
 
-    let security = if edits.security { "the usual security headers" } else { "" };
+    let security = if edits.security { "the standard security headers" } else { "" };
     let lists = [
         ("removes", edits.remove.join(", ")),
         ("sets", names(&edits.set)),

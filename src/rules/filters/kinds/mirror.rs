@@ -53,8 +53,8 @@ fn read(
 
 fn rule_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
-        flaw.hint("write a rule with the targets for the copies, and its id here")
+        let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+        flaw.hint("create a rule with the mirror targets, and use its id here")
     })
 }
 
@@ -66,7 +66,7 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 
 fn describe(filter: &Filter) -> Option<String> {
     let Mirror { rule, share, .. } = filter.settings()?;
-    Some(format!("copies {} of the requests to the targets of {rule}", show_share(*share)))
+    Some(format!("mirrors {} of requests to the targets of {rule}", show_share(*share)))
 }
 
 impl FilterSettings for Mirror {

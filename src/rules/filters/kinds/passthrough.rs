@@ -45,7 +45,7 @@ pub(super) fn answers_postgres(settings: &mut Section<'_>, findings: &mut Findin
     let protocol = |text: &str| match text {
         "postgres" => Ok("postgres"),
         _ => Err(InvalidValue::new(format!("{} is not a supported protocol", quoted(text)))
-            .hint("write postgres; other protocols need a port of their own")),
+            .hint("only postgres is supported; other protocols need a dedicated port")),
     };
     settings.read("startTls", protocol, findings).is_some()
 }
@@ -61,6 +61,6 @@ pub(super) fn describe(filter: &Filter, name: &str) -> Option<String> {
     };
 
     let with = if settings.proxy_protocol { ", after a PROXY header" } else { "" };
-    let also = if settings.answers_postgres { ", also for PostgreSQL" } else { "" };
+    let also = if settings.answers_postgres { ", including for PostgreSQL" } else { "" };
     Some(format!("{does}{with}{also}"))
 }

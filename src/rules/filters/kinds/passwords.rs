@@ -27,7 +27,7 @@ pub fn read_line(line: &str) -> Result<User, InvalidValue> {
     let user = read_accepted_line(line)?;
     if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
         let detail = format!(
-            "the hash of {} takes too long to check: the limits are the cost {MAX_BCRYPT_COST} for \
+            "the hash of {} takes too long to verify; the maximum is cost {MAX_BCRYPT_COST} for \
              bcrypt and {MAX_SHA_ROUNDS} rounds for SHA crypt",
             quoted(&user.name)
         );
@@ -42,18 +42,23 @@ pub(crate) fn read_accepted_line(line: &str) -> Result<User, InvalidValue> {
     let line = line.trim();
     let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {
         // The error does not quote the line, because it may be a password.
-        return Err(InvalidValue::new("a user is NAME:HASH").hint(USAGE));
+        return Err(InvalidValue::new("a user entry must have the form NAME:HASH").hint(USAGE));
     };
 
     // Drop a third field, which nginx and Apache treat as a comment.
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
-        let flaw = InvalidValue::new(format!("the password of {} is not shown here", quoted(name)));
-        return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
+        let flaw = InvalidValue::new(format!(
+            "the password hash of {} is missing or redacted",
+            quoted(name)
+        ));
+        return Err(
+            flaw.hint("fetch the rule with a token that has write access to it, or set a new hash")
+        );
     }
 
     if !HASH_PREFIXES.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
-        let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
+        let detail = format!("the hash of {} must be bcrypt, apr1 or SHA crypt", quoted(name));
         return Err(InvalidValue::new(detail).hint(USAGE));
     }
 
@@ -189,7 +194,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
 
 /// The placeholder for a hash that the reader of a rule may not see.
 pub(crate) const HIDDEN: &str = "…";
-const USAGE: &str = "make a line with: tradewind password NAME";
+const USAGE: &str = "generate an entry with: tradewind password NAME";
 const HASH_PREFIXES: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
@@ -238,10 +243,10 @@ mod tests {
     fn htpasswd_rejects_plaintext_and_unsupported_hashes() {
         assert_eq!(read_line(" anna:$apr1$a$b ").unwrap().name, "anna");
         for (line, cause) in [
-            ("anna:secret", "neither bcrypt"),
+            ("anna:secret", "must be bcrypt"),
             ("secret", "NAME:HASH"),
-            ("anna:…", "not shown here"),
-            ("anna:{SHA}x", "neither bcrypt"),
+            ("anna:…", "redacted"),
+            ("anna:{SHA}x", "must be bcrypt"),
             ("anna:$2y$18$a", "takes too long"),
             ("anna:$6$rounds=999999999$a$b", "takes too long"),
         ] {

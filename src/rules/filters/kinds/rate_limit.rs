@@ -151,7 +151,10 @@ fn scope(text: &str) -> Result<LimitScope, InvalidValue> {
         "fleet" => Ok(LimitScope::Fleet),
         _ => {
             let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
-            let flaw = InvalidValue::new(format!("{} is not node or fleet", quoted(text)));
+            let flaw = InvalidValue::new(format!(
+                "invalid scope {}: expected node or fleet",
+                quoted(text)
+            ));
             Err(flaw.suggest(text, &["node", "fleet"], &others))
         }
     }
@@ -165,8 +168,8 @@ impl Normal for LimitScope {
 
 /// Reads a rate such as `10/s`.
 fn rate(text: &str) -> Result<RequestRate, InvalidValue> {
-    let wrong = || InvalidValue::new(format!("{} is not a rate", quoted(text)));
-    let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
+    let wrong = || InvalidValue::new(format!("{} is not a valid rate", quoted(text)));
+    let usage = "use a rate such as 10/s, 100/min, 1000/h or 5000/day";
 
     let Some((count, unit)) = text.split_once('/') else { return Err(wrong().hint(usage)) };
     let count = count.trim();
@@ -230,7 +233,7 @@ mod tests {
             assert!(hint(text).contains(meant), "{text}: {}", hint(text));
         }
         for text in ["10", "0/s", "-1/s", "10/week", "ten/s", "2000000/s", "/s"] {
-            assert!(hint(text).contains("write it such as 10/s"), "{text}: {}", hint(text));
+            assert!(hint(text).contains("such as 10/s"), "{text}: {}", hint(text));
         }
     }
 }

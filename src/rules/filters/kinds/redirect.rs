@@ -74,7 +74,7 @@ pub(crate) fn read_redirect(
     let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
     let keeps_port = section.only_true("keepPort", findings).is_some();
     if keeps_port && port.is_some() {
-        let detail = "only one of port, keepPort may be given";
+        let detail = "only one of port, keepPort may be set";
         findings.note(&section.pointer_to("keepPort"), ProblemCode::Conflict, detail);
     }
 
@@ -103,7 +103,10 @@ pub(crate) fn read_redirect(
 fn redirect_path(text: &str) -> Result<String, InvalidValue> {
     let path = text::target_path(text)?;
     if path.starts_with("//") {
-        return Err(InvalidValue::new(format!("{} would be read as another host", quoted(text))));
+        return Err(InvalidValue::new(format!(
+            "{} would be interpreted as a different host",
+            quoted(text)
+        )));
     }
     Ok(path)
 }

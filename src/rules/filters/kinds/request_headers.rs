@@ -43,14 +43,15 @@ pub(super) fn read_edits(
 ) -> HeaderEdits {
     let edits = header_edits::read(settings, reading.matching, findings);
     if edits.security {
-        let flaw = InvalidValue::new("these headers are for responses").code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("security"), flaw.hint("write it in responseHeaders"));
+        let flaw = InvalidValue::new("security headers apply only to responses")
+            .code(ProblemCode::Conflict);
+        findings.add(&settings.pointer_to("security"), flaw.hint("move it to responseHeaders"));
     }
 
     // Refuse edits of `Via` and `CDN-Loop`, which the proxy needs to detect forwarding loops.
     for (at, name) in header_edits::names(settings) {
         if ["via", "cdn-loop"].contains(&name.to_ascii_lowercase().as_str()) {
-            let detail = format!("{} on requests is set by the proxy", quoted(name));
+            let detail = format!("the request header {} is set by the proxy", quoted(name));
             findings.note(&at, ProblemCode::Invalid, detail);
         }
     }

@@ -46,7 +46,7 @@ fn read(
 
     let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();
     if map_paths && !settings.has("prefix") {
-        let detail = "needs `prefix`: without it there is no path to map";
+        let detail = "requires `prefix`, because there is no path to map without it";
         findings.note(&settings.pointer_to("mapPaths"), ProblemCode::Conflict, detail);
     }
 
@@ -74,13 +74,13 @@ pub(crate) fn check_url_conflicts(
     for keys in [&["path", "prefix", "pathTemplate"][..], &["host", "hostTemplate"]] {
         let given: Vec<&str> = keys.iter().copied().filter(|key| section.has(key)).collect();
         if given.len() > 1 {
-            let detail = format!("only one of {} may be given", given.join(", "));
+            let detail = format!("only one of {} may be set", given.join(", "));
             findings.note(&section.at, ProblemCode::Conflict, detail);
         }
     }
 
     if section.has("prefix") && !matching.only_prefixes {
-        let detail = "needs a prefix path in every alternative of the match";
+        let detail = "requires a path prefix in every alternative of `match`";
         findings.note(&section.pointer_to("prefix"), ProblemCode::Conflict, detail);
     }
 }

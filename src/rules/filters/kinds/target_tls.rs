@@ -46,7 +46,7 @@ fn read(
 
 fn describe(filter: &Filter) -> Option<String> {
     let text = match filter.settings()? {
-        TargetTrust::Any => "accepts every certificate",
+        TargetTrust::Any => "accepts any certificate",
         TargetTrust::Authorities(_) => "trusts only the rule's own CAs",
     };
     Some(text.to_owned())
@@ -63,7 +63,7 @@ mod tests {
         for (action, settings, message) in [
             (route, "{}", "insecureSkipVerify"),
             (route, "{ ca: ca.pem }", "PEM"),
-            (route, key, "without any key"),
+            (route, key, "without any private key"),
             (route, &format!("{any}, when: [{{ scheme: http }}]"), "all connections"),
             ("site: {}", any, "all connections"),
         ] {

@@ -49,6 +49,6 @@ fn protocol(text: &str) -> Result<String, InvalidValue> {
     {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not the name of a protocol", quoted(text)));
-    Err(flaw.hint("write it as clients offer it, such as mqtt or postgresql"))
+    let flaw = InvalidValue::new(format!("{} is not a valid protocol name", quoted(text)));
+    Err(flaw.hint("use the ALPN name that clients send, such as mqtt or postgresql"))
 }

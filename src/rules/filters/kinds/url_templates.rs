@@ -30,7 +30,7 @@ pub(crate) fn read(
 pub(crate) fn fixed_host(text: &str) -> Result<String, InvalidValue> {
     text::authority(text).map_err(|flaw| match variable::find(text) {
         Some(_) => {
-            flaw.hint("leave it out to keep the requested host, or make one with hostTemplate")
+            flaw.hint("omit it to keep the requested host, or build the host with hostTemplate")
         }
         None => flaw,
     })
@@ -64,10 +64,10 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, I
     };
     if !parts.iter().all(of_host) {
         let flaw = InvalidValue::new(format!(
-            "{} has a value that is no part of a host",
+            "{} contains a variable that cannot be used in a host",
             quoted(template)
         ));
-        return Err(flaw.hint("a host template can contain only {host} and captured parts"));
+        return Err(flaw.hint("a host template can contain only {host} and captured groups"));
     }
 
     text::authority(&example(&parts, "a")).map_err(|flaw| invalid_url(template, &flaw))?;
@@ -79,7 +79,7 @@ fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, I
     text::target_path(&example).map_err(|flaw| invalid_url(template, &flaw))?;
     if example.starts_with("//") {
         return Err(InvalidValue::new(format!(
-            "{} would be read as another host",
+            "{} would be interpreted as a different host",
             quoted(template)
         )));
     }
@@ -97,5 +97,9 @@ fn example(parts: &[TemplatePart], path: &str) -> String {
 }
 
 fn invalid_url(template: &str, example: &InvalidValue) -> InvalidValue {
-    InvalidValue::new(format!("{} gives no valid URL: {}", quoted(template), example.detail))
+    InvalidValue::new(format!(
+        "{} does not produce a valid URL: {}",
+        quoted(template),
+        example.detail
+    ))
 }

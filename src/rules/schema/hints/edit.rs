@@ -47,9 +47,9 @@ pub(super) enum Wording {
 }
 
 impl Wording {
-    /// The wording "write …", for a patch that is built from the document's own values.
+    /// The wording "use …", for a patch that is built from the document's own values.
     pub(super) fn write() -> Wording {
-        Wording::after("write ")
+        Wording::after("use ")
     }
 
     /// The wording "for example …", for a patch with example values.

@@ -51,7 +51,7 @@ pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> 
     for destination in &destinations {
         for form in values::forms(destination.field, value) {
             let is_only_misspelt = destination.is_misspelt && form == *value;
-            let introduction = if is_only_misspelt { None } else { Some("write") };
+            let introduction = if is_only_misspelt { None } else { Some("use") };
             edits.extend(destination.edits(document, location, form, introduction));
         }
     }
@@ -183,7 +183,7 @@ impl<'l> CandidateField<'l> {
     }
 
     /// Returns the edits that move `value` to this field. `introduction` is the hint's words before
-    /// the suggested YAML, such as "write". Without it, the problem keeps its own hint.
+    /// the suggested YAML, such as "use". Without it, the problem keeps its own hint.
     ///
     /// The first edits also move unknown sibling keys that belong to the same message, because
     /// several wrongly indented lines are one mistake.
@@ -278,16 +278,16 @@ impl<'l> CandidateField<'l> {
 
         // Otherwise say what the key is called, or where it belongs.
         let location_text = if self.field.name != location.key {
-            format!("it is called {}", self.field.name)
+            format!("the key is called {}", self.field.name)
         } else if route.is_empty() {
-            "it belongs further out".to_owned()
+            "it belongs at a higher level".to_owned()
         } else {
             format!("it belongs in {route}")
         };
 
         let is_elsewhere = self.level.at != location.mapping().at;
         let after =
-            if is_elsewhere { format!(" beside {}", self.level.key) } else { String::new() };
+            if is_elsewhere { format!(" next to {}", self.level.key) } else { String::new() };
         Wording::Around {
             before: format!("{location_text}: {introduction} "),
             part: String::new(),

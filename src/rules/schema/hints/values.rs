@@ -32,9 +32,9 @@ pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> 
         let example = example(document, location).and_then(|example| example.hint());
         let words = match example {
             Some(example) if *value == Tree::Null => {
-                format!("leave the key out, or give a value: {example}")
+                format!("omit this key, or set a value: {example}")
             }
-            _ => "leave the key out".to_owned(),
+            _ => "omit this key".to_owned(),
         };
         edits.push(Edit::remove(location, Wording::Fixed(words)));
     }
@@ -66,7 +66,7 @@ pub(super) fn example(document: &Tree, location: &ProblemLocation) -> Option<Edi
         example = example.at("/0")?.clone();
     }
 
-    // If `{}` replaces `true` or an empty value, the hint says "write" instead of "for example",
+    // If `{}` replaces `true` or an empty value, the hint says "use" instead of "for example",
     // because `{}` is the complete correction.
     let is_complete = example == Tree::Map(Vec::new())
         && location.value(document).is_some_and(|it| *it == Tree::Null || flag(it) == Some(true));
@@ -94,7 +94,7 @@ fn advice(
 ) -> Option<&'static str> {
     let message = location.mapping().message;
     if message.name == "Filter" && is_switched_off(field, value) {
-        return Some("leave this entry of filters out");
+        return Some("remove this entry from `filters`");
     }
     vocabulary::value_advice(message, field)
 }

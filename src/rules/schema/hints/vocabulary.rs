@@ -139,126 +139,142 @@ const ALIASES: &[(&str, &str, &str)] = &[
 
 /// Advice for keys that have no field. Each row has a message (`*` for all), keys and the advice.
 const ADVICE: &[(&str, &str, &str)] = &[
-    ("*", "enabled enable disabled", "there is no such switch: everything that is written applies"),
+    (
+        "*",
+        "enabled enable disabled",
+        "there is no on/off switch; every setting that is present applies",
+    ),
     (
         "RuleData",
         "tls ssl certificate ssl_certificate listen entryPoints",
-        "ports and certificates belong to the nodes: see --listen-tls and `tradewind certificate`",
+        "ports and certificates are not configured in rules; see --listen-tls and \
+         `tradewind certificate`",
     ),
-    ("RuleData", "root try_files file_server", "files are not served: use a web server as target"),
-    ("Rule", "rules", "several rules are a list at the top of the file: leave this line out"),
+    (
+        "RuleData",
+        "root try_files file_server",
+        "serving files is not supported; use a web server as the target",
+    ),
+    (
+        "Rule",
+        "rules",
+        "put multiple rules in a list at the top level of the file, and remove this line",
+    ),
     (
         "RuleData",
         "rule",
         "conditions belong in match, \
       for example match: { hosts: [shop.example.com] }",
     ),
-    ("RuleData", "priority", "the most specific rule takes a request: leave this key out"),
+    ("RuleData", "priority", "the most specific matching rule handles a request; omit this key"),
     (
         "RuleData",
         "header headers",
-        "conditions on headers belong in match.any; the filters \
-      requestHeaders and responseHeaders edit headers",
+        "header conditions belong in match.any; to edit headers, use the requestHeaders and \
+         responseHeaders filters",
     ),
     (
         "Filter",
         "header headers",
-        "the filters requestHeaders and responseHeaders edit headers, \
-      for example responseHeaders: { set: [{ name: x-edge, value: eu }] }",
+        "use the requestHeaders and responseHeaders filters to edit headers, \
+         for example responseHeaders: { set: [{ name: x-edge, value: eu }] }",
     ),
-    (
-        "Filter",
-        "stripPrefix",
-        "match the path by its prefix, and write \
-      rewrite: { prefix: / }",
-    ),
+    ("Filter", "stripPrefix", "match the path by prefix, and use rewrite: { prefix: / }"),
     (
         "Filter",
         "addPrefix",
-        "a template makes the path, \
-      for example rewrite: { pathTemplate: \"/api{path}\" }",
+        "build the path with a template, for example rewrite: { pathTemplate: \"/api{path}\" }",
     ),
     (
         "Filter",
         "inFlightReq limit_conn",
-        "this limit stands beside filters, \
-      for example limits: { maxInFlight: 1000 }",
+        "set this limit on the rule instead of in `filters`, \
+         for example limits: { maxInFlight: 1000 }",
     ),
-    ("Filter", "auth authentication", "the filters for that are basicAuth, forwardAuth and jwt"),
+    ("Filter", "auth authentication", "use the basicAuth, forwardAuth or jwt filter"),
     (
         "Alternative",
         "host hosts",
-        "the hosts of a rule are in match.hosts; a condition has an \
-      expression, for example hostRegex: \"www[.].+\"",
+        "list the rule's hosts in match.hosts, or use a regular expression in the condition, \
+         for example hostRegex: \"www[.].+\"",
     ),
-    ("Condition", "not", "a condition inside `not` cannot have another `not`"),
+    ("Condition", "not", "`not` cannot be nested inside another `not`"),
     (
         "Access",
         "clientAddress path methods",
         "conditions belong in allow or deny, \
       for example allow: [{ clientAddress: [10.0.0.0/8] }]",
     ),
-    ("Access", "default", "with allow, all other requests are refused: leave this key out"),
+    ("Access", "default", "`allow` already refuses all other requests; omit this key"),
     ("BasicAuth", "user username password", USERS_ADVICE),
     (
         "ForwardAuth",
         "address url service",
-        "write a rule with the auth service as its target, and \
-      name it here, for example rule: login, path: /oauth2/auth",
+        "create a rule with the auth service as its target, and reference it here, \
+         for example rule: login, path: /oauth2/auth",
     ),
     (
         "ForwardAuth",
         "trustForwardHeader",
-        "--trusted-proxies of the node decides which forwarded \
-      headers are trusted: leave this key out",
+        "the node's --trusted-proxies flag controls which forwarded headers are \
+         trusted; omit this key",
     ),
-    ("ForwardAuth", "timeout timeouts", "the timeouts of the auth service's own rule apply"),
+    ("ForwardAuth", "timeout timeouts", "set timeouts in the auth service's own rule"),
     (
         "Jwt",
         "secret key",
-        "shared secrets are not supported: give the issuer's public keys, \
-      for example keysUrl: \"https://id.example.com/keys\"",
+        "shared secrets are not supported; use the issuer's public keys, \
+         for example keysUrl: \"https://id.example.com/keys\"",
     ),
     (
         "RateLimit",
         "average period window events requests limit per",
-        "the number and the time are \
-      one value, per s, min or h, for example rate: 100/min",
+        "set the count and the period (s, min or h) as a single value, for example rate: 100/min",
     ),
     (
         "RateLimit",
         "zone nodelay",
-        "requests are never delayed, and no zone is needed: leave this \
-      key out",
+        "requests are never delayed, and no zone is needed; omit this key",
     ),
-    ("RateLimitKey", "ip clientIp clientAddress", "leave key out to count by client address"),
-    ("Compression", "level gzip_comp_level", "the level cannot be set: leave this key out"),
-    ("ErrorPage", "file", "only commands that read a file of rules know it: give the page as html"),
+    ("RateLimitKey", "ip clientIp clientAddress", "omit `key` to limit by client address"),
+    (
+        "Compression",
+        "level gzip_comp_level",
+        "the compression level is not configurable; omit this key",
+    ),
+    (
+        "ErrorPage",
+        "file",
+        "`file` is only supported by commands that read a rules file; put the page in \
+         `html` instead",
+    ),
     (
         "Limits",
         "rate rps burst",
-        "a filter limits rates, \
-      for example filters: [{ rateLimit: { rate: 10/s } }]",
+        "use the rateLimit filter, for example filters: [{ rateLimit: { rate: 10/s } }]",
     ),
     (
         "Header",
         "template",
-        "a fixed response has fixed headers; the filter responseHeaders has \
-      templates",
+        "a fixed response does not support header templates; use the responseHeaders filter",
     ),
-    ("Redirect", "permanent", "301 and 308 are permanent, for example status: 308"),
+    (
+        "Redirect",
+        "permanent",
+        "use status 301 or 308 for a permanent redirect, for example status: 308",
+    ),
     (
         "Redirect",
         "regex replacement",
         "capture named groups in the match's path.regex, and use them \
       in pathTemplate",
     ),
-    ("Rewrite", "stripPrefix", "match the path by its prefix, and write prefix: /"),
+    ("Rewrite", "stripPrefix", "match the path by prefix, and use prefix: /"),
     (
         "Errors",
         "service query",
-        "no service is asked: the rule has the pages, \
-      for example pages: [{ statuses: [5xx], html: Sorry }]",
+        "error pages are defined in the rule, not fetched from a service, \
+         for example pages: [{ statuses: [5xx], html: Sorry }]",
     ),
     (
         "Rewrite",
@@ -269,10 +285,9 @@ const ADVICE: &[(&str, &str, &str)] = &[
     (
         "Target",
         "host port",
-        "host and port are parts of the url, \
-      for example url: \"http://10.1.0.10:8080\"",
+        "put the host and port in `url`, for example url: \"http://10.1.0.10:8080\"",
     ),
-    ("Target", "backup", "write priority: 1 for a target that is a standby"),
+    ("Target", "backup", "use priority: 1 to make a target a standby"),
 ];
 
 /// Advice for values of the wrong type that no guess corrects. Each row has a message, a field and
@@ -281,39 +296,38 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
     (
         "Access",
         "deny",
-        "with allow, all other requests are refused without a deny; otherwise name \
-      conditions, for example deny: [{ clientAddress: [192.0.2.0/24] }]",
+        "`allow` already refuses all other requests; to deny specific requests, list conditions, \
+         for example deny: [{ clientAddress: [192.0.2.0/24] }]",
     ),
     ("BasicAuth", "users", USERS_ADVICE),
-    ("RuleData", "site", "the hosts and the filters of a site stand beside it: write site: {}"),
+    ("RuleData", "site", "put the site's hosts and filters next to this key, and use site: {}"),
     (
         "RuleData",
         "retry",
-        "give the attempts in all, where 1 turns retries off, \
-      for example retry: { attempts: 1 }",
+        "set the total number of attempts (1 disables retries), \
+         for example retry: { attempts: 1 }",
     ),
     (
         "Balance",
         "hash",
-        "name a header, a cookie or the client's address, \
-      for example hash: { clientIp: true }",
+        "choose a header, a cookie or the client address, for example hash: { clientIp: true }",
     ),
     (
         "Filter",
         "forwardAuth",
-        "write a rule with the auth service as its target, and name it here, \
-      for example forwardAuth: { rule: login, path: /oauth2/auth }",
+        "create a rule with the auth service as its target, and reference it here, \
+         for example forwardAuth: { rule: login, path: /oauth2/auth }",
     ),
     (
         "RateLimit",
         "key",
-        "leave key out to count by client address; otherwise name a header, a \
-      cookie or a template, for example key: { header: x-api-key }",
+        "omit `key` to limit by client address, or choose a header, a cookie or a template, \
+         for example key: { header: x-api-key }",
     ),
 ];
 
 const USERS_ADVICE: &str =
-    "users is a list of lines NAME:HASH; make a line with: tradewind password NAME";
+    "`users` must be a list of NAME:HASH entries; generate one with: tradewind password NAME";
 
 /// The name under which the tables list a message. `Condition`, the type inside `not`, shares the
 /// rows of `Alternative`.

@@ -165,8 +165,8 @@ pub(super) fn define_variants(definitions: &mut Map<String, Value>) {
     if let Some(page) = definitions.get_mut("ErrorPage") {
         page["properties"]["file"] = json!({
             "type": "string",
-            "description": "In place of html: a file with the page. Its path begins at the folder \
-                            of the rules.",
+            "description": "A file that contains the page, used instead of html. The path is \
+                            relative to the directory of the rules file.",
             "examples": ["errors/50x.html"],
         });
     }

@@ -68,7 +68,7 @@ fn targets(
 ) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
         let flaw = InvalidValue::new("empty target list");
-        let hint = "a target with weight 0 stays known and gets no traffic";
+        let hint = "to keep a target without sending it traffic, set its weight to 0";
         findings.add(&data.pointer_to("targets"), flaw.hint(hint));
         return None;
     }
@@ -120,7 +120,7 @@ fn target_list(
         if is_accepted {
             targets.push(target);
         } else {
-            let detail = format!("there is a target {} already", target.address);
+            let detail = format!("duplicate target {}", target.address);
             findings.note(&section.pointer_to("url"), ProblemCode::Duplicate, detail);
         }
     }
@@ -145,7 +145,8 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let via = section.read("via", |text| via(text, has_region), findings);
     if via.is_some() && !has_region {
         let flaw = InvalidValue::new("the target has no region").code(ProblemCode::Conflict);
-        let hint = "add region: NAME, as the nodes that reach it have in --region";
+        let hint = "add region: NAME, matching the --region of the nodes that can \
+                    reach the target";
         findings.add(&section.pointer_to("via"), flaw.hint(hint));
     }
 
@@ -158,12 +159,12 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     // Refuse TLS settings for a target without TLS.
     if address.scheme != Scheme::Https && section.has("serverName") {
         let flaw = InvalidValue::new(format!("{address} does not use TLS"));
-        let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("use https://");
         findings.add(&section.pointer_to("serverName"), flaw);
     }
     if address.scheme != Scheme::Https && protocol.is_some() {
-        let flaw = InvalidValue::new("only https:// targets have a protocol");
-        let flaw = flaw.code(ProblemCode::Conflict).hint("leave it out");
+        let flaw = InvalidValue::new("`protocol` is only supported for https:// targets");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("remove it");
         findings.add(&section.pointer_to("protocol"), flaw);
     }
 
@@ -188,8 +189,8 @@ fn protocol(text: &str) -> Result<&'static str, InvalidValue> {
     if text.eq_ignore_ascii_case(HTTP1) {
         return Ok(HTTP1);
     }
-    let flaw = InvalidValue::new(format!("{} is not {HTTP1}", quoted(text)));
-    Err(flaw.hint("leave it out for HTTP/2 where the target speaks it"))
+    let flaw = InvalidValue::new(format!("invalid protocol {}: expected {HTTP1}", quoted(text)));
+    Err(flaw.hint("omit it to use HTTP/2 if the target supports it"))
 }
 
 /// Reads `via`, which selects how nodes of other regions reach a target.
@@ -198,14 +199,15 @@ fn via(text: &str, has_region: bool) -> Result<&'static str, InvalidValue> {
         return Ok(value);
     }
 
-    let flaw = InvalidValue::new(format!("{} is not region or fallback", quoted(text)));
+    let flaw =
+        InvalidValue::new(format!("invalid value {}: expected region or fallback", quoted(text)));
     let form = match text::label(text) {
         _ if has_region => String::from("via: region"),
         Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),
         _ => String::from("region: NAME, via: region"),
     };
     Err(flaw.hint(format!(
-        "write {form} if only the nodes of the target's region reach it; otherwise leave via out"
+        "use {form} if only nodes in the target's region can reach it; otherwise omit `via`"
     )))
 }
 
@@ -219,8 +221,8 @@ fn server_name(text: &str) -> Result<Arc<str>, InvalidValue> {
         return Ok(name.into());
     }
 
-    let flaw = InvalidValue::new(format!("{} is an address, not a name", quoted(text)));
-    Err(flaw.hint("without serverName the certificate has to be for the url's host"))
+    let flaw = InvalidValue::new(format!("{} is an IP address, not a DNS name", quoted(text)));
+    Err(flaw.hint("omit serverName to verify the certificate against the host in `url`"))
 }
 
 fn latency_hint(text: &str) -> Result<Duration, InvalidValue> {
@@ -229,7 +231,7 @@ fn latency_hint(text: &str) -> Result<Duration, InvalidValue> {
     let hint = parse_duration_for(text, fits)?;
     if !fits(hint) {
         let most = LATENCY_HINT_SECONDS;
-        return Err(InvalidValue::new(format!("{} is not from 1ms to {most}s", quoted(text))));
+        return Err(InvalidValue::new(format!("{} must be between 1ms and {most}s", quoted(text))));
     }
     Ok(hint)
 }
@@ -255,13 +257,13 @@ fn fixed_response(
     let body = section.text("body", findings).unwrap_or_default().to_owned();
 
     if body.len() > RESPOND_BODY_BYTES {
-        let detail = format!("a body has at most {RESPOND_BODY_BYTES} bytes");
+        let detail = format!("the body must not exceed {RESPOND_BODY_BYTES} bytes");
         findings.note(&section.pointer_to("body"), ProblemCode::TooLarge, detail);
     }
     if let Some(status @ (204 | 205 | 304)) = status
         && !body.is_empty()
     {
-        let detail = format!("an answer with status {status} has no body");
+        let detail = format!("a response with status {status} must not have a body");
         findings.note(&section.pointer_to("body"), ProblemCode::Conflict, detail);
     }
 

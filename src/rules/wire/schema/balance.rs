@@ -42,14 +42,15 @@ pub(super) fn read(
     if options.sticky.is_some() && matches!(balance, Balance::Hash(_)) {
         let flaw =
             InvalidValue::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
-        let hint = "the cookie keeps visitors on their targets: leave policy and hash out";
+        let hint = "the sticky cookie already keeps clients on their targets; remove \
+                    `policy` and `hash`";
         findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
     }
 
     let has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
     if has_bounded_load && !section.has("hash") {
-        let flaw = InvalidValue::new("needs policy: hash").code(ProblemCode::Conflict);
-        let hint = "leave it out, or choose by load with policy: least_requests";
+        let flaw = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
+        let hint = "remove it, or balance by load with policy: least_requests";
         findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
     }
 
@@ -90,14 +91,14 @@ pub(super) fn check_regions(
         // not known here.
         let flaw = if is_shadowed {
             InvalidValue::new("never applies, because earlier entries apply to all of its nodes")
-                .hint("the first entry for a node applies: move this one up")
+                .hint("a node uses the first entry that matches it; move this entry up")
         } else if has_pools {
             continue;
         } else if let Some(node) = from.iter().find(lacks_target) {
-            InvalidValue::new(format!("allows no target for the nodes in {node}"))
+            InvalidValue::new(format!("does not allow any target for nodes in {node}"))
                 .hint(NO_TARGET_HINT)
         } else if from.is_empty() && !targets.iter().any(|target| allows(&target.region, target)) {
-            InvalidValue::new("allows no target for any node").hint(NO_TARGET_HINT)
+            InvalidValue::new("does not allow a target for any node").hint(NO_TARGET_HINT)
         } else {
             continue;
         };
@@ -108,7 +109,7 @@ pub(super) fn check_regions(
 }
 
 const NO_TARGET_HINT: &str =
-    "name the region of a target in `use`; a target without `region` is only in `any`";
+    "add a target's region to `use`; a target without `region` only matches `any`";
 
 fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
     let policy = section.read("policy", Policy::read, findings);
@@ -116,7 +117,7 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
     if policy == Some(Policy::Hash) {
         section.require("hash", findings);
     } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
-        let flaw = InvalidValue::new("needs policy: hash").code(ProblemCode::Conflict);
+        let flaw = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
         findings.add(&section.pointer_to("hash"), flaw);
     }
 
@@ -150,7 +151,7 @@ impl Policy {
             let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
             let flaw = InvalidValue::new(detail);
             if ["ip_hash", "source"].contains(&text) {
-                return flaw.hint("write policy: hash, hash: { clientIp: true }");
+                return flaw.hint("use policy: hash, hash: { clientIp: true }");
             }
 
             let others = [
@@ -188,7 +189,8 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
 
         entry.require("use", findings);
         if entry.has_empty_list("use") {
-            let flaw = InvalidValue::new("has no step").hint("write it such as [[own], [any]]");
+            let flaw = InvalidValue::new("must list at least one step")
+                .hint("use a list such as [[own], [any]]");
             findings.add(&entry.pointer_to("use"), flaw);
         }
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
@@ -202,8 +204,8 @@ fn node_region(text: &str) -> Result<String, InvalidValue> {
     match region_name(text)? {
         RegionName::Named(region) => Ok(region),
         RegionName::Own | RegionName::Any => {
-            let flaw = InvalidValue::new(format!("{} is not the name of a region", quoted(text)));
-            Err(flaw.hint("leave `from` out for all nodes"))
+            let flaw = InvalidValue::new(format!("{} is not a region name", quoted(text)));
+            Err(flaw.hint("omit `from` to match all nodes"))
         }
     }
 }
@@ -228,9 +230,8 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
 
     let cookie = cookie?;
     if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
-        let flaw =
-            InvalidValue::new("browsers accept a cookie named __Host-… only with the path /");
-        let flaw = flaw.code(ProblemCode::Conflict).hint("leave path out");
+        let flaw = InvalidValue::new("browsers only accept a __Host- cookie if its path is /");
+        let flaw = flaw.code(ProblemCode::Conflict).hint("omit `path`");
         findings.add(&section.pointer_to("path"), flaw);
     }
 
@@ -248,13 +249,12 @@ fn max_age(text: &str) -> Result<Duration, InvalidValue> {
 fn cookie_path(text: &str) -> Result<String, InvalidValue> {
     let path = text::target_path(text)?;
     if path.contains([';', '?']) {
-        let detail = "contains a \";\" or a \"?\", which the path of a cookie cannot have";
+        let detail = "contains a \";\" or a \"?\", which is not allowed in a cookie path";
         return Err(InvalidValue::new(format!("{} {detail}", quoted(text))));
     }
     if path.len() > COOKIE_PATH_BYTES {
-        let flaw = InvalidValue::new(format!(
-            "the path of a cookie has at most {COOKIE_PATH_BYTES} bytes"
-        ));
+        let flaw =
+            InvalidValue::new(format!("a cookie path must not exceed {COOKIE_PATH_BYTES} bytes"));
         return Err(flaw.code(ProblemCode::TooLarge));
     }
     Ok(path)
@@ -300,21 +300,21 @@ mod tests {
     #[test]
     fn invalid_balance_settings_are_rejected() {
         for (balance, cause) in [
-            ("regions: [{ use: [own, any] }]", "expected lists in the list"),
-            ("regions: [{ use: [] }]", "has no step"),
-            ("regions: [{ use: [[]] }]", "this list is empty"),
+            ("regions: [{ use: [own, any] }]", "expected a list of lists"),
+            ("regions: [{ use: [] }]", "at least one step"),
+            ("regions: [{ use: [[]] }]", "list must not be empty"),
             ("regions: [{ use: [[a], [b], [c], [d], [any]] }]", "at most 4"),
-            ("regions: [{ from: [any], use: [[any]] }]", "not the name of a region"),
-            ("regions: [{ from: [fra, iad], use: [[own]] }]", "no target for the nodes in iad"),
-            ("regions: [{ use: [[iad]] }]", "no target for any node"),
+            ("regions: [{ from: [any], use: [[any]] }]", "not a region name"),
+            ("regions: [{ from: [fra, iad], use: [[own]] }]", "any target for nodes in iad"),
+            ("regions: [{ use: [[iad]] }]", "not allow a target for any node"),
             ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "never applies"),
             ("sticky: { cookie: a }, policy: hash, hash: { clientIp: true }", "policy: hash"),
-            ("boundedLoad: true", "needs policy: hash"),
-            ("sticky: { cookie: 'a b' }", "not a cookie name"),
+            ("boundedLoad: true", "requires policy: hash"),
+            ("sticky: { cookie: 'a b' }", "not a valid cookie name"),
             ("sticky: { cookie: a, maxAge: 1500ms }", "whole number of seconds"),
-            ("sticky: { cookie: a, maxAge: 25h }", "more than a day"),
-            ("sticky: { cookie: a, path: '/a;Domain=b' }", "path of a cookie"),
-            ("sticky: { cookie: __Host-a, path: /a }", "only with the path /"),
+            ("sticky: { cookie: a, maxAge: 25h }", "maximum of one day"),
+            ("sticky: { cookie: a, path: '/a;Domain=b' }", "not allowed in a cookie path"),
+            ("sticky: { cookie: __Host-a, path: /a }", "if its path is /"),
         ] {
             let problems = read("http://a", balance).err().unwrap_or_default();
             assert!(problems.contains(cause), "{balance}: {problems}");

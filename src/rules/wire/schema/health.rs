@@ -57,7 +57,7 @@ fn check(
     let interval = interval.unwrap_or(PROBE_INTERVAL);
     let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
     if are_comparable && timeout > interval {
-        let detail = format!("is longer than interval ({})", show_duration(interval));
+        let detail = format!("must not be longer than `interval` ({})", show_duration(interval));
         findings.note(&section.pointer_to("timeout"), ProblemCode::Conflict, detail);
     }
 
@@ -72,18 +72,21 @@ fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Find
     };
 
     if let Probe::Grpc(_) = probe {
-        refuse(&["statuses"], "a check with grpc passes only with SERVING");
+        refuse(&["statuses"], "has no effect in a gRPC health check, which only passes on SERVING");
     }
     if *probe != Probe::Tcp {
-        return refuse(&["send", "expect"], "needs a check with tcp");
+        return refuse(&["send", "expect"], "requires a TCP health check");
     }
 
-    refuse(&["host", "statuses", "headers"], "a check with tcp sends no request");
+    refuse(
+        &["host", "statuses", "headers"],
+        "has no effect in a TCP health check, which sends no request",
+    );
     if !check.has("send") && !check.has("expect") {
-        refuse(&["scheme"], "a check with tcp sends no request");
+        refuse(&["scheme"], "has no effect in a TCP health check, which sends no request");
     }
     if !check.has("expect") {
-        refuse(&["selectsRole"], "a check with tcp needs expect to tell roles apart");
+        refuse(&["selectsRole"], "a TCP health check requires `expect` to distinguish roles");
     }
 }
 
@@ -93,11 +96,10 @@ fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &
     let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
         if is_hidden {
-            let hint = "read the rule with a token that may write it, or give a new value";
-            findings.add(
-                &check.pointer_to(key),
-                InvalidValue::new("the value is not shown here").hint(hint),
-            );
+            let hint = "fetch the rule with a token that has write access to it, or \
+                        set a new value";
+            findings
+                .add(&check.pointer_to(key), InvalidValue::new("the value is redacted").hint(hint));
         }
     }
 }
@@ -107,7 +109,8 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let scheme = active.read("scheme", text::client_scheme, findings);
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
     if active.has_empty_list("statuses") {
-        let flaw = InvalidValue::new("names no status").hint("leave it out for 2xx and 3xx");
+        let flaw = InvalidValue::new("must list at least one status")
+            .hint("omit it to accept 2xx and 3xx");
         findings.add(&active.pointer_to("statuses"), flaw);
     }
 
@@ -131,10 +134,11 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
 fn header_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     match name.as_str() {
-        "host" => Err(InvalidValue::new("Host is not set here")
-            .hint("write it in the field host of the check")),
+        "host" => Err(InvalidValue::new("the Host header cannot be set here")
+            .hint("use the health check's `host` field instead")),
         "content-length" | "transfer-encoding" | "upgrade" => {
-            Err(InvalidValue::new(format!("a check cannot send {name}")).hint("remove it"))
+            Err(InvalidValue::new(format!("a health check cannot send the {name} header"))
+                .hint("remove it"))
         }
         _ => Ok(name),
     }
@@ -148,17 +152,19 @@ fn header_value(text: &str) -> Result<String, InvalidValue> {
 
     text::bounded_value(text)?;
     text::header_value(text).map_err(|_| {
-        InvalidValue::new("a header has only visible ASCII characters, with spaces between them")
+        InvalidValue::new(
+            "a header value may only contain visible ASCII characters and spaces between them",
+        )
     })
 }
 
 fn dialogue_text(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() {
-        return Err(InvalidValue::new("is empty").hint("leave it out"));
+        return Err(InvalidValue::new("must not be empty").hint("remove it"));
     }
     if text.ends_with("\\n") && !text.contains('\n') {
-        return Err(InvalidValue::new("ends with a backslash and an n, and not with a line break")
-            .hint("in YAML, put the text in double quotes"));
+        return Err(InvalidValue::new("ends with a literal \\n instead of a line break")
+            .hint("in YAML, put the string in double quotes"));
     }
     text::bounded_value(text)
 }
@@ -176,7 +182,7 @@ fn statuses(text: &str) -> Result<StatusRange, InvalidValue> {
 
     code("00").zip(code("99")).map(|(first, last)| StatusRange(first, last)).ok_or_else(|| {
         let flaw = InvalidValue::new(format!("{} is not a status from 200 to 599", quoted(text)));
-        flaw.hint("list single statuses and classes, such as [2xx, 401]")
+        flaw.hint("list status codes or classes, such as [2xx, 401]")
     })
 }
 
@@ -207,8 +213,9 @@ fn service_name(text: &str) -> Result<String, InvalidValue> {
     if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
         Ok(text.to_owned())
     } else {
-        let flaw = InvalidValue::new(format!("{} is not a service name", quoted(text)));
-        Err(flaw.hint("package and service, such as shop.v1.Cart; leave it out for the server"))
+        let flaw = InvalidValue::new(format!("{} is not a valid service name", quoted(text)));
+        Err(flaw
+            .hint("use the full name, such as shop.v1.Cart, or omit it to check the whole server"))
     }
 }
 
@@ -251,10 +258,10 @@ mod tests {
         for (fields, message) in [
             ("health: { active: { path: /, statuses: [200-299] } }", "such as [2xx, 401]"),
             ("health: { active: { path: /, statuses: [1xx] } }", "from 200 to 599"),
-            ("health: { active: { path: /, statuses: [] } }", "leave it out"),
+            ("health: { active: { path: /, statuses: [] } }", "omit it"),
             ("health: { active: { path: /, port: 0 } }", "65535"),
             ("health: { active: { tcp: true, statuses: [200] } }", "sends no request"),
-            ("health: { active: { grpc: {}, statuses: [200] } }", "only with SERVING"),
+            ("health: { active: { grpc: {}, statuses: [200] } }", "only passes on SERVING"),
             ("retry: { grpcStatuses: [OK] }", "such as UNAVAILABLE"),
             ("retry: { on: [unavailable] }", "retry.grpcStatuses"),
             ("retry: { methods: [post] }", "upper case"),

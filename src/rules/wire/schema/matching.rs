@@ -44,10 +44,11 @@ pub(super) fn read(
 
         matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
         if section.has_empty_list("ports") {
-            let flaw =
-                InvalidValue::new("names no port, so the rule would apply at the ordinary ports");
-            findings
-                .add(&section.pointer_to("ports"), flaw.hint("name its ports, or leave it out"));
+            let flaw = InvalidValue::new("is empty, so the rule would apply to the default ports");
+            findings.add(
+                &section.pointer_to("ports"),
+                flaw.hint("list the rule's ports, or omit the key"),
+            );
         }
 
         for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
@@ -76,8 +77,9 @@ fn port_name(text: &str) -> Result<String, InvalidValue> {
     if is_port_name(text) {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not a name of {PORT_NAME_FORM}", quoted(text)));
-    Err(flaw.hint("start nodes with --port NAME=ADDRESS, and write that name here"))
+    let flaw =
+        InvalidValue::new(format!("invalid port name {}: expected {PORT_NAME_FORM}", quoted(text)));
+    Err(flaw.hint("start nodes with --port NAME=ADDRESS, and use that name here"))
 }
 
 /// The names of the capture groups that every matching request has, whichever host and alternative

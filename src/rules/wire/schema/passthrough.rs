@@ -33,8 +33,10 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         let at = &field.path.replace('.', "/");
         let (key, rest) = at.split_at(at.find('/').unwrap_or(at.len()));
         if data.tree(key).is_some_and(|tree| rest.is_empty() || tree.at(rest).is_some()) {
-            let detail =
-                format!("has no effect with {}, because nodes see no request", carried.filter());
+            let detail = format!(
+                "has no effect with {}, because nodes do not see HTTP requests",
+                carried.filter()
+            );
             refuse(at, &detail, "remove it");
         }
     }
@@ -50,16 +52,16 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
 fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static str)> {
     Some(match (carried, rule.hosts.is_empty()) {
         (Carried::Tls, true) => (
-            "passthrough needs match.hosts, which the server name (SNI) is compared with",
-            "name the hosts that keep their own keys",
+            "passthrough requires match.hosts to match against the server name (SNI)",
+            "list the hosts whose targets terminate TLS themselves",
         ),
         (Carried::Tcp, false) => (
-            "a plain tcp connection names no host",
+            "a plain TCP connection has no host name to match",
             "replace match.hosts with match.ports; for TLS, use terminateTls or passthrough",
         ),
         (_, true) if RulePorts::of(rule).has(None) => (
-            "tcp without match.hosts takes a whole port, which cannot be an ordinary one",
-            "start nodes with --port NAME=ADDRESS, and write match: { ports: [NAME] }",
+            "tcp without match.hosts takes over a whole port, so it cannot use the default ports",
+            "start nodes with --port NAME=ADDRESS, and use match: { ports: [NAME] }",
         ),
         _ => return None,
     })
@@ -71,14 +73,14 @@ fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'stat
         let address = &target.address;
         let (why, hint) = match carried {
             None if address.is_tcp() => {
-                ("takes no requests", "add the filter tcp, or write http://")
+                ("does not accept HTTP requests", "add the tcp filter, or use http://")
             }
             Some(Carried::Tls) if address.scheme != Scheme::Https => (
-                "does not speak TLS, which passthrough sends it",
-                "write https://, whatever protocol is inside TLS",
+                "does not use TLS, which passthrough requires",
+                "use https://, regardless of the protocol inside TLS",
             ),
             Some(Carried::Tcp | Carried::TerminatedTls) if !address.is_tcp() => {
-                ("would get the bytes of clients as they are", "write tcp://")
+                ("is an HTTP target, but would receive raw TCP data", "use tcp://")
             }
             _ => return None,
         };
@@ -101,18 +103,21 @@ fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(Strin
             if carried == Carried::TerminatedTls && decides_on_handshakes(filter) =>
         {
             let copies = !filter.parts().0.settings::<CertificateAuth>()?.copied.is_empty();
-            copies.then(|| ("a tcp connection has no headers".to_owned(), "remove copyFields"))
+            copies.then(|| ("a TCP connection has no headers".to_owned(), "remove copyFields"))
         }
         WithPassthrough::HealthChecks => {
-            let detail = format!("has no effect with {name}, where nodes do not verify the target");
+            let detail =
+                format!("has no effect with {name}, because nodes do not verify the target");
             rule.health.active.is_none().then_some((detail, "keep it only for health.active"))
         }
         WithPassthrough::ByAddress | WithPassthrough::Handshake | WithPassthrough::Refused => {
             Some((
                 format!(
-                    "needs a request, and with {name} nodes see only the address and the server name"
+                    "requires an HTTP request, but with {name} nodes only see the address and \
+                     the server name"
                 ),
-                "only access and rateLimit by address apply; leave the rest to the target",
+                "only address-based access and rateLimit filters apply; handle everything \
+                 else at the target",
             ))
         }
     }
@@ -173,17 +178,22 @@ mod tests {
                 &json!({ "ports": ["ssh", "default"] }),
                 json!([{ "clientCertificate": { "ca": ca } }]),
                 "http",
-                "needs match.hosts",
+                "requires match.hosts",
             ),
-            (&host, json!([plain]), "tcp", "names no host"),
-            (&json!({}), json!([secured]), "tcp", "takes a whole port"),
-            (&json!({ "ports": ["ssh", "default"] }), json!([plain]), "tcp", "takes a whole port"),
+            (&host, json!([plain]), "tcp", "no host name"),
+            (&json!({}), json!([secured]), "tcp", "takes over a whole port"),
+            (
+                &json!({ "ports": ["ssh", "default"] }),
+                json!([plain]),
+                "tcp",
+                "takes over a whole port",
+            ),
             (&json!({ "ports": [22] }), json!([plain]), "tcp", "--port NAME=ADDRESS"),
-            (&json!({ "ports": [] }), json!([]), "http", "names no port"),
-            (&port, json!([plain]), "https", "write tcp://"),
-            (&port, json!([]), "tcp", "add the filter tcp"),
+            (&json!({ "ports": [] }), json!([]), "http", "would apply to the default ports"),
+            (&port, json!([plain]), "https", "use tcp://"),
+            (&port, json!([]), "tcp", "add the tcp filter"),
             (&port, json!([{ "tcp": { "alpn": ["mqtt"] } }]), "tcp", "add terminateTls"),
-            (&port, json!([plain, { "compression": {} }]), "tcp", "needs a request"),
+            (&port, json!([plain, { "compression": {} }]), "tcp", "requires an HTTP request"),
             (&host, json!([secured, { "passthrough": {} }]), "tcp", "cannot be combined"),
         ] {
             let targets = json!([{ "url": format!("{scheme}://10.0.0.1:22") }]);
@@ -239,7 +249,7 @@ mod tests {
             (json!({ "compression": {} }), None),
         ] {
             let problems = read(&json!({}), std::slice::from_ref(&filter)).unwrap_err();
-            assert!(problems.contains("needs a request"), "{problems}");
+            assert!(problems.contains("requires an HTTP request"), "{problems}");
 
             let site = rule_data_from_json("site", &json!({ "site": {}, "filters": [filter] }));
             let check = ConnectionCheck::of(&site.unwrap().rule.filters[0]);

@@ -34,8 +34,8 @@ pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> (GivenRe
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
-        let flaw =
-            InvalidValue::new("names no failure").hint("attempts: 1 says that nothing is repeated");
+        let flaw = InvalidValue::new("must list at least one failure type")
+            .hint("use attempts: 1 to disable retries");
         findings.add(&section.pointer_to("on"), flaw);
     }
 
@@ -75,8 +75,8 @@ pub(super) fn forwarding(data: &mut Section<'_>, findings: &mut Findings) -> For
 
 fn host_header(text: &str) -> Result<&'static str, InvalidValue> {
     ["client", "target"].into_iter().find(|word| *word == text).ok_or_else(|| {
-        InvalidValue::new(format!("{} is neither client nor target", quoted(text)))
-            .hint("for one fixed name, use the filter rewrite with host")
+        InvalidValue::new(format!("invalid value {}: expected client or target", quoted(text)))
+            .hint("to send a fixed name, use the rewrite filter with `host`")
     })
 }
 
@@ -101,7 +101,7 @@ fn buffer_size(text: &str) -> Result<Size, InvalidValue> {
     if size.0 <= BUFFER_BYTES {
         return Ok(size);
     }
-    let flaw = InvalidValue::new(format!("{} is more than 1GiB", quoted(text)));
+    let flaw = InvalidValue::new(format!("{} exceeds the maximum of 1GiB", quoted(text)));
     Err(flaw.code(ProblemCode::TooLarge))
 }
 
@@ -119,7 +119,11 @@ pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSele
 /// Reads a duration that is longer than zero and at most a day.
 pub(super) fn deadline(text: &str) -> Result<Duration, InvalidValue> {
     let deadline = limit(text)?;
-    if deadline.is_zero() { Err(InvalidValue::new("has to be more than 0s")) } else { Ok(deadline) }
+    if deadline.is_zero() {
+        Err(InvalidValue::new("must be greater than 0s"))
+    } else {
+        Ok(deadline)
+    }
 }
 
 /// Reads a duration of at most a day. Zero means no limit.
@@ -127,7 +131,7 @@ fn limit(text: &str) -> Result<Duration, InvalidValue> {
     let longest = Duration::from_secs(TIMEOUT_SECONDS);
     let limit = parse_duration_for(text, |limit| limit <= longest)?;
     if limit > longest {
-        Err(InvalidValue::new(format!("{} is more than a day", quoted(text))))
+        Err(InvalidValue::new(format!("{} exceeds the maximum of one day", quoted(text))))
     } else {
         Ok(limit)
     }
@@ -140,9 +144,12 @@ fn retry_on(text: &str) -> Result<RetryOn, InvalidValue> {
         "refused_stream" => Ok(RetryOn::RefusedStream),
         _ => status().map(RetryOn::Status).ok_or_else(|| {
             let kinds = "connect_failure, refused_stream or a status from 400 to 599";
-            let flaw = InvalidValue::new(format!("{} is not {kinds}", quoted(text)));
+            let flaw = InvalidValue::new(format!(
+                "invalid retry condition {}: expected {kinds}",
+                quoted(text)
+            ));
             if grpc_status(text).is_ok() {
-                return flaw.hint("name the statuses of gRPC in retry.grpcStatuses");
+                return flaw.hint("list gRPC statuses in retry.grpcStatuses");
             }
             flaw.suggest(text, &RETRY_WORDS, &[("error", "connect_failure"), ("timeout", "504")])
         }),
@@ -153,8 +160,8 @@ fn retry_on(text: &str) -> Result<RetryOn, InvalidValue> {
 fn grpc_status(text: &str) -> Result<&'static str, InvalidValue> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     GRPC_STATUSES.into_iter().find(|known| *known == name).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not the name of a gRPC error", quoted(text)));
-        let flaw = flaw.hint("write names such as UNAVAILABLE or RESOURCE_EXHAUSTED");
+        let flaw = InvalidValue::new(format!("{} is not a gRPC error status", quoted(text)));
+        let flaw = flaw.hint("use a status name such as UNAVAILABLE or RESOURCE_EXHAUSTED");
         flaw.suggest(&name, &GRPC_STATUSES, &[("14", "UNAVAILABLE")])
     })
 }

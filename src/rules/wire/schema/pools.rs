@@ -16,9 +16,9 @@ const MAX_PRIORITY: u32 = 7;
 /// Reads the name in `pool`, and refuses every field beside it except `targets`.
 pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<PoolName> {
     for key in data.other_keys(&["pool", "targets"]) {
-        let flaw =
-            InvalidValue::new("a rule with pool has only targets").code(ProblemCode::Conflict);
-        let hint = "write this in the rules that use the pool, with targets: [{ pool: NAME }]";
+        let flaw = InvalidValue::new("a rule with `pool` can only have targets")
+            .code(ProblemCode::Conflict);
+        let hint = "move this to the rules that use the pool through targets: [{ pool: NAME }]";
         findings.add(&data.pointer_to(key), flaw.hint(hint));
     }
 
@@ -33,9 +33,9 @@ pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
         (
             "pool",
             "a pool cannot contain another pool",
-            "name both pools in the rule that uses them",
+            "list both pools in the rule that uses them",
         ),
-        ("group", "the targets of a pool are one group", "use one pool for each group"),
+        ("group", "all targets of a pool belong to one group", "use one pool for each group"),
     ] {
         if target.has(key) {
             let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
@@ -58,10 +58,10 @@ pub(super) fn add_entry(
 
     // Refuse the settings that belong to single targets.
     for key in target.other_keys(&["pool", "weight", "priority"]) {
-        let flaw = InvalidValue::new("an entry with pool can have only weight and priority");
+        let flaw = InvalidValue::new("an entry with `pool` can only have `weight` and `priority`");
         let hint = match key {
-            "group" => "leave it out: a pool is a group of its own",
-            _ => "write this on the targets of the rules that add to the pool",
+            "group" => "remove it; each pool is already a separate group",
+            _ => "set this on the targets in the rules that add to the pool",
         };
         findings.add(&target.pointer_to(key), flaw.code(ProblemCode::Conflict).hint(hint));
     }
@@ -73,7 +73,7 @@ pub(super) fn add_entry(
 
     // Add the entry, unless it is a duplicate or one too many.
     if entries.iter().any(|entry| entry.name == name) {
-        let detail = format!("the rule uses the pool {name} already");
+        let detail = format!("the rule already uses the pool {name}");
         findings.note(&target.pointer_to("pool"), ProblemCode::Duplicate, detail);
     } else if entries.len() >= POOLS_PER_RULE {
         let detail = format!("a rule can use at most {POOLS_PER_RULE} pools");
@@ -112,10 +112,10 @@ mod tests {
             (named(254), "1 to 253"),
             ("pool: {}".to_owned(), "is required"),
             ("pool: { name: Prod }".to_owned(), "did you mean \"prod\"?"),
-            ("pool: { name: 'prod/*' }".to_owned(), "is not the name of a pool"),
-            ("pool: { name: a }, match: { hosts: [a] }".to_owned(), "has only targets"),
-            ("pool: { name: a }, respond: {}".to_owned(), "has only targets"),
-            ("pool: { name: a }, home: fra".to_owned(), "has only targets"),
+            ("pool: { name: 'prod/*' }".to_owned(), "not a valid pool name"),
+            ("pool: { name: a }, match: { hosts: [a] }".to_owned(), "can only have targets"),
+            ("pool: { name: a }, respond: {}".to_owned(), "can only have targets"),
+            ("pool: { name: a }, home: fra".to_owned(), "can only have targets"),
             ("pool: { name: a }, targets: [{ pool: b }]".to_owned(), "another pool"),
             (format!("pool: {{ name: a }}, targets: [{{ {URL}, group: b }}]"), "one group"),
         ] {
@@ -147,8 +147,8 @@ mod tests {
             (pools(65), "at most 64 pools"),
             ("targets: []".to_owned(), "empty target list"),
             (format!("targets: [{{ pool: a, {URL} }}]"), "only one of url, pool"),
-            ("targets: [{ pool: a }, { pool: a }]".to_owned(), "uses the pool a already"),
-            ("targets: [{ pool: a, region: fra }]".to_owned(), "only weight and priority"),
+            ("targets: [{ pool: a }, { pool: a }]".to_owned(), "already uses the pool a"),
+            ("targets: [{ pool: a, region: fra }]".to_owned(), "only have `weight` and `priority`"),
             ("targets: [{ pool: a, priority: 8 }]".to_owned(), "from 0 to 7"),
         ] {
             let found = problems(invalid.as_str());

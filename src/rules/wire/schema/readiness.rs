@@ -28,7 +28,7 @@ pub(super) fn drain(data: &mut Section<'_>, findings: &mut Findings) -> Option<D
 
     let message = section.text("message", findings).unwrap_or_default().to_owned();
     if message.len() > COMMIT_MESSAGE_BYTES {
-        let detail = format!("a message has at most {COMMIT_MESSAGE_BYTES} bytes");
+        let detail = format!("the message must not exceed {COMMIT_MESSAGE_BYTES} bytes");
         findings.note(&section.pointer_to("message"), ProblemCode::TooLarge, detail);
     }
 
@@ -45,7 +45,7 @@ pub(super) fn check_ready(
     let is_exact =
         |alternative: &Alternative| matches!(alternative.path, Some(PathMatch::Exact(_)));
     if !alternatives.iter().all(is_exact) {
-        let detail = "needs an exact path in every alternative of the match, because it takes \
+        let detail = "requires an exact path in every alternative of `match`, because it takes \
                       precedence over all other rules";
         let hint = "for example match: { any: [{ path: { exact: /.well-known/ready } }] }";
         let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
@@ -55,7 +55,7 @@ pub(super) fn check_ready(
     for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
         let allowed = KINDS.iter().filter(|kind| kind.allowed_in == AllowedIn::AllRules);
         let allowed = allowed.map(|kind| kind.name).collect::<Vec<_>>().join(" and ");
-        let detail = format!("has no effect in a rule with ready, to which only {allowed} apply");
+        let detail = format!("has no effect in a rule with ready, which only supports {allowed}");
         findings.note(&at, ProblemCode::Conflict, detail);
     }
 }
@@ -84,7 +84,7 @@ pub(in crate::wire) fn check_drain_id(
     let Action::Drain(Drain { region, .. }) = action else { return };
     if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
         let flaw = InvalidValue::new(format!("is valid only in the rule with the id {expected}"));
-        let hint = format!("an operator writes it with `tradewind drain --region {region}`");
+        let hint = format!("create this rule with `tradewind drain --region {region}`");
         findings.add(&pointer_to(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
     }
 }
@@ -93,8 +93,8 @@ fn required_rule(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not the id of a rule", quoted(text)));
-    Err(flaw.hint("name a rule that has targets and health.active"))
+    let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+    Err(flaw.hint("use the id of a rule that has targets and health.active"))
 }
 
 #[cfg(test)]
@@ -124,13 +124,16 @@ mod tests {
         }
 
         for (invalid, cause) in [
-            ("ready: {}".to_owned(), "needs an exact path"),
+            ("ready: {}".to_owned(), "requires an exact path"),
             ("match: { any: [{ path: { prefix: /a } }] }, ready: {}".to_owned(), "an exact path"),
             (format!("{MATCH}, ready: {{ rules: [{}] }}", rules(17)), "16"),
             (format!("{MATCH}, ready: {{ rules: [a, a] }}"), "twice"),
-            (format!("{MATCH}, ready: {{ rules: ['A b'] }}"), "is not the id of a rule"),
-            (format!("{MATCH}, ready: {{}}, filters: [{{ compression: {{}} }}]"), "only access"),
-            (format!("{MATCH}, ready: {{}}, retry: {{ attempts: 1 }}"), "it needs targets"),
+            (format!("{MATCH}, ready: {{ rules: ['A b'] }}"), "not a valid rule id"),
+            (
+                format!("{MATCH}, ready: {{}}, filters: [{{ compression: {{}} }}]"),
+                "only supports access",
+            ),
+            (format!("{MATCH}, ready: {{}}, retry: {{ attempts: 1 }}"), "rules with targets"),
             (format!("{MATCH}, ready: {{}}, respond: {{}}"), "only one of"),
         ] {
             let found = problems("ready", &invalid);

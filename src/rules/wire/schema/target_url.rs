@@ -23,10 +23,13 @@ impl Normal for TargetAddress {
 pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, InvalidValue> {
     let wrong = |why: &str| InvalidValue::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
-        let flaw = wrong("a target begins with http://, https://, h2c:// or tcp://");
+        let flaw = wrong("a target URL must start with http://, https://, h2c:// or tcp://");
         let meant = format!("http://{text}");
         return Err(if text.starts_with("unix:") || text.starts_with('/') {
-            flaw.hint("let the application listen at a port; a Unix socket can't be a target")
+            flaw.hint(
+                "Unix sockets are not supported as targets; make the application \
+                 listen on a TCP port",
+            )
         } else if target_address(&meant).is_ok() {
             flaw.did_you_mean(&meant)
         } else {
@@ -40,7 +43,7 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
         "https" => Scheme::Https,
         "h2c" => Scheme::H2c,
         other => {
-            let mut flaw = wrong("the scheme is not http, https, h2c or tcp");
+            let mut flaw = wrong("the scheme must be http, https, h2c or tcp");
             flaw.hint = did_you_mean(other, &["http", "https", "h2c", "tcp"]);
             return Err(flaw);
         }
@@ -49,21 +52,23 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
     // As in any URL, a single trailing slash is equivalent to an empty path.
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     for (mark, why) in [
-        ('@', "a target URL has no user name or password"),
-        ('?', "a target URL has no query"),
-        ('#', "a target URL has no fragment"),
-        ('/', "a target URL has no path"),
+        ('@', "a target URL must not include a user name or password"),
+        ('?', "a target URL must not include a query"),
+        ('#', "a target URL must not include a fragment"),
+        ('/', "a target URL must not include a path"),
     ] {
         if authority.contains(mark) {
             let flaw = wrong(why);
-            let rewrite = "a rewrite filter changes the path";
+            let rewrite = "use a rewrite filter to change the path";
             return Err(if mark == '/' { flaw.hint(rewrite) } else { flaw });
         }
     }
 
     let (host, port) = match split_port(authority) {
         Some((host, port)) => (UrlHost::parse(host)?, parse_port(port)?),
-        None if is_tcp => return Err(wrong("TCP has no default port").hint("add one, such as :22")),
+        None if is_tcp => {
+            return Err(wrong("TCP has no default port").hint("add a port, such as :22"));
+        }
         None => (UrlHost::parse(authority)?, default_port(scheme)),
     };
     if let Some(why) = refusal(&host) {

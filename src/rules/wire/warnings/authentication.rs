@@ -26,14 +26,19 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
                 let detail = format!(
                     "reads {name} before authentication sets it, so it never sees the authenticated value"
                 );
-                warn(field, &detail, "decide by the user with jwt.claims, or in the auth service");
+                warn(
+                    field,
+                    &detail,
+                    "check the user with jwt.claims or in the auth service instead",
+                );
             }
         }
 
         let path = filter.rewrite.as_ref().map_or("", |rewrite| &rewrite.path_template);
         if asks_service && filters::has_named_value(path) && path.starts_with("/{") {
-            let detail = "lets the client choose a path about which the auth service is not asked";
-            let hint = "begin it with a directory that every authenticated user may read";
+            let detail = "lets the client choose a path that the auth service does not check";
+            let hint = "start the template with a directory that every \
+                        authenticated user may read";
             warn("rewrite/pathTemplate", detail, hint);
         }
     }
@@ -45,13 +50,14 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
 /// many applications, and sometimes for all tenants (RFC 8725, sections 3.8 and 3.9).
 fn unchecked_claims(jwt: &proto::Jwt, warn: &mut impl FnMut(&str, &str, &str)) {
     if jwt.issuer.is_empty() && jwt.issuers.is_empty() && !jwt.claims.contains_key("iss") {
-        let detail = "has no issuer, so it accepts tokens of every tenant that shares these keys";
-        warn("jwt", detail, "set issuer to the claim iss of your tokens");
+        let detail = "has no issuer, so it accepts tokens from every tenant that \
+                      shares these keys";
+        warn("jwt", detail, "set `issuer` to the iss claim of your tokens");
     }
     if jwt.audience.is_empty() && !jwt.claims.contains_key("aud") {
         let detail =
             "has no audience, so it accepts tokens that were issued for other applications";
-        warn("jwt", detail, "set audience to the claim aud of your tokens");
+        warn("jwt", detail, "set `audience` to the aud claim of your tokens");
     }
 }
 

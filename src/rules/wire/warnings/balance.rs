@@ -16,16 +16,20 @@ pub(super) fn check(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
         && hosts.all(|host| host.starts_with('*'))
         && rewrites.all(|rewrite| rewrite.host.is_none())
     {
-        let detail =
-            "the check has no host to send as the server name, so it may fail at every target";
-        warnings.push(warning("health/active", detail, Some("add `host` to the check")));
+        let detail = "the health check has no host to send as the server name, so it may fail \
+                      for every target";
+        warnings.push(warning("health/active", detail, Some("add `host` to the health check")));
     }
 
     let Some(balance) = &data.balance else { return };
     let has_levels = balance.regions.iter().any(|entry| entry.r#use.len() > 1)
         || data.targets.iter().any(|it| it.priority.unwrap_or(0) > 0 || !it.pool.is_empty());
     if !balance.spill_below.is_empty() && !has_levels {
-        let hint = "give a target a priority, or balance.regions a second step";
-        warnings.push(warning("balance/spillBelow", "there is no next level to use", Some(hint)));
+        let hint = "set a priority on a target, or add a second step to balance.regions";
+        warnings.push(warning(
+            "balance/spillBelow",
+            "there is no next level to spill over to",
+            Some(hint),
+        ));
     }
 }
