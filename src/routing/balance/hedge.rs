@@ -66,7 +66,7 @@ impl Hedging<'_> {
         if state.slow.load(Relaxed).count_ones() > MAX_SLOW_RESPONSES {
             Some("nearly all recent responses were slow")
         } else if state.balance_us.load(Relaxed) <= 0 {
-            Some("earlier copies have used up the budget")
+            Some("the hedging budget is exhausted")
         } else {
             None
         }

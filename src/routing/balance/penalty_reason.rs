@@ -149,31 +149,33 @@ impl PenaltyReason {
 impl fmt::Display for PenaltyReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PenaltyReason::Down => f.write_str("it fails its health check"),
-            PenaltyReason::Ejected => f.write_str("it is ejected after several failures in a row"),
+            PenaltyReason::Down => f.write_str("it is failing its health check"),
+            PenaltyReason::Ejected => {
+                f.write_str("it was ejected after several consecutive failures")
+            }
             PenaltyReason::Failing => f.write_str("some of its recent requests failed"),
             PenaltyReason::Refusing => {
-                f.write_str("it answered many recent requests with a status 4xx")
+                f.write_str("it rejected many recent requests with a 4xx status")
             }
             PenaltyReason::Stalled(factor) => write!(
                 f,
-                "it hangs or has become slow: its last requests took at least {factor:.1} times as \
+                "it hangs or has slowed down: its latest requests took at least {factor:.1} times as \
                  long as usual"
             ),
             PenaltyReason::Slower(factor) => {
-                write!(f, "it takes {factor:.1} times as long as is usual for its rules")
+                write!(f, "it responds {factor:.1} times slower than usual for its rules")
             }
             PenaltyReason::Reserve(factor) => write!(
                 f,
-                "it takes at least {factor:.1} times as long as other targets nearby, and is used \
-                 only while they are busy"
+                "it is at least {factor:.1} times slower than nearby targets, so it is only used \
+                 while they are busy"
             ),
-            PenaltyReason::Queue => {
-                f.write_str("it is busy: its latency grows with the requests in progress")
-            }
-            PenaltyReason::Outrun => {
-                f.write_str("a farther target is faster by more than the added distance")
-            }
+            PenaltyReason::Queue => f.write_str(
+                "it is busy: its latency increases with the number of in-flight requests",
+            ),
+            PenaltyReason::Outrun => f.write_str(
+                "a more distant target responds faster despite the extra network latency",
+            ),
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn scopes(
     };
     if headers.keys().any(|name| !has_tags(name) && is_selector_header(name.as_str())) {
         return Err(
-            "a purge cannot apply this pattern or header: name tags in Surrogate-Key or xkey",
+            "unsupported purge pattern or header; list the tags to purge in Surrogate-Key or xkey",
         );
     }
 
@@ -36,7 +36,7 @@ pub fn scopes(
 
     let scope = scope_of(path, query);
     if is_pattern(&scope, path, query, headers) {
-        return Err("a purge cannot apply this pattern: name a URL, or a prefix that ends with *");
+        return Err("unsupported purge pattern; use a URL or a prefix that ends with *");
     }
 
     Ok([(scope, false)].into())
@@ -50,7 +50,7 @@ fn tag_scopes(headers: &HeaderMap) -> Result<BTreeSet<(PurgeScope, bool)>, &'sta
     scopes.extend(soft.map(|tag| (PurgeScope::Tag(tag), true)));
 
     if scopes.is_empty() {
-        return Err("the header for the tags to purge is empty");
+        return Err("the purge tag header must not be empty");
     }
     Ok(scopes)
 }

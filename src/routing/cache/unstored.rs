@@ -53,35 +53,41 @@ impl Unstored {
     /// The cause for an operator, with the remedy if there is one.
     pub fn explanation(self) -> &'static str {
         match self {
-            Unstored::Status => {
-                "the status answers only the conditions or the range of one request"
+            Unstored::Status => "the response status is specific to a conditional or range request",
+            Unstored::NoStore => "the response is marked no-store",
+            Unstored::Private => "the response is marked private",
+            Unstored::SetCookie => {
+                "the response sets a cookie; configure the target to omit Set-Cookie"
             }
-            Unstored::NoStore => "the response has no-store",
-            Unstored::Private => "the response has private",
-            Unstored::SetCookie => "the response sets a cookie; let the target omit Set-Cookie",
             Unstored::VaryStar => {
-                "the Vary of the response has *, an invalid name or over 32 names"
+                "the response's Vary header contains *, an invalid name or more than 32 names"
             }
             Unstored::VaryCookie => "the response has Vary: Cookie, and the request has a cookie",
             Unstored::EventStream => "the response is an event stream",
             Unstored::Trailers => "the response has trailers",
             Unstored::NoLifetime => {
-                "the response states no lifetime; let the target send max-age, or set cache.ttl"
+                "the response has no freshness lifetime; configure the target to send max-age, or \
+                 set cache.ttl"
             }
-            Unstored::NoValidator => "the response has no-cache, but no ETag and no Last-Modified",
-            Unstored::Expired => "the response is stale, and has no ETag and no Last-Modified",
+            Unstored::NoValidator => {
+                "the response is marked no-cache but has no ETag or Last-Modified header"
+            }
+            Unstored::Expired => {
+                "the response is already stale and has no ETag or Last-Modified header"
+            }
             Unstored::Credentials => {
-                "the request has a cookie or is authenticated; let the target send public or \
-                 s-maxage if the response is the same for all users, or set cache.sessionCookies"
+                "the request has a cookie or is authenticated; configure the target to send public \
+                 or s-maxage if the response is the same for all users, or set cache.sessionCookies"
             }
-            Unstored::RequestNoStore => "the request has no-store",
+            Unstored::RequestNoStore => "the request is marked no-store",
             Unstored::TooManyTags => "the response has more than 1,024 tags",
-            Unstored::TooLarge => "the body is larger than 8 MiB or an eighth of --cache-memory",
+            Unstored::TooLarge => "the response body exceeds 8 MiB or one eighth of --cache-memory",
             Unstored::NoMemory => {
-                "running fetches and slow clients hold the cache's memory; raise --cache-memory"
+                "in-flight fetches and slow clients have used up the cache's memory; increase \
+                 --cache-memory"
             }
-            Unstored::Incomplete => "the body did not arrive completely",
-            Unstored::Purged => "the response was purged while it was fetched",
+            Unstored::Incomplete => "the response body was incomplete",
+            Unstored::Purged => "the response was purged while it was being fetched",
         }
     }
 

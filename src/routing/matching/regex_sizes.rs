@@ -73,8 +73,8 @@ impl RegexSizes {
         }
 
         let reason = format!(
-            "the path expressions of all rules would take {} MiB once compiled, at most {} MiB are \
-             allowed; use prefix or exact instead where they do",
+            "the compiled path regexes of all rules would need {} MiB, which exceeds the limit of \
+             {} MiB; use prefix or exact matches where possible",
             all.div_ceil(1 << 20),
             self.limit >> 20
         );

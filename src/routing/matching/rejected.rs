@@ -84,7 +84,7 @@ fn nearest_mismatch<'h, T>(
         }
 
         let why =
-            format!("it applies only at other ports: {}", Vec::from_iter(ports.names()).join(", "));
+            format!("only applies to other ports: {}", Vec::from_iter(ports.names()).join(", "));
         return Some(Mismatch::Further(why));
     }
 
@@ -130,7 +130,7 @@ fn mismatch<'h>(
     if !is_path {
         return Mismatch::Path(match path {
             Some(PathMatch::Exact(exact)) => format!("is not {exact}"),
-            Some(PathMatch::Prefix(prefix)) => format!("is not below {prefix}"),
+            Some(PathMatch::Prefix(prefix)) => format!("is not under {prefix}"),
             Some(PathMatch::Regex(pattern)) => format!("does not match {pattern}"),
             None => String::new(),
         });
@@ -161,28 +161,30 @@ fn described(further: &FurtherMatcher, request: &MatchInput<'_>) -> Option<Strin
     Some(match further.first_unmet(request)? {
         Unmet::ClientAddress => match (further.unmet_address(request)?, request) {
             (Party::Client, MatchInput { client: Some(address), .. }) => {
-                format!("{address} is none of its clientAddress")
+                format!("client address {address} does not match clientAddress")
             }
             (Party::Peer, MatchInput { peer: Some(address), .. }) => {
-                format!("{address} is none of its peerAddress")
+                format!("peer address {address} does not match peerAddress")
             }
-            _ => "the client's address is not known".to_owned(),
+            _ => "the client address is unknown".to_owned(),
         },
-        Unmet::Host => "the host does not match its hostRegex".to_owned(),
-        Unmet::Header(name) => format!("the header {name} is not as headerText asks"),
-        Unmet::Query(name) => format!("the parameter {name} is not as queryText asks"),
-        Unmet::Not => "it matches what is in its not".to_owned(),
+        Unmet::Host => "the host does not match hostRegex".to_owned(),
+        Unmet::Header(name) => format!("header {name} does not match the headerText condition"),
+        Unmet::Query(name) => {
+            format!("query parameter {name} does not match the queryText condition")
+        }
+        Unmet::Not => "the request is excluded by the rule's `not` condition".to_owned(),
     })
 }
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Mismatch::Precedence => f.write_str("matches, too, but has lower precedence"),
+            Mismatch::Precedence => f.write_str("also matches but has lower precedence"),
             Mismatch::Further(why) => f.write_str(why),
-            Mismatch::Query(wanted) => write!(f, "the query has no {wanted}"),
-            Mismatch::Header(wanted) => write!(f, "there is no header {wanted}"),
-            Mismatch::Scheme(request) => write!(f, "does not match requests over {request}"),
+            Mismatch::Query(wanted) => write!(f, "the query string does not contain {wanted}"),
+            Mismatch::Header(wanted) => write!(f, "the request is missing the header {wanted}"),
+            Mismatch::Scheme(request) => write!(f, "does not match {request} requests"),
             Mismatch::Method(request) => write!(f, "does not match the method {request}"),
             Mismatch::Path(wanted) => write!(f, "the path {wanted}"),
         }
@@ -255,13 +257,13 @@ mod tests {
         assert_eq!(
             found,
             [
-                "wider: matches, too, but has lower precedence",
-                "query: the query has no v=2",
-                "header: there is no header x-beta: 1",
-                "scheme: does not match requests over http",
+                "wider: also matches but has lower precedence",
+                "query: the query string does not contain v=2",
+                "header: the request is missing the header x-beta: 1",
+                "scheme: does not match http requests",
                 "method: does not match the method GET",
                 "regex: the path does not match /x[0-9]+",
-                "path: the path is not below /apis",
+                "path: the path is not under /apis",
             ]
         );
         assert_eq!(rejected(table.routes(), &request, &none, None, 2).len(), 2);

@@ -98,9 +98,14 @@ impl fmt::Display for Level {
 impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            LeftOut::NoEntry => "no entry of balance.regions is for the region of this node",
-            LeftOut::NoStep => "balance.regions does not allow its region for this node",
-            LeftOut::NoRegion => "it has no region, and balance.regions has no `any` for this node",
+            LeftOut::NoEntry => "balance.regions has no entry for this node's region",
+            LeftOut::NoStep => {
+                "balance.regions does not allow this node to use the target's region"
+            }
+            LeftOut::NoRegion => {
+                "the target has no region, and the balance.regions entry for this node does not \
+                 include `any`"
+            }
         })
     }
 }

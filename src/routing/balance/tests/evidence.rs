@@ -137,7 +137,7 @@ fn three_overdue_requests_mark_target_as_stalled() {
     lost.push(regions.begin(500.0));
     assert!(matches!(regions.handicap(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0));
     let shown = PenaltyReason::of_target(&regions.cells[0], regions.now).unwrap().to_string();
-    assert!(shown.starts_with("it hangs or has become slow"), "{shown}");
+    assert!(shown.starts_with("it hangs or has slowed down"), "{shown}");
     regions.answer(21.0);
     assert_eq!(regions.handicap(), None);
 }
