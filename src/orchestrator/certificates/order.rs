@@ -13,6 +13,7 @@ use super::dns_hook::TxtRecord;
 use super::failed::{AcmeFailure, problem_message};
 use super::issued::{Issued, identifier};
 use super::nonce::with_fresh_nonce;
+use tradewind_model::ledger::certificate::CA_UNAVAILABLE;
 
 /// Begins an order for a name. If the CA supports it, the order names the certificate that it
 /// replaces, which exempts it from the CA's rate limits.
@@ -168,9 +169,7 @@ pub(super) async fn finish(
     let text = with_fresh_nonce!(fetch_certificate(order).await).map_err(|error| fail(&error))?;
 
     let issued = Issued::read(&text, key.serialize_der());
-    issued.map_err(|why| {
-        AcmeFailure::late(format!("invalid response from the certificate authority: {why}"))
-    })
+    issued.map_err(|why| AcmeFailure::late(format!("{CA_UNAVAILABLE}: {why}")))
 }
 
 /// Downloads the certificate of a finalised order. Waits if the CA has not issued it yet.
