@@ -90,8 +90,8 @@ macro_rules! message {
     };
 }
 
-/// The statements of [`message!`] that write a list of fields, or one field. Of two names for a field, the
-/// first is that of the message.
+/// The statements of [`message!`] that write a list of fields, or one field. If a field has two
+/// names, the first is its name in the message.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! write_fields {

@@ -53,7 +53,7 @@ message!(Sealed { key, content = AsIs });
 
 byte_arrays!(SealingKeyId);
 
-// A word of a later release is no reason to do without the certificate.
+// Keep the certificate even if it has an unknown value from a later release.
 fields! {
     NameOrigin as String:
         |it| it.as_str().to_owned(),

@@ -39,7 +39,7 @@ message!(Welcome {
     certificate,
     fenced,
     beacon_interval: beacon_interval_ms = Millis,
-    // An address of a later form is no reason to do without the orchestrator.
+    // An address in a newer format must not make the orchestrator's welcome invalid.
     peers = SkipInvalid,
     takes_goodbye,
     reconnect_spread: reconnect_spread_ms = Millis,

@@ -58,13 +58,13 @@ message!(
         summaries = ReadFirst(MAX_SIGHTED_SUMMARIES),
         rejected: _
     },
-    written = |sighting, message| {
-        message.confirmed = sighting.rejected.is_some();
-        message.rejected = EmptyIsNone.write(&sighting.rejected);
+    written = |report, message| {
+        message.confirmed = report.rejected.is_some();
+        message.rejected = EmptyIsNone.write(&report.rejected);
     },
-    read = |sighting, message| {
+    read = |report, message| {
         let rejected = AtMost(MAX_SIGHTED_REJECTIONS).read(&message.rejected, "rejected")?;
-        sighting.rejected = message.confirmed.then_some(rejected);
+        report.rejected = message.confirmed.then_some(rejected);
         Ok(())
     }
 );

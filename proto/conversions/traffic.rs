@@ -32,7 +32,7 @@ const DISTANCES: usize = 24;
 const EXPIRING: usize = 4;
 /// Clients beyond a limit that are named.
 const REFUSED: usize = 4;
-/// Of a path or a client.
+/// The maximum length of a path or a client key.
 const TEXT_BYTES: usize = 100;
 
 message!(TrafficSummary {

@@ -185,8 +185,8 @@ pub(super) fn file_name(text: &str) -> Result<String, InvalidValue> {
         return Ok(text.to_owned());
     }
 
-    let flaw = InvalidValue::new(format!("{} is not a valid file name", quoted(text)));
-    Err(flaw.hint(
+    let error = InvalidValue::new(format!("{} is not a valid file name", quoted(text)));
+    Err(error.hint(
         "put the file in the `logins` directory under the node's --data, and use its name here",
     ))
 }

@@ -25,8 +25,8 @@ pub trait CompressResponse: Debug + Send + Sync {
     fn codings(&self) -> &[Coding];
 }
 
-/// The weights in a request's `Accept-Encoding` (RFC 9110, section 12.5.3). Of several entries with one
-/// name, the first applies.
+/// The weights in a request's `Accept-Encoding` (RFC 9110, section 12.5.3). If several entries have
+/// the same name, the first applies.
 #[derive(Default)]
 pub struct AcceptEncoding {
     /// The weight of each coding, in the order of `Coding::ALL`.

@@ -85,10 +85,10 @@ pub(crate) fn read(
             findings,
         );
         if section.has_empty_list("when") {
-            let flaw = InvalidValue::new("is empty, so the filter would never apply");
+            let error = InvalidValue::new("is empty, so the filter would never apply");
             findings.add(
                 &section.pointer_to("when"),
-                flaw.hint("omit it to apply the filter to all requests"),
+                error.hint("omit it to apply the filter to all requests"),
             );
         }
 
@@ -102,19 +102,21 @@ pub(crate) fn read(
 
         // Add the filter, unless it is misplaced or a duplicate.
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
-            let flaw = InvalidValue::new(format!(
+            let error = InvalidValue::new(format!(
                 "{} must apply to all connections of a single rule",
                 kind.name
             ));
             let hint = "add it to the rule that has the targets, without `when`";
-            findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
+            findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
         } else if unconditional.contains(&kind.name) && !kind.repeats {
             let detail = format!("duplicate {} filter", kind.name);
-            let flaw = InvalidValue::new(detail).code(ProblemCode::Duplicate);
-            findings
-                .add(&section.at, flaw.hint("merge the two filters, or add `when` to one of them"));
+            let error = InvalidValue::new(detail).code(ProblemCode::Duplicate);
+            findings.add(
+                &section.at,
+                error.hint("merge the two filters, or add `when` to one of them"),
+            );
         } else {
             unconditional.push(kind.name);
             filters.push(filter);
@@ -126,10 +128,10 @@ pub(crate) fn read(
 
 /// Returns the key of the filter in an entry of `filters`, which must have exactly one.
 fn key_of(entry: &Section<'_>) -> Result<&'static str, InvalidValue> {
-    entry.chosen(&Vec::from_iter(names())).map_err(|flaw| match flaw.code {
-        ProblemCode::Conflict => flaw.hint("put each filter in a separate entry of `filters`"),
-        _ if entry.has("when") => flaw.hint("put `when` in the same entry as its filter"),
-        _ => flaw,
+    entry.chosen(&Vec::from_iter(names())).map_err(|error| match error.code {
+        ProblemCode::Conflict => error.hint("put each filter in a separate entry of `filters`"),
+        _ if entry.has("when") => error.hint("put `when` in the same entry as its filter"),
+        _ => error,
     })
 }
 

@@ -40,10 +40,10 @@ impl OriginPattern {
         let wrong =
             |why: &str| InvalidValue::new(format!("{} is not a valid origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
-            let flaw = wrong("the scheme is missing");
+            let error = wrong("the scheme is missing");
             let meant = format!("https://{text}");
             let is_valid = OriginPattern::parse(&meant).is_ok();
-            return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
+            return Err(if is_valid { error.did_you_mean(&meant) } else { error });
         };
         let scheme = read_scheme(scheme)?;
 
@@ -111,11 +111,11 @@ fn read_scheme(text: &str) -> Result<String, InvalidValue> {
         && text::client_scheme(&scheme).is_err();
 
     if !is_valid || is_misspelt_http || SCHEMES_WITHOUT_PAGES.contains(&scheme.as_str()) {
-        let flaw = InvalidValue::new(format!(
+        let error = InvalidValue::new(format!(
             "{} is not a valid scheme for a web page or an app",
             quoted(text)
         ));
-        return Err(flaw.hint("use http, https, or the app's own scheme, such as capacitor"));
+        return Err(error.hint("use http, https, or the app's own scheme, such as capacitor"));
     }
     Ok(scheme)
 }

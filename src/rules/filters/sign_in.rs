@@ -24,11 +24,11 @@ impl SignInUrl {
         let url = SignInUrl(text::header_value(template)?);
         let example = url.fill("GET", "https", "a.example", "/");
         if example.contains(['{', '}', '$']) {
-            let flaw = InvalidValue::new(format!(
+            let error = InvalidValue::new(format!(
                 "{} contains a variable that cannot be filled in",
                 quoted(template)
             ));
-            return Err(flaw.hint(
+            return Err(error.hint(
                 "the URL can contain {scheme} and {host}, and its query can contain {url}, {uri}, \
                  {path} and {method}",
             ));
@@ -41,10 +41,10 @@ impl SignInUrl {
             None => example.starts_with('/') && !example.starts_with("//"),
         };
         if !has_start || !example.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let flaw =
+            let error =
                 InvalidValue::new(format!("{} is neither a URL nor a path", quoted(template)));
             return Err(
-                flaw.hint("use a URL such as https://login.example.com/oauth2/start?rd={url}")
+                error.hint("use a URL such as https://login.example.com/oauth2/start?rd={url}")
             );
         }
 

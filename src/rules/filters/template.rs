@@ -39,9 +39,9 @@ pub(super) fn parse(
         // Any other brace must open a placeholder.
         let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
         let Some((name, after)) = inside else {
-            let flaw =
+            let error =
                 InvalidValue::new(format!("{} contains an unmatched brace", quoted(&template)));
-            return Err(flaw.hint("escape a literal brace by doubling it: {{ or }}"));
+            return Err(error.hint("escape a literal brace by doubling it: {{ or }}"));
         };
 
         if !text.is_empty() {
@@ -147,12 +147,12 @@ fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, I
 
     let names = VALUES.iter().map(|(name, _)| *name).chain(["header.NAME", "query.NAME"]);
     let names: Vec<&str> = names.chain(captures.iter().map(|it| unscoped(it))).collect();
-    let flaw = InvalidValue::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
+    let error = InvalidValue::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
 
     let captured = "to use a captured value, add a named group, (?<name>…), to every alternative \
                     of `match` or of the filter's `when`";
     let meant = variable::in_template(name).or_else(|| closest(name, &names).map(str::to_owned));
-    Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
+    Err(error.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
 }
 
 /// Returns the name of a captured group as the user wrote it, without the hash that
@@ -164,17 +164,17 @@ fn unscoped(name: &str) -> &str {
 fn header_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = InvalidValue::new("HTTP/2 and HTTP/3 requests do not have a \"host\" header");
-        return Err(flaw.hint("did you mean {host}?"));
+        let error = InvalidValue::new("HTTP/2 and HTTP/3 requests do not have a \"host\" header");
+        return Err(error.hint("did you mean {host}?"));
     }
     Ok(TemplatePart::Header(name))
 }
 
 fn parameter_part(name: &str) -> Result<TemplatePart, InvalidValue> {
     if name.is_empty() || name.contains(['&', '=', '%', '{']) {
-        let flaw =
+        let error =
             InvalidValue::new(format!("{} is not a valid query parameter name", quoted(name)));
-        return Err(flaw.hint("use a single name without percent-encoding, such as {query.page}"));
+        return Err(error.hint("use a single name without percent-encoding, such as {query.page}"));
     }
     Ok(TemplatePart::Parameter(name.to_owned()))
 }

@@ -68,10 +68,10 @@ fn method(text: &str, is_new_rule: bool) -> Result<String, InvalidValue> {
         never_matches::method(text)?;
     }
     if text == "CONNECT" || text == "TRACE" {
-        let flaw = InvalidValue::new(
+        let error = InvalidValue::new(
             "CONNECT and TRACE cannot be matched, because the proxy handles them itself",
         );
-        return Err(flaw.code(ProblemCode::Unsupported));
+        return Err(error.code(ProblemCode::Unsupported));
     }
     text::method(text)
 }
@@ -110,9 +110,9 @@ fn further(
         let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
         further.add_networks(party, networks);
         if state.is_new() && section.has_empty_list(key) {
-            let flaw = InvalidValue::new("is empty, so it would match every client");
+            let error = InvalidValue::new("is empty, so it would match every client");
             let hint = "list the addresses, or omit the key to match all clients";
-            findings.add(&section.pointer_to(key), flaw.hint(hint));
+            findings.add(&section.pointer_to(key), error.hint(hint));
         }
     }
 
@@ -201,9 +201,9 @@ fn checked_regex(
     never_matches: impl Fn(&str) -> Result<(), InvalidValue>,
 ) -> Result<String, InvalidValue> {
     if text.len() > REGEX_BYTES {
-        let flaw =
+        let error =
             InvalidValue::new(format!("a regular expression must not exceed {REGEX_BYTES} bytes"));
-        return Err(flaw.code(ProblemCode::TooLarge));
+        return Err(error.code(ProblemCode::TooLarge));
     }
     if text.is_empty() {
         return Err(InvalidValue::new("the regular expression must not be empty"));
@@ -214,16 +214,16 @@ fn checked_regex(
         return Ok(text.to_owned());
     }
 
-    let bytes = size(text).map_err(|refused| regex_flaw(text, &refused))?;
+    let bytes = size(text).map_err(|refused| regex_error(text, &refused))?;
     never_matches(text)?;
     state.take_regex(bytes)?;
     Ok(text.to_owned())
 }
 
-fn regex_flaw(text: &str, refused: &RegexRefused) -> InvalidValue {
+fn regex_error(text: &str, refused: &RegexRefused) -> InvalidValue {
     if refused.too_large {
-        let flaw = InvalidValue::new(format!("{} is too large once compiled", quoted(text)));
-        return flaw.code(ProblemCode::TooLarge);
+        let error = InvalidValue::new(format!("{} is too large once compiled", quoted(text)));
+        return error.code(ProblemCode::TooLarge);
     }
     InvalidValue::new(format!(
         "{} is not a valid regular expression: {}",
@@ -241,15 +241,15 @@ impl Normal for Network {
 /// Reads a network or a single address.
 pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
     let wrong = || {
-        let flaw =
+        let error =
             InvalidValue::new(format!("{} is not a valid IP address or network", quoted(text)));
-        flaw.hint("use a value such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
+        error.hint("use a value such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")
     };
 
     if text.to_ascii_lowercase().starts_with("::ffff:") {
-        let flaw = InvalidValue::new(format!("{} is an IPv4-mapped IPv6 address", quoted(text)));
+        let error = InvalidValue::new(format!("{} is an IPv4-mapped IPv6 address", quoted(text)));
         return Err(
-            flaw.hint("use the plain IPv4 form, which is how client addresses are compared")
+            error.hint("use the plain IPv4 form, which is how client addresses are compared")
         );
     }
     Network::parse(text).ok_or_else(wrong)
@@ -258,8 +258,8 @@ pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
 fn header_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(text)?;
     if name == "host" {
-        let flaw = InvalidValue::new("the Host header cannot be used in a header condition");
-        return Err(flaw.hint("use match.hosts or hostRegex instead"));
+        let error = InvalidValue::new("the Host header cannot be used in a header condition");
+        return Err(error.hint("use match.hosts or hostRegex instead"));
     }
     Ok(name)
 }
@@ -311,8 +311,8 @@ mod tests {
         }
         let bomb = regex("((((a{50}){50}){50}){50})").unwrap_err();
         assert_eq!(bomb.code, ProblemCode::TooLarge);
-        let flaw = regex("a(b").unwrap_err();
-        assert_eq!(flaw.detail, "\"a(b\" is not a valid regular expression: unclosed group");
+        let error = regex("a(b").unwrap_err();
+        assert_eq!(error.detail, "\"a(b\" is not a valid regular expression: unclosed group");
     }
 
     /// Rules of 1,024 paths and less than 50 KB.
@@ -340,9 +340,9 @@ mod tests {
         while !state.is_exceeded() && taken < 100 {
             state.begin_rule();
             // What a rule may take, and no more.
-            let flaw = state.take_regex(REGEX_RULE_BYTES).err();
+            let error = state.take_regex(REGEX_RULE_BYTES).err();
             taken += 1;
-            assert_eq!(flaw.is_some(), state.is_exceeded());
+            assert_eq!(error.is_some(), state.is_exceeded());
         }
         assert_eq!(taken, REGEX_LEDGER_BYTES / REGEX_RULE_BYTES + 1);
         assert!(path_regex("(", &mut state).is_ok(), "nothing more is compiled");

@@ -1,8 +1,8 @@
 //! Refuses conditions that are well-formed but cannot match what their author meant, mostly because
 //! they use another proxy's syntax. Each error suggests a correction.
 //!
-//! These checks apply only to new rules. A rule that was accepted before stays in force, because
-//! its other conditions may match.
+//! These checks apply only to new rules. A rule that was accepted before stays active, because its
+//! other conditions may match.
 
 use tradewind_routing::matching::expression;
 
@@ -35,31 +35,31 @@ pub(crate) fn path(text: &str) -> Result<(), InvalidValue> {
     let Some(index) = text.split('/').position(stands_for_any) else { return Ok(()) };
 
     let segments: Vec<&str> = text.split('/').collect();
-    let flaw =
+    let error =
         InvalidValue::new(format!("{} would be matched literally, not as a pattern", quoted(text)));
     if index + 1 == segments.len() && matches!(segments[index], "*" | "**") {
         let prefix = segments[..index].join("/");
         let prefix = if prefix.is_empty() { "/" } else { &prefix };
-        return Err(flaw.hint(format!("use prefix: {prefix}, which matches all paths below it")));
+        return Err(error.hint(format!("use prefix: {prefix}, which matches all paths below it")));
     }
-    Err(flaw.hint("use a regex, with [^/]+ for one segment and .* for the rest of the path"))
+    Err(error.hint("use a regex, with [^/]+ for one segment and .* for the rest of the path"))
 }
 
 /// Refuses an expression that matches no path, or that was written to match only the start of a
 /// path.
 pub(crate) fn regex(text: &str) -> Result<(), InvalidValue> {
     if !expression::can_match_a_path(text) {
-        let flaw = InvalidValue::new(format!("{} cannot match any path", quoted(text)));
-        return Err(flaw.hint("the regex must match the whole path; start it with / or .*"));
+        let error = InvalidValue::new(format!("{} cannot match any path", quoted(text)));
+        return Err(error.hint("the regex must match the whole path; start it with / or .*"));
     }
 
     // Refuse an expression such as `^/api`, which was meant as a prefix. One that ends in `$` or in
     // a repetition is assumed to be meant for the whole path.
     let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
     if is_open {
-        let flaw = InvalidValue::new(format!("{} must match the whole path", quoted(text)));
+        let error = InvalidValue::new(format!("{} must match the whole path", quoted(text)));
         let longer = format!("{}.*", &text[1..]);
-        return Err(flaw.hint(format!("use {longer} to match all paths with this prefix")));
+        return Err(error.hint(format!("use {longer} to match all paths with this prefix")));
     }
     Ok(())
 }

@@ -157,7 +157,7 @@ pub struct InvalidValue {
 }
 
 impl InvalidValue {
-    /// Creates a flaw with the code `Invalid`.
+    /// Creates an error with the code `Invalid`.
     pub fn new(detail: impl Into<String>) -> InvalidValue {
         InvalidValue { code: ProblemCode::Invalid, detail: detail.into(), hint: None, meant: None }
     }
@@ -201,10 +201,10 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Records a flaw at the JSON pointer `at`, with password hashes removed.
-    pub(crate) fn add(&mut self, at: &str, flaw: InvalidValue) {
+    /// Records an error at the JSON pointer `at`, with password hashes removed.
+    pub(crate) fn add(&mut self, at: &str, error: InvalidValue) {
         if self.listed.len() < PROBLEMS {
-            let InvalidValue { code, detail, hint, meant } = flaw;
+            let InvalidValue { code, detail, hint, meant } = error;
             let pointer = without_hashes(at.to_owned());
             let detail = without_hashes(detail);
             let hint = hint.map(without_hashes);
@@ -224,9 +224,9 @@ impl Findings {
         self.add(at, InvalidValue::new(detail).code(code));
     }
 
-    /// Returns the value of `read`, or records its flaw and returns `None`.
+    /// Returns the value of `read`, or records its error and returns `None`.
     pub fn take<T>(&mut self, at: &str, read: Result<T, InvalidValue>) -> Option<T> {
-        read.map_err(|flaw| self.add(at, flaw)).ok()
+        read.map_err(|error| self.add(at, error)).ok()
     }
 
     /// Adds problems that were collected separately.

@@ -48,7 +48,7 @@ pub(crate) fn parse_duration_for(
     text: &str,
     fits: impl Fn(Duration) -> bool,
 ) -> Result<Duration, InvalidValue> {
-    read_duration(text).ok_or_else(|| duration_flaw(text, &fits))
+    read_duration(text).ok_or_else(|| duration_error(text, &fits))
 }
 
 fn read_duration(text: &str) -> Option<Duration> {
@@ -75,7 +75,7 @@ fn read_duration(text: &str) -> Option<Duration> {
 }
 
 /// Explains why a text is not a valid duration, and suggests the intended duration if possible.
-fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> InvalidValue {
+fn duration_error(text: &str, fits: &dyn Fn(Duration) -> bool) -> InvalidValue {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let with_unit = |unit: &str| spell_duration(digits, unit, fits);
     let usage = duration_usage(fits);
@@ -143,7 +143,7 @@ pub fn parse_size(text: &str) -> Result<u64, InvalidValue> {
         (Ok(amount), Some(shift)) => amount
             .checked_mul(1 << shift)
             .ok_or_else(|| InvalidValue::new(format!("{} exceeds the maximum size", quoted(text)))),
-        _ => Err(size_flaw(text, amount, unit)),
+        _ => Err(size_error(text, amount, unit)),
     }
 }
 
@@ -207,8 +207,8 @@ impl Normal for Percent {
     }
 }
 
-fn size_flaw(text: &str, amount: &str, unit: &str) -> InvalidValue {
-    let flaw = InvalidValue::new(format!("{} is not a valid size", quoted(text)));
+fn size_error(text: &str, amount: &str, unit: &str) -> InvalidValue {
+    let error = InvalidValue::new(format!("{} is not a valid size", quoted(text)));
     let wanted = match unit.trim().to_ascii_lowercase().as_str() {
         "k" | "kb" | "ki" | "kib" => Some("KiB"),
         "m" | "mb" | "mi" | "mib" => Some("MiB"),
@@ -219,8 +219,8 @@ fn size_flaw(text: &str, amount: &str, unit: &str) -> InvalidValue {
     };
 
     match wanted {
-        Some(unit) if !amount.is_empty() => flaw.did_you_mean(&format!("{amount}{unit}")),
-        _ => flaw.hint("use a size such as 64KiB or 1GiB"),
+        Some(unit) if !amount.is_empty() => error.did_you_mean(&format!("{amount}{unit}")),
+        _ => error.hint("use a size such as 64KiB or 1GiB"),
     }
 }
 
@@ -270,9 +270,9 @@ mod tests {
             ),
             ("999999999h", "\"999999999h\" is not a valid duration", "use a duration"),
         ] {
-            let flaw = parse_duration(text).unwrap_err();
-            assert_eq!(flaw.detail, detail);
-            assert!(flaw.hint.unwrap().starts_with(hint), "{text}");
+            let error = parse_duration(text).unwrap_err();
+            assert_eq!(error.detail, detail);
+            assert!(error.hint.unwrap().starts_with(hint), "{text}");
         }
     }
 

@@ -60,7 +60,7 @@ impl ReadState {
 
     /// Creates the state for rules that were accepted before, possibly by another release.
     ///
-    /// Such a rule stays in force even if parts of it can never match. Its regular expressions may
+    /// Such a rule stays active even if parts of it can never match. Its regular expressions may
     /// take twice the usual memory, because another release may have estimated their size
     /// differently.
     pub fn of_accepted_file() -> ReadState {

@@ -83,8 +83,8 @@ impl<'a> Section<'a> {
         findings.take(&self.at, self.chosen(keys))
     }
 
-    /// Returns which of `keys` is present, or a flaw unless it is exactly one. Unlike `choice`, it
-    /// reports nothing.
+    /// Returns which of `keys` is present, or an error unless it is exactly one. Unlike `choice`,
+    /// it reports nothing.
     pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, InvalidValue> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
         let (code, detail) = match given[..] {
@@ -182,13 +182,13 @@ impl<'a> Section<'a> {
     ) -> Option<u32> {
         let tree = self.tree(key)?;
         let Tree::Number(number) = tree else {
-            let mut flaw = wrong_type("a whole number", tree);
+            let mut error = wrong_type("a whole number", tree);
             if let Tree::Text(text) = tree
                 && text.parse::<u32>().is_ok()
             {
-                flaw = flaw.hint("remove the quotes");
+                error = error.hint("remove the quotes");
             }
-            findings.add(&self.pointer_to(key), flaw);
+            findings.add(&self.pointer_to(key), error);
             return None;
         };
 
@@ -218,8 +218,8 @@ impl<'a> Section<'a> {
     /// Reads a flag that must be `true` if it is present.
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
-        let flaw = InvalidValue::new("can only be true").hint("omit this key");
-        findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(flaw))
+        let error = InvalidValue::new("can only be true").hint("omit this key");
+        findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(error))
     }
 
     /// The items of the list under the key, each with its JSON pointer. A missing key has no items.
@@ -314,9 +314,9 @@ impl<'a> Section<'a> {
                 other => other.clone(),
             };
             let meant = Tree::List(items.iter().take(most_lists).map(wrapped).collect());
-            let flaw = wrong_type("a list of lists", scalar);
+            let error = wrong_type("a list of lists", scalar);
             findings
-                .add(&self.pointer_to(key), flaw.hint(format!("use {key}: {}", meant.inline())));
+                .add(&self.pointer_to(key), error.hint(format!("use {key}: {}", meant.inline())));
             return Vec::new();
         }
 
@@ -491,8 +491,8 @@ fn checked_entries<'a>(
 
     for (index, (key, _)) in entries.iter().enumerate() {
         if !is_known(key) {
-            let flaw = unknown_key(key, &keys());
-            findings.add(&pointer_to(at, key), flaw);
+            let error = unknown_key(key, &keys());
+            findings.add(&pointer_to(at, key), error);
         } else if entries[..index].iter().any(|(earlier, _)| earlier == key) {
             findings.note(&pointer_to(at, key), ProblemCode::Duplicate, "duplicate key");
         }
@@ -502,14 +502,14 @@ fn checked_entries<'a>(
 }
 
 fn unknown_key(key: &str, keys: &[&str]) -> InvalidValue {
-    let flaw =
+    let error =
         InvalidValue::new(format!("unknown key {}", quoted(key))).code(ProblemCode::UnknownKey);
     if keys.is_empty() {
-        return flaw.hint("this mapping does not accept any keys; use {}");
+        return error.hint("this mapping does not accept any keys; use {}");
     }
 
     let close = did_you_mean(key, keys).map(|hint| hint + " ").unwrap_or_default();
-    flaw.hint(format!("{close}valid keys: {}", keys.join(", ")))
+    error.hint(format!("{close}valid keys: {}", keys.join(", ")))
 }
 
 /// Replaces `tree` with the normal form of its parsed `value`, if they differ.
@@ -520,7 +520,7 @@ fn normalise(tree: &mut Tree, value: &impl Normal) {
     }
 }
 
-/// Parses a text value, and reports a wrong type or the parser's flaw.
+/// Parses a string value, and reports a wrong type or the parser's error.
 fn parsed<T>(
     tree: &Tree,
     at: &dyn Fn() -> String,
@@ -531,13 +531,13 @@ fn parsed<T>(
         match parse(&tree.inline()) {
             // The value would be invalid even in quotes, so report that mistake, such as a missing
             // unit.
-            Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
+            Err(error) => findings.add(&at(), error.code(ProblemCode::WrongType)),
             Ok(_) => _ = text(tree, at, findings),
         }
         return None;
     }
 
-    parse(text(tree, at, findings)?).map_err(|flaw| findings.add(&at(), flaw)).ok()
+    parse(text(tree, at, findings)?).map_err(|error| findings.add(&at(), error)).ok()
 }
 
 /// Returns the value as text, or reports its wrong type.
@@ -546,18 +546,18 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
         return Some(text);
     }
 
-    let mut flaw = wrong_type("a string", tree);
+    let mut error = wrong_type("a string", tree);
     if matches!(tree, Tree::Number(_) | Tree::Flag(_)) {
-        flaw = flaw.hint("put it in quotes");
+        error = error.hint("put it in quotes");
     }
-    findings.add(&at(), flaw);
+    findings.add(&at(), error);
     None
 }
 
 fn wrong_type(wanted: &str, found: &Tree) -> InvalidValue {
-    let flaw = InvalidValue::new(format!("expected {wanted}, found {}", found.describe()))
+    let error = InvalidValue::new(format!("expected {wanted}, found {}", found.describe()))
         .code(ProblemCode::WrongType);
-    if *found == Tree::Null { flaw.hint("omit this key, or set a value") } else { flaw }
+    if *found == Tree::Null { error.hint("omit this key, or set a value") } else { error }
 }
 
 fn too_many(found: usize, most: usize) -> InvalidValue {

@@ -60,8 +60,9 @@ impl UrlHost {
         // Anything else must be a DNS name.
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if name.len() > HOST_BYTES {
-            let flaw = InvalidValue::new(format!("a host name must not exceed {HOST_BYTES} bytes"));
-            return Err(flaw.code(ProblemCode::TooLarge));
+            let error =
+                InvalidValue::new(format!("a host name must not exceed {HOST_BYTES} bytes"));
+            return Err(error.code(ProblemCode::TooLarge));
         }
         name.split('.').try_for_each(|label| label_of_name(label).map_err(wrong))?;
 
@@ -94,17 +95,17 @@ impl UrlHost {
     }
 }
 
-/// The flaw for a URL or a host with a path, where only a host is expected. Suggests the host part
+/// The error for a URL or a host with a path, where only a host is expected. Suggests the host part
 /// if `fits` accepts it.
 fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> InvalidValue {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let host = split_port(authority).map_or(authority, |(host, _)| host);
 
-    let flaw = InvalidValue::new(format!("{} is a URL, not a host", quoted(text)));
+    let error = InvalidValue::new(format!("{} is a URL, not a host", quoted(text)));
     match [authority, host].into_iter().find(|host| fits(host)) {
-        Some(host) => flaw.did_you_mean(host),
-        None => flaw,
+        Some(host) => error.did_you_mean(host),
+        None => error,
     }
 }
 
@@ -112,8 +113,8 @@ fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> InvalidValue {
 pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
     // Refuse URLs and misplaced wildcards.
     if text == "*" {
-        let flaw = InvalidValue::new("\"*\" is not a valid host pattern");
-        return Err(flaw.hint("omit `hosts` to match any host"));
+        let error = InvalidValue::new("\"*\" is not a valid host pattern");
+        return Err(error.hint("omit `hosts` to match any host"));
     }
 
     let suffix = text.strip_prefix("*.");
@@ -135,10 +136,10 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, InvalidValue> {
     {
         let star = if suffix.is_some() { "*." } else { "" };
         let meant = format!("{star}{host}");
-        let flaw =
+        let error =
             InvalidValue::new(format!("{}: a host pattern must not include a port", quoted(text)));
         let is_valid = host_pattern(&meant).is_ok();
-        return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
+        return Err(if is_valid { error.did_you_mean(&meant) } else { error });
     }
 
     match (UrlHost::parse(rest)?, suffix) {
@@ -174,10 +175,10 @@ impl Normal for PoolName {
 
 pub(crate) fn pool_name(text: &str) -> Result<PoolName, InvalidValue> {
     PoolName::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a valid pool name", quoted(text)));
+        let error = InvalidValue::new(format!("{} is not a valid pool name", quoted(text)));
         match PoolName::parse(&text.to_ascii_lowercase()) {
-            Some(name) => flaw.hint(format!("did you mean \"{name}\"?")),
-            None => flaw.hint(format!(
+            Some(name) => error.hint(format!("did you mean \"{name}\"?")),
+            None => error.hint(format!(
                 "use 1 to {POOL_NAME_BYTES} characters from a-z, 0-9 and \"-_./\", starting and \
                  ending with a letter or digit, such as prod/shop"
             )),
@@ -263,20 +264,20 @@ pub fn target_path(text: &str) -> Result<String, InvalidValue> {
 fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidValue> {
     let wrong = |why: &str| InvalidValue::new(format!("{} {why}", quoted(text)));
     if text.len() > PATH_BYTES {
-        let flaw = InvalidValue::new(format!("a path must not exceed {PATH_BYTES} bytes"));
-        return Err(flaw.code(ProblemCode::TooLarge));
+        let error = InvalidValue::new(format!("a path must not exceed {PATH_BYTES} bytes"));
+        return Err(error.code(ProblemCode::TooLarge));
     }
 
     // Require a leading slash, and suggest what was probably meant.
     if !text.starts_with('/') {
-        let flaw = wrong("must start with \"/\"");
+        let error = wrong("must start with \"/\"");
         let meant = format!("/{text}");
         return Err(if variable::find(text).is_some() {
-            flaw.hint("omit it to keep the requested path, or build the path with pathTemplate")
+            error.hint("omit it to keep the requested path, or build the path with pathTemplate")
         } else if text.contains("://") || !fits(&meant) {
-            flaw
+            error
         } else {
-            flaw.did_you_mean(&meant)
+            error.did_you_mean(&meant)
         });
     }
 
@@ -285,13 +286,13 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidV
         return Err(wrong("contains a \"#\""));
     }
     if !text.bytes().all(|b| b.is_ascii_graphic()) {
-        let flaw = wrong("contains a space, a control character or a non-ASCII character");
-        return Err(flaw.hint("percent-encode the character"));
+        let error = wrong("contains a space, a control character or a non-ASCII character");
+        return Err(error.hint("percent-encode the character"));
     }
     // The HTTP parser refuses such a path in a request, so it could never match.
     if PathAndQuery::try_from(text).is_err() {
-        let flaw = wrong("contains a character that is not allowed in a path");
-        return Err(flaw.hint("percent-encode the character"));
+        let error = wrong("contains a character that is not allowed in a path");
+        return Err(error.hint("percent-encode the character"));
     }
 
     Ok(text.to_owned())
@@ -300,9 +301,9 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidV
 /// Reads a header name into lower case.
 pub(crate) fn header_name(text: &str) -> Result<String, InvalidValue> {
     if text.len() > HEADER_NAME_BYTES {
-        let flaw =
+        let error =
             InvalidValue::new(format!("a header name must not exceed {HEADER_NAME_BYTES} bytes"));
-        return Err(flaw.code(ProblemCode::TooLarge));
+        return Err(error.code(ProblemCode::TooLarge));
     }
 
     if is_token(text) {
@@ -341,11 +342,11 @@ pub(crate) fn header_value(text: &str) -> Result<String, InvalidValue> {
 pub(crate) fn query_part(text: &str) -> Result<String, InvalidValue> {
     let value = bounded_value(text)?;
     if !value.bytes().all(|b| b.is_ascii_graphic() && b != b'&' && b != b'#') {
-        let flaw = InvalidValue::new(format!(
+        let error = InvalidValue::new(format!(
             "{} contains a character that is not allowed in a query parameter",
             quoted(text)
         ));
-        return Err(flaw.hint("percent-encode the character, as clients do"));
+        return Err(error.hint("percent-encode the character, as clients do"));
     }
     Ok(value)
 }
@@ -353,9 +354,9 @@ pub(crate) fn query_part(text: &str) -> Result<String, InvalidValue> {
 pub(crate) fn client_scheme(text: &str) -> Result<ClientScheme, InvalidValue> {
     let schemes = [ClientScheme::Http, ClientScheme::Https];
     schemes.into_iter().find(|it| text.eq_ignore_ascii_case(it.as_str())).ok_or_else(|| {
-        let flaw =
+        let error =
             InvalidValue::new(format!("invalid scheme {}: expected http or https", quoted(text)));
-        flaw.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
+        error.suggest(text, &schemes.map(ClientScheme::as_str), &[("https://", "https")])
     })
 }
 
@@ -365,8 +366,8 @@ pub(crate) fn method(text: &str) -> Result<String, InvalidValue> {
     if !is_token(text) || text.len() > LABEL_BYTES {
         Err(InvalidValue::new(format!("{} is not a valid HTTP method", quoted(text))))
     } else if upper != text {
-        let flaw = InvalidValue::new(format!("{} must be in upper case", quoted(text)));
-        Err(flaw.did_you_mean(&upper))
+        let error = InvalidValue::new(format!("{} must be in upper case", quoted(text)));
+        Err(error.did_you_mean(&upper))
     } else {
         Ok(upper)
     }
@@ -399,8 +400,8 @@ pub(crate) fn is_token(text: &str) -> bool {
 /// Reads a value of at most `FIELD_VALUE_BYTES` bytes.
 pub(crate) fn bounded_value(text: &str) -> Result<String, InvalidValue> {
     if text.len() > FIELD_VALUE_BYTES {
-        let flaw = InvalidValue::new(format!("a value must not exceed {FIELD_VALUE_BYTES} bytes"));
-        return Err(flaw.code(ProblemCode::TooLarge));
+        let error = InvalidValue::new(format!("a value must not exceed {FIELD_VALUE_BYTES} bytes"));
+        return Err(error.code(ProblemCode::TooLarge));
     }
     Ok(text.to_owned())
 }

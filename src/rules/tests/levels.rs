@@ -148,7 +148,7 @@ fn standby_gets_none_of(requests: usize) {
     for policy in POLICIES {
         let targets = json!([{ "priority": 1, "latencyHint": "1ms" }, {}, {}]);
         let mut node = Node::new("fra", targets, &balance(policy, json!({})));
-        // Being slow is no reason to leave the primaries.
+        // Slow primaries do not cause a failover.
         let counts = node.serve(requests, |target| if target == 0 { 1.0 } else { 200.0 });
         assert_eq!(counts[0], 0, "{policy}");
     }

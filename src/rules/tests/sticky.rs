@@ -1,4 +1,4 @@
-//! Sticky cookies: their values, which targets they open, and where new visitors go.
+//! Sticky cookies: their values, which targets they can select, and where new clients go.
 
 use std::time::Duration;
 

@@ -447,11 +447,11 @@ fn parse_parts(
 
 pub fn read_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+        let error = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
         let lower = text.to_ascii_lowercase().replace(' ', "-");
         match RuleId::parse(&lower) {
-            Some(id) => flaw.hint(format!("did you mean \"{id}\"?")),
-            None => flaw.hint(
+            Some(id) => error.hint(format!("did you mean \"{id}\"?")),
+            None => error.hint(
                 "use 1 to 128 characters from a-z, 0-9 and \"-._\", starting and ending with a \
                  letter or digit",
             ),

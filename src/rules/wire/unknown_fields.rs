@@ -17,9 +17,9 @@ use crate::schema::section::pointer_to;
 pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
     let mut findings = Findings::default();
     for (at, number) in unknown_fields(request, "", bytes) {
-        let flaw = InvalidValue::new(format!("field number {number} is not recognised"));
-        let flaw = flaw.code(ProblemCode::UnknownKey).hint("it may belong to a later release");
-        findings.add(&at, flaw);
+        let error = InvalidValue::new(format!("field number {number} is not recognised"));
+        let error = error.code(ProblemCode::UnknownKey).hint("it may belong to a later release");
+        findings.add(&at, error);
     }
     findings.finish(Some(())).err()
 }

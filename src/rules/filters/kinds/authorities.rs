@@ -15,8 +15,8 @@ pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let all: Option<Vec<Vec<u8>>> = pem.split("-----BEGIN ").skip(1).map(certificate).collect();
 
     all.filter(|all| !all.is_empty() && pem.trim().contains('\n')).ok_or_else(|| {
-        let flaw = InvalidValue::new("must be a list of PEM-encoded certificates");
-        flaw.hint("use `ca: |` followed by the contents of the CA file, without any private key")
+        let error = InvalidValue::new("must be a list of PEM-encoded certificates");
+        error.hint("use `ca: |` followed by the contents of the CA file, without any private key")
     })
 }
 

@@ -62,9 +62,11 @@ fn read(
 
     let off = settings.flag("off", findings).unwrap_or(false);
     if off && let Some(key) = settings.other_keys(&["off"]).first() {
-        let flaw = InvalidValue::new("has no effect with off: true").code(ProblemCode::Conflict);
-        findings
-            .add(&settings.pointer_to(key), flaw.hint("remove either `off` or all other settings"));
+        let error = InvalidValue::new("has no effect with off: true").code(ProblemCode::Conflict);
+        findings.add(
+            &settings.pointer_to(key),
+            error.hint("remove either `off` or all other settings"),
+        );
     }
 
     let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
@@ -122,9 +124,9 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     }
 
     if names.iter().any(|name| name == NO_COOKIE) {
-        let flaw = InvalidValue::new("`none` cannot be combined with other cookie names")
+        let error = InvalidValue::new("`none` cannot be combined with other cookie names")
             .code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to(key), flaw.hint(hint));
+        findings.add(&settings.pointer_to(key), error.hint(hint));
     }
 
     (!names.is_empty()).then_some(SessionCookies(names))
@@ -142,8 +144,8 @@ fn ttl(text: &str) -> Result<Duration, InvalidValue> {
 fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_UNCONFIRMED)?;
     if time > MAX_UNCONFIRMED {
-        let flaw = InvalidValue::new("exceeds the maximum cache retention of 30 days");
-        return Err(flaw.hint(format!("use at most {}", show_duration(MAX_UNCONFIRMED))));
+        let error = InvalidValue::new("exceeds the maximum cache retention of 30 days");
+        return Err(error.hint(format!("use at most {}", show_duration(MAX_UNCONFIRMED))));
     }
     Ok(time)
 }
@@ -152,9 +154,9 @@ fn duration(text: &str) -> Result<Duration, InvalidValue> {
 fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::query_part(text)?;
     if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {
-        let flaw =
+        let error =
             InvalidValue::new(format!("{} is not a valid query parameter name", quoted(text)));
-        return Err(flaw.hint("use a name such as fbclid, or a prefix such as \"utm_*\""));
+        return Err(error.hint("use a name such as fbclid, or a prefix such as \"utm_*\""));
     }
     Ok(name)
 }

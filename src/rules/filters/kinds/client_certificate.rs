@@ -49,13 +49,14 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     if !reading.matching.has_hosts_or_own_ports && !reading.matching.has_problems {
-        let flaw = InvalidValue::new(
+        let error = InvalidValue::new(
             "requires match.hosts; otherwise browsers would prompt for a \
              certificate on every host",
         );
         findings.add(
             &settings.at,
-            flaw.code(ProblemCode::Missing)
+            error
+                .code(ProblemCode::Missing)
                 .hint("list the hosts that require a client certificate, or use a named port"),
         );
     }
@@ -98,11 +99,11 @@ fn read(
 fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) -> Vec<String> {
     let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list(key) {
-        let flaw =
+        let error =
             InvalidValue::new("is empty, so any certificate issued by the CAs would be accepted");
         findings.add(
             &settings.pointer_to(key),
-            flaw.hint("list the allowed names, or omit the key to allow any name"),
+            error.hint("list the allowed names, or omit the key to allow any name"),
         );
     }
     names
@@ -131,11 +132,11 @@ fn hex_digits(text: &str) -> Option<String> {
 fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
     let all = certificates(pem)?;
     if all.len() > CLIENT_AUTHORITIES {
-        let flaw = InvalidValue::new(format!(
+        let error = InvalidValue::new(format!(
             "contains {} CAs, but the limit is {CLIENT_AUTHORITIES}",
             all.len()
         ));
-        return Err(flaw
+        return Err(error
             .code(ProblemCode::TooLarge)
             .hint("list only the CAs that issue your client certificates"));
     }
@@ -152,8 +153,8 @@ fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, InvalidValue> {
 /// Reads the name of a client. Any printable text is allowed, because it may be a common name.
 fn client_name(text: &str) -> Result<String, InvalidValue> {
     if text.trim().is_empty() || text.contains(char::is_control) {
-        let flaw = InvalidValue::new("must not be empty or contain control characters");
-        return Err(flaw.hint("use a DNS name, a URI or a common name"));
+        let error = InvalidValue::new("must not be empty or contain control characters");
+        return Err(error.hint("use a DNS name, a URI or a common name"));
     }
     Ok(text.to_owned())
 }
@@ -164,8 +165,8 @@ fn field_name(text: &str) -> Result<String, InvalidValue> {
         return Ok(text.to_owned());
     }
 
-    let flaw = InvalidValue::new(format!("unknown certificate field {}", quoted(text)));
-    Err(flaw.hint(format!("valid fields: {}", names.join(", "))))
+    let error = InvalidValue::new(format!("unknown certificate field {}", quoted(text)));
+    Err(error.hint(format!("valid fields: {}", names.join(", "))))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {

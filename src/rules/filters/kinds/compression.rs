@@ -141,9 +141,9 @@ fn forbids_changes(directives: &[u8]) -> bool {
 fn coding(text: &str) -> Result<Coding, InvalidValue> {
     let names = Coding::ALL.map(Coding::name);
     Coding::ALL.into_iter().find(|coding| coding.name() == text).ok_or_else(|| {
-        let flaw =
+        let error =
             InvalidValue::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
-        flaw.suggest(text, &names, &[("brotli", "br"), ("zstandard", "zstd")])
+        error.suggest(text, &names, &[("brotli", "br"), ("zstandard", "zstd")])
     })
 }
 
@@ -161,8 +161,8 @@ fn media_type(text: &str) -> Result<String, InvalidValue> {
             Ok(text.to_ascii_lowercase())
         }
         _ => {
-            let flaw = InvalidValue::new(format!("{} is not a valid media type", quoted(text)));
-            Err(flaw.hint("use a media type such as text/css or text/*"))
+            let error = InvalidValue::new(format!("{} is not a valid media type", quoted(text)));
+            Err(error.hint("use a media type such as text/css or text/*"))
         }
     }
 }

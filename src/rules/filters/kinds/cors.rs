@@ -78,9 +78,9 @@ fn read(
     settings.require("origins", findings);
     let origins = settings.read_list("origins", CONDITIONS, OriginPattern::parse, findings);
     if settings.has_empty_list("origins") {
-        let flaw = InvalidValue::new("must list at least one origin")
+        let error = InvalidValue::new("must list at least one origin")
             .hint("use \"*\" to allow any origin");
-        findings.add(&settings.pointer_to("origins"), flaw);
+        findings.add(&settings.pointer_to("origins"), error);
     }
 
     let methods = settings.read_list("methods", CONDITIONS, text::method, findings);
@@ -90,11 +90,12 @@ fn read(
 
     let credentials = settings.flag("credentials", findings).unwrap_or_default();
     if credentials && origins.contains(&OriginPattern::Any) {
-        let flaw = InvalidValue::new(
+        let error = InvalidValue::new(
             "would allow any website to send requests with your users' credentials",
         );
-        let flaw = flaw.code(ProblemCode::Conflict).hint("list specific origins instead of \"*\"");
-        findings.add(&settings.pointer_to("credentials"), flaw);
+        let error =
+            error.code(ProblemCode::Conflict).hint("list specific origins instead of \"*\"");
+        findings.add(&settings.pointer_to("credentials"), error);
     }
 
     let max_age = settings.read("maxAge", max_age, findings);

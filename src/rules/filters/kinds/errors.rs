@@ -129,9 +129,9 @@ fn statuses(text: &str) -> Result<ErrorStatuses, InvalidValue> {
         "4xx" => Ok(ErrorStatuses::Client),
         "5xx" => Ok(ErrorStatuses::Server),
         _ => one().map(ErrorStatuses::One).ok_or_else(|| {
-            let flaw = InvalidValue::new(format!("{} is not an error status", quoted(text)));
+            let error = InvalidValue::new(format!("{} is not an error status", quoted(text)));
             let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
-            flaw.hint(STATUSES_HINT).suggest(text, &["4xx", "5xx"], &ranges)
+            error.hint(STATUSES_HINT).suggest(text, &["4xx", "5xx"], &ranges)
         }),
     }
 }

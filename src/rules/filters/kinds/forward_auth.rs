@@ -51,9 +51,9 @@ fn read(
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
     if settings.has_empty_list("copyCookies") {
-        let flaw = InvalidValue::new("must list at least one cookie")
+        let error = InvalidValue::new("must list at least one cookie")
             .hint("omit it to forward all cookies");
-        findings.add(&settings.pointer_to("copyCookies"), flaw);
+        findings.add(&settings.pointer_to("copyCookies"), error);
     }
 
     // Read how approvals are reused.
@@ -62,11 +62,11 @@ fn read(
         .section("rememberBy", findings)
         .and_then(|mut section| read_remember_by(&mut section, findings));
     if settings.has("rememberBy") && !settings.has("remember") {
-        let flaw =
+        let error =
             InvalidValue::new("has no effect without `remember`").code(ProblemCode::Conflict);
         findings.add(
             &settings.pointer_to("rememberBy"),
-            flaw.hint("add a duration, such as remember: 30s"),
+            error.hint("add a duration, such as remember: 30s"),
         );
     }
 
@@ -86,18 +86,18 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
     let cookies = section.read_list("cookies", CONDITIONS, text::cookie_name, findings);
     let headers = section.read_list("headers", CONDITIONS, text::header_name, findings);
     if !section.has_content("cookies") && !section.has_content("headers") {
-        let flaw = InvalidValue::new("either `cookies` or `headers` is required")
+        let error = InvalidValue::new("either `cookies` or `headers` is required")
             .code(ProblemCode::Missing);
         findings.add(
             &section.at,
-            flaw.hint("list the cookies or headers that the auth service reads credentials from"),
+            error.hint("list the cookies or headers that the auth service reads credentials from"),
         );
     }
 
     if !section.has("identityHeader") {
-        let flaw = InvalidValue::new("is required").code(ProblemCode::Missing);
+        let error = InvalidValue::new("is required").code(ProblemCode::Missing);
         let hint = "set it to the header in which the auth service returns the user";
-        findings.add(&section.pointer_to("identityHeader"), flaw.hint(hint));
+        findings.add(&section.pointer_to("identityHeader"), error.hint(hint));
     }
 
     let identity_header = section.read("identityHeader", text::header_name, findings)?;
@@ -132,8 +132,8 @@ fn rule_id(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
-    Err(flaw.hint("create a rule for the auth service, and use its id here"))
+    let error = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+    Err(error.hint("create a rule for the auth service, and use its id here"))
 }
 
 fn remembered(text: &str) -> Result<Duration, InvalidValue> {

@@ -115,8 +115,8 @@ pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
 fn header_name(name: &str) -> Result<String, InvalidValue> {
     let name = text::header_name(name)?;
     if name == "host" {
-        let flaw = InvalidValue::new("the \"host\" header cannot be edited");
-        return Err(flaw.hint("use a rewrite filter to change the host"));
+        let error = InvalidValue::new("the \"host\" header cannot be edited");
+        return Err(error.hint("use a rewrite filter to change the host"));
     }
     if NOT_EDITABLE.contains(&name.as_str()) {
         return Err(InvalidValue::new(format!("{} is set by the proxy", quoted(&name))));

@@ -66,11 +66,11 @@ fn read(
         copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
     };
     if source.header.as_ref().is_some_and(|name| *name != AUTHORIZATION && is_copied_to(name)) {
-        let flaw =
+        let error =
             InvalidValue::new("this header is also used in copyClaims").code(ProblemCode::Conflict);
         findings.add(
             &settings.pointer_to("tokenHeader"),
-            flaw.hint("copy the claim to another header"),
+            error.hint("copy the claim to another header"),
         );
     }
 
@@ -95,8 +95,8 @@ fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenLoca
 
 fn token_header(name: &str) -> Result<String, InvalidValue> {
     if name.eq_ignore_ascii_case("cookie") {
-        let flaw = InvalidValue::new("the Cookie header cannot be used as the token header");
-        return Err(flaw.hint("use tokenCookie to read the token from a cookie"));
+        let error = InvalidValue::new("the Cookie header cannot be used as the token header");
+        return Err(error.hint("use tokenCookie to read the token from a cookie"));
     }
     header(name)
 }
@@ -131,6 +131,6 @@ fn url(text: &str) -> Result<String, InvalidValue> {
         return Ok(text.to_owned());
     }
 
-    let flaw = InvalidValue::new(format!("{} is not a valid URL", quoted(text)));
-    Err(flaw.hint("use the jwks_uri from the issuer's /.well-known/openid-configuration"))
+    let error = InvalidValue::new(format!("{} is not a valid URL", quoted(text)));
+    Err(error.hint("use the jwks_uri from the issuer's /.well-known/openid-configuration"))
 }

@@ -43,8 +43,8 @@ fn read(
     let size = settings.read("maxBody", Size::parse, findings).map(|size| size.0);
     let omits_body = settings.flag("omitBody", findings).unwrap_or_default();
     if omits_body && size.is_some() {
-        let flaw = InvalidValue::new("has no effect with omitBody").code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("maxBody"), flaw.hint("remove one of them"));
+        let error = InvalidValue::new("has no effect with omitBody").code(ProblemCode::Conflict);
+        findings.add(&settings.pointer_to("maxBody"), error.hint("remove one of them"));
     }
 
     let max_body = (!omits_body).then_some(size.unwrap_or(DEFAULT_MAX_BODY));
@@ -53,8 +53,8 @@ fn read(
 
 fn rule_id(text: &str) -> Result<RuleId, InvalidValue> {
     RuleId::parse(text).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
-        flaw.hint("create a rule with the mirror targets, and use its id here")
+        let error = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+        error.hint("create a rule with the mirror targets, and use its id here")
     })
 }
 

@@ -48,13 +48,12 @@ pub(crate) fn read_accepted_line(line: &str) -> Result<User, InvalidValue> {
     // Drop a third field, which nginx and Apache treat as a comment.
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
-        let flaw = InvalidValue::new(format!(
+        let error = InvalidValue::new(format!(
             "the password hash of {} is missing or redacted",
             quoted(name)
         ));
-        return Err(
-            flaw.hint("fetch the rule with a token that has write access to it, or set a new hash")
-        );
+        return Err(error
+            .hint("fetch the rule with a token that has write access to it, or set a new hash"));
     }
 
     if !HASH_PREFIXES.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
@@ -250,11 +249,11 @@ mod tests {
             ("anna:$2y$18$a", "takes too long"),
             ("anna:$6$rounds=999999999$a$b", "takes too long"),
         ] {
-            let flaw = read_line(line).unwrap_err();
+            let error = read_line(line).unwrap_err();
             assert!(
-                flaw.detail.contains(cause) && !flaw.detail.contains("secret"),
+                error.detail.contains(cause) && !error.detail.contains("secret"),
                 "{}",
-                flaw.detail
+                error.detail
             );
         }
     }

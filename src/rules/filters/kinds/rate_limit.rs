@@ -151,11 +151,11 @@ fn scope(text: &str) -> Result<LimitScope, InvalidValue> {
         "fleet" => Ok(LimitScope::Fleet),
         _ => {
             let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
-            let flaw = InvalidValue::new(format!(
+            let error = InvalidValue::new(format!(
                 "invalid scope {}: expected node or fleet",
                 quoted(text)
             ));
-            Err(flaw.suggest(text, &["node", "fleet"], &others))
+            Err(error.suggest(text, &["node", "fleet"], &others))
         }
     }
 }

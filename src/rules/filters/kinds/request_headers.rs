@@ -43,9 +43,9 @@ pub(super) fn read_edits(
 ) -> HeaderEdits {
     let edits = header_edits::read(settings, reading.matching, findings);
     if edits.security {
-        let flaw = InvalidValue::new("security headers apply only to responses")
+        let error = InvalidValue::new("security headers apply only to responses")
             .code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("security"), flaw.hint("move it to responseHeaders"));
+        findings.add(&settings.pointer_to("security"), error.hint("move it to responseHeaders"));
     }
 
     // Refuse edits of `Via` and `CDN-Loop`, which the proxy needs to detect forwarding loops.

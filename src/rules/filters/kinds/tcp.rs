@@ -34,8 +34,8 @@ fn read(
 
     for (key, is_given) in [("alpn", !alpn.is_empty()), ("startTls", answers_postgres)] {
         if is_given && !terminates {
-            let flaw = InvalidValue::new("has no effect without TLS").code(ProblemCode::Conflict);
-            findings.add(&settings.pointer_to(key), flaw.hint("add terminateTls: true"));
+            let error = InvalidValue::new("has no effect without TLS").code(ProblemCode::Conflict);
+            findings.add(&settings.pointer_to(key), error.hint("add terminateTls: true"));
         }
     }
 
@@ -49,6 +49,6 @@ fn protocol(text: &str) -> Result<String, InvalidValue> {
     {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not a valid protocol name", quoted(text)));
-    Err(flaw.hint("use the ALPN name that clients send, such as mqtt or postgresql"))
+    let error = InvalidValue::new(format!("{} is not a valid protocol name", quoted(text)));
+    Err(error.hint("use the ALPN name that clients send, such as mqtt or postgresql"))
 }

@@ -28,11 +28,11 @@ pub(crate) fn read(
 
 /// Reads `host`, which is the same for every request.
 pub(crate) fn fixed_host(text: &str) -> Result<String, InvalidValue> {
-    text::authority(text).map_err(|flaw| match variable::find(text) {
+    text::authority(text).map_err(|error| match variable::find(text) {
         Some(_) => {
-            flaw.hint("omit it to keep the requested host, or build the host with hostTemplate")
+            error.hint("omit it to keep the requested host, or build the host with hostTemplate")
         }
-        None => flaw,
+        None => error,
     })
 }
 
@@ -44,13 +44,13 @@ fn checked(
     check: fn(Vec<TemplatePart>, &str) -> Result<Vec<TemplatePart>, InvalidValue>,
 ) -> Result<Vec<TemplatePart>, InvalidValue> {
     let read = |text: &str| check(template::parse(text, matching)?, text);
-    read(text).map_err(|flaw| {
+    read(text).map_err(|error| {
         // nginx's `$request_uri` includes the query. Suggest only `{path}` for it, because a
         // template without a query keeps the request's query.
         let meant = variable::translate(&text.replace("$request_uri", "{path}"), Braces::Values);
         match meant.filter(|meant| read(meant).is_ok()) {
-            Some(meant) => flaw.did_you_mean(&meant),
-            None => flaw,
+            Some(meant) => error.did_you_mean(&meant),
+            None => error,
         }
     })
 }
@@ -63,20 +63,20 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, I
         TemplatePart::Header(_) | TemplatePart::Parameter(_) => false,
     };
     if !parts.iter().all(of_host) {
-        let flaw = InvalidValue::new(format!(
+        let error = InvalidValue::new(format!(
             "{} contains a variable that cannot be used in a host",
             quoted(template)
         ));
-        return Err(flaw.hint("a host template can contain only {host} and captured groups"));
+        return Err(error.hint("a host template can contain only {host} and captured groups"));
     }
 
-    text::authority(&example(&parts, "a")).map_err(|flaw| invalid_url(template, &flaw))?;
+    text::authority(&example(&parts, "a")).map_err(|error| invalid_url(template, &error))?;
     Ok(parts)
 }
 
 fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, InvalidValue> {
     let example = example(&parts, "/a");
-    text::target_path(&example).map_err(|flaw| invalid_url(template, &flaw))?;
+    text::target_path(&example).map_err(|error| invalid_url(template, &error))?;
     if example.starts_with("//") {
         return Err(InvalidValue::new(format!(
             "{} would be interpreted as a different host",

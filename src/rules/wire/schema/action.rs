@@ -67,9 +67,9 @@ fn targets(
     findings: &mut Findings,
 ) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
-        let flaw = InvalidValue::new("empty target list");
+        let error = InvalidValue::new("empty target list");
         let hint = "to keep a target without sending it traffic, set its weight to 0";
-        findings.add(&data.pointer_to("targets"), flaw.hint(hint));
+        findings.add(&data.pointer_to("targets"), error.hint(hint));
         return None;
     }
 
@@ -144,10 +144,10 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
     let via = section.read("via", |text| via(text, has_region), findings);
     if via.is_some() && !has_region {
-        let flaw = InvalidValue::new("the target has no region").code(ProblemCode::Conflict);
+        let error = InvalidValue::new("the target has no region").code(ProblemCode::Conflict);
         let hint = "add region: NAME, matching the --region of the nodes that can \
                     reach the target";
-        findings.add(&section.pointer_to("via"), flaw.hint(hint));
+        findings.add(&section.pointer_to("via"), error.hint(hint));
     }
 
     let mut address = address?;
@@ -158,14 +158,14 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
 
     // Refuse TLS settings for a target without TLS.
     if address.scheme != Scheme::Https && section.has("serverName") {
-        let flaw = InvalidValue::new(format!("{address} does not use TLS"));
-        let flaw = flaw.code(ProblemCode::Conflict).hint("use https://");
-        findings.add(&section.pointer_to("serverName"), flaw);
+        let error = InvalidValue::new(format!("{address} does not use TLS"));
+        let error = error.code(ProblemCode::Conflict).hint("use https://");
+        findings.add(&section.pointer_to("serverName"), error);
     }
     if address.scheme != Scheme::Https && protocol.is_some() {
-        let flaw = InvalidValue::new("`protocol` is only supported for https:// targets");
-        let flaw = flaw.code(ProblemCode::Conflict).hint("remove it");
-        findings.add(&section.pointer_to("protocol"), flaw);
+        let error = InvalidValue::new("`protocol` is only supported for https:// targets");
+        let error = error.code(ProblemCode::Conflict).hint("remove it");
+        findings.add(&section.pointer_to("protocol"), error);
     }
 
     Some(Target {
@@ -189,8 +189,8 @@ fn protocol(text: &str) -> Result<&'static str, InvalidValue> {
     if text.eq_ignore_ascii_case(HTTP1) {
         return Ok(HTTP1);
     }
-    let flaw = InvalidValue::new(format!("invalid protocol {}: expected {HTTP1}", quoted(text)));
-    Err(flaw.hint("omit it to use HTTP/2 if the target supports it"))
+    let error = InvalidValue::new(format!("invalid protocol {}: expected {HTTP1}", quoted(text)));
+    Err(error.hint("omit it to use HTTP/2 if the target supports it"))
 }
 
 /// Reads `via`, which selects how nodes of other regions reach a target.
@@ -199,14 +199,14 @@ fn via(text: &str, has_region: bool) -> Result<&'static str, InvalidValue> {
         return Ok(value);
     }
 
-    let flaw =
+    let error =
         InvalidValue::new(format!("invalid value {}: expected region or fallback", quoted(text)));
     let form = match text::label(text) {
         _ if has_region => String::from("via: region"),
         Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),
         _ => String::from("region: NAME, via: region"),
     };
-    Err(flaw.hint(format!(
+    Err(error.hint(format!(
         "use {form} if only nodes in the target's region can reach it; otherwise omit `via`"
     )))
 }
@@ -221,8 +221,8 @@ fn server_name(text: &str) -> Result<Arc<str>, InvalidValue> {
         return Ok(name.into());
     }
 
-    let flaw = InvalidValue::new(format!("{} is an IP address, not a DNS name", quoted(text)));
-    Err(flaw.hint("omit serverName to verify the certificate against the host in `url`"))
+    let error = InvalidValue::new(format!("{} is an IP address, not a DNS name", quoted(text)));
+    Err(error.hint("omit serverName to verify the certificate against the host in `url`"))
 }
 
 fn latency_hint(text: &str) -> Result<Duration, InvalidValue> {

@@ -40,18 +40,18 @@ pub(super) fn read(
         sticky: sticky(&mut section, findings),
     };
     if options.sticky.is_some() && matches!(balance, Balance::Hash(_)) {
-        let flaw =
+        let error =
             InvalidValue::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
         let hint = "the sticky cookie already keeps clients on their targets; remove \
                     `policy` and `hash`";
-        findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
+        findings.add(&section.pointer_to("sticky"), error.hint(hint));
     }
 
     let has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
     if has_bounded_load && !section.has("hash") {
-        let flaw = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
+        let error = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
         let hint = "remove it, or balance by load with policy: least_requests";
-        findings.add(&section.pointer_to("boundedLoad"), flaw.hint(hint));
+        findings.add(&section.pointer_to("boundedLoad"), error.hint(hint));
     }
 
     (balance, (options != BalanceOptions::default()).then(|| Box::new(options)), has_bounded_load)
@@ -89,7 +89,7 @@ pub(super) fn check_regions(
 
         // Report the entry if it applies to no node, or allows no target. The targets of pools are
         // not known here.
-        let flaw = if is_shadowed {
+        let error = if is_shadowed {
             InvalidValue::new("never applies, because earlier entries apply to all of its nodes")
                 .hint("a node uses the first entry that matches it; move this entry up")
         } else if has_pools {
@@ -104,7 +104,7 @@ pub(super) fn check_regions(
         };
 
         let at = format!("{}/regions/{index}", data.pointer_to("balance"));
-        findings.add(&at, flaw.code(ProblemCode::Conflict));
+        findings.add(&at, error.code(ProblemCode::Conflict));
     }
 }
 
@@ -117,8 +117,8 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
     if policy == Some(Policy::Hash) {
         section.require("hash", findings);
     } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
-        let flaw = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
-        findings.add(&section.pointer_to("hash"), flaw);
+        let error = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
+        findings.add(&section.pointer_to("hash"), error);
     }
 
     match policy {
@@ -149,9 +149,9 @@ impl Policy {
         Policy::parse(text).ok_or_else(|| {
             let names = Policy::ALL.map(Policy::as_str);
             let detail = format!("{} is not one of {}", quoted(text), names.join(", "));
-            let flaw = InvalidValue::new(detail);
+            let error = InvalidValue::new(detail);
             if ["ip_hash", "source"].contains(&text) {
-                return flaw.hint("use policy: hash, hash: { clientIp: true }");
+                return error.hint("use policy: hash, hash: { clientIp: true }");
             }
 
             let others = [
@@ -161,7 +161,7 @@ impl Policy {
                 ("wrr", "round_robin"),
                 ("failover", "first"),
             ];
-            flaw.suggest(text, &names, &others)
+            error.suggest(text, &names, &others)
         })
     }
 }
@@ -189,9 +189,9 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
 
         entry.require("use", findings);
         if entry.has_empty_list("use") {
-            let flaw = InvalidValue::new("must list at least one step")
+            let error = InvalidValue::new("must list at least one step")
                 .hint("use a list such as [[own], [any]]");
-            findings.add(&entry.pointer_to("use"), flaw);
+            findings.add(&entry.pointer_to("use"), error);
         }
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
         entries.push(RegionPreference { from, steps });
@@ -204,8 +204,8 @@ fn node_region(text: &str) -> Result<String, InvalidValue> {
     match region_name(text)? {
         RegionName::Named(region) => Ok(region),
         RegionName::Own | RegionName::Any => {
-            let flaw = InvalidValue::new(format!("{} is not a region name", quoted(text)));
-            Err(flaw.hint("omit `from` to match all nodes"))
+            let error = InvalidValue::new(format!("{} is not a region name", quoted(text)));
+            Err(error.hint("omit `from` to match all nodes"))
         }
     }
 }
@@ -230,9 +230,9 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
 
     let cookie = cookie?;
     if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
-        let flaw = InvalidValue::new("browsers only accept a __Host- cookie if its path is /");
-        let flaw = flaw.code(ProblemCode::Conflict).hint("omit `path`");
-        findings.add(&section.pointer_to("path"), flaw);
+        let error = InvalidValue::new("browsers only accept a __Host- cookie if its path is /");
+        let error = error.code(ProblemCode::Conflict).hint("omit `path`");
+        findings.add(&section.pointer_to("path"), error);
     }
 
     Some(Sticky { cookie, max_age, path, same_site })
@@ -253,9 +253,9 @@ fn cookie_path(text: &str) -> Result<String, InvalidValue> {
         return Err(InvalidValue::new(format!("{} {detail}", quoted(text))));
     }
     if path.len() > COOKIE_PATH_BYTES {
-        let flaw =
+        let error =
             InvalidValue::new(format!("a cookie path must not exceed {COOKIE_PATH_BYTES} bytes"));
-        return Err(flaw.code(ProblemCode::TooLarge));
+        return Err(error.code(ProblemCode::TooLarge));
     }
     Ok(path)
 }
@@ -263,9 +263,9 @@ fn cookie_path(text: &str) -> Result<String, InvalidValue> {
 fn same_site(text: &str) -> Result<SameSite, InvalidValue> {
     SameSite::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
         let names = SameSite::ALL.map(SameSite::as_str);
-        let flaw =
+        let error =
             InvalidValue::new(format!("{} is not one of {}", quoted(text), names.join(", ")));
-        flaw.suggest(text, &names, &[])
+        error.suggest(text, &names, &[])
     })
 }
 

@@ -109,9 +109,9 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let scheme = active.read("scheme", text::client_scheme, findings);
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
     if active.has_empty_list("statuses") {
-        let flaw = InvalidValue::new("must list at least one status")
+        let error = InvalidValue::new("must list at least one status")
             .hint("omit it to accept 2xx and 3xx");
-        findings.add(&active.pointer_to("statuses"), flaw);
+        findings.add(&active.pointer_to("statuses"), error);
     }
 
     CheckOptions {
@@ -181,8 +181,8 @@ fn statuses(text: &str) -> Result<StatusRange, InvalidValue> {
     };
 
     code("00").zip(code("99")).map(|(first, last)| StatusRange(first, last)).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a status from 200 to 599", quoted(text)));
-        flaw.hint("list status codes or classes, such as [2xx, 401]")
+        let error = InvalidValue::new(format!("{} is not a status from 200 to 599", quoted(text)));
+        error.hint("list status codes or classes, such as [2xx, 401]")
     })
 }
 
@@ -213,8 +213,8 @@ fn service_name(text: &str) -> Result<String, InvalidValue> {
     if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
         Ok(text.to_owned())
     } else {
-        let flaw = InvalidValue::new(format!("{} is not a valid service name", quoted(text)));
-        Err(flaw
+        let error = InvalidValue::new(format!("{} is not a valid service name", quoted(text)));
+        Err(error
             .hint("use the full name, such as shop.v1.Cart, or omit it to check the whole server"))
     }
 }

@@ -44,10 +44,10 @@ pub(super) fn read(
 
         matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
         if section.has_empty_list("ports") {
-            let flaw = InvalidValue::new("is empty, so the rule would apply to the default ports");
+            let error = InvalidValue::new("is empty, so the rule would apply to the default ports");
             findings.add(
                 &section.pointer_to("ports"),
-                flaw.hint("list the rule's ports, or omit the key"),
+                error.hint("list the rule's ports, or omit the key"),
             );
         }
 
@@ -77,9 +77,9 @@ fn port_name(text: &str) -> Result<String, InvalidValue> {
     if is_port_name(text) {
         return Ok(text.to_owned());
     }
-    let flaw =
+    let error =
         InvalidValue::new(format!("invalid port name {}: expected {PORT_NAME_FORM}", quoted(text)));
-    Err(flaw.hint("start nodes with --port NAME=ADDRESS, and use that name here"))
+    Err(error.hint("start nodes with --port NAME=ADDRESS, and use that name here"))
 }
 
 /// The names of the capture groups that every matching request has, whichever host and alternative

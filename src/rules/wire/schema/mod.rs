@@ -161,19 +161,19 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
 fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
     for key in FOR_TARGETS.into_iter().chain(["notify"]) {
         if data.has(key) {
-            let flaw = InvalidValue::new("has no effect in a site").code(ProblemCode::Conflict);
+            let error = InvalidValue::new("has no effect in a site").code(ProblemCode::Conflict);
             findings.add(
                 &data.pointer_to(key),
-                flaw.hint("move it to the rules that have the targets"),
+                error.hint("move it to the rules that have the targets"),
             );
         }
     }
 
     let matching = data.tree("match");
     if matches!(matching, Some(Tree::Map(entries)) if entries.iter().any(|(key, _)| key == "any")) {
-        let flaw = InvalidValue::new("a site can only match by host").code(ProblemCode::Conflict);
+        let error = InvalidValue::new("a site can only match by host").code(ProblemCode::Conflict);
         let hint = "move these conditions to `when` in the site's filters";
-        findings.add(&format!("{}/any", data.pointer_to("match")), flaw.hint(hint));
+        findings.add(&format!("{}/any", data.pointer_to("match")), error.hint(hint));
     }
 }
 
@@ -196,8 +196,8 @@ fn refuse_grpc_over_http1(
     let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
     let plain = checked.find(|target| target.address.scheme == Scheme::Http);
     if let Some(target) = plain {
-        let flaw = InvalidValue::new(format!("{} does not use HTTP/2", target.address));
-        let flaw = flaw.code(ProblemCode::Conflict).hint("use h2c:// or https://");
-        findings.add(&format!("{}/active/grpc", data.pointer_to("health")), flaw);
+        let error = InvalidValue::new(format!("{} does not use HTTP/2", target.address));
+        let error = error.code(ProblemCode::Conflict).hint("use h2c:// or https://");
+        findings.add(&format!("{}/active/grpc", data.pointer_to("health")), error);
     }
 }

@@ -13,8 +13,8 @@ use crate::wire::fields::rule_fields;
 /// Reports the settings that cannot apply to connections. The rule must be otherwise valid.
 pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
     let mut refuse = |at: &str, detail: &str, hint: &str| {
-        let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
-        findings.add(&format!("{}/{at}", data.at), flaw);
+        let error = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
+        findings.add(&format!("{}/{at}", data.at), error);
     };
 
     // Check the targets' schemes. This also applies to rules that serve HTTP.

@@ -34,9 +34,9 @@ pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> (GivenRe
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
-        let flaw = InvalidValue::new("must list at least one failure type")
+        let error = InvalidValue::new("must list at least one failure type")
             .hint("use attempts: 1 to disable retries");
-        findings.add(&section.pointer_to("on"), flaw);
+        findings.add(&section.pointer_to("on"), error);
     }
 
     let hedge = section.flag("hedge", findings);
@@ -101,8 +101,8 @@ fn buffer_size(text: &str) -> Result<Size, InvalidValue> {
     if size.0 <= BUFFER_BYTES {
         return Ok(size);
     }
-    let flaw = InvalidValue::new(format!("{} exceeds the maximum of 1GiB", quoted(text)));
-    Err(flaw.code(ProblemCode::TooLarge))
+    let error = InvalidValue::new(format!("{} exceeds the maximum of 1GiB", quoted(text)));
+    Err(error.code(ProblemCode::TooLarge))
 }
 
 pub(super) fn nodes(data: &mut Section<'_>, findings: &mut Findings) -> NodeSelector {
@@ -144,14 +144,14 @@ fn retry_on(text: &str) -> Result<RetryOn, InvalidValue> {
         "refused_stream" => Ok(RetryOn::RefusedStream),
         _ => status().map(RetryOn::Status).ok_or_else(|| {
             let kinds = "connect_failure, refused_stream or a status from 400 to 599";
-            let flaw = InvalidValue::new(format!(
+            let error = InvalidValue::new(format!(
                 "invalid retry condition {}: expected {kinds}",
                 quoted(text)
             ));
             if grpc_status(text).is_ok() {
-                return flaw.hint("list gRPC statuses in retry.grpcStatuses");
+                return error.hint("list gRPC statuses in retry.grpcStatuses");
             }
-            flaw.suggest(text, &RETRY_WORDS, &[("error", "connect_failure"), ("timeout", "504")])
+            error.suggest(text, &RETRY_WORDS, &[("error", "connect_failure"), ("timeout", "504")])
         }),
     }
 }
@@ -160,9 +160,9 @@ fn retry_on(text: &str) -> Result<RetryOn, InvalidValue> {
 fn grpc_status(text: &str) -> Result<&'static str, InvalidValue> {
     let name = text.to_ascii_uppercase().replace('-', "_");
     GRPC_STATUSES.into_iter().find(|known| *known == name).ok_or_else(|| {
-        let flaw = InvalidValue::new(format!("{} is not a gRPC error status", quoted(text)));
-        let flaw = flaw.hint("use a status name such as UNAVAILABLE or RESOURCE_EXHAUSTED");
-        flaw.suggest(&name, &GRPC_STATUSES, &[("14", "UNAVAILABLE")])
+        let error = InvalidValue::new(format!("{} is not a gRPC error status", quoted(text)));
+        let error = error.hint("use a status name such as UNAVAILABLE or RESOURCE_EXHAUSTED");
+        error.suggest(&name, &GRPC_STATUSES, &[("14", "UNAVAILABLE")])
     })
 }
 

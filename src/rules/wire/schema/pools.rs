@@ -16,10 +16,10 @@ const MAX_PRIORITY: u32 = 7;
 /// Reads the name in `pool`, and refuses every field beside it except `targets`.
 pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<PoolName> {
     for key in data.other_keys(&["pool", "targets"]) {
-        let flaw = InvalidValue::new("a rule with `pool` can only have targets")
+        let error = InvalidValue::new("a rule with `pool` can only have targets")
             .code(ProblemCode::Conflict);
         let hint = "move this to the rules that use the pool through targets: [{ pool: NAME }]";
-        findings.add(&data.pointer_to(key), flaw.hint(hint));
+        findings.add(&data.pointer_to(key), error.hint(hint));
     }
 
     let mut section = data.section("pool", findings)?;
@@ -38,8 +38,8 @@ pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
         ("group", "all targets of a pool belong to one group", "use one pool for each group"),
     ] {
         if target.has(key) {
-            let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
-            findings.add(&target.pointer_to(key), flaw);
+            let error = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
+            findings.add(&target.pointer_to(key), error);
         }
     }
 }
@@ -58,12 +58,12 @@ pub(super) fn add_entry(
 
     // Refuse the settings that belong to single targets.
     for key in target.other_keys(&["pool", "weight", "priority"]) {
-        let flaw = InvalidValue::new("an entry with `pool` can only have `weight` and `priority`");
+        let error = InvalidValue::new("an entry with `pool` can only have `weight` and `priority`");
         let hint = match key {
             "group" => "remove it; each pool is already a separate group",
             _ => "set this on the targets in the rules that add to the pool",
         };
-        findings.add(&target.pointer_to(key), flaw.code(ProblemCode::Conflict).hint(hint));
+        findings.add(&target.pointer_to(key), error.code(ProblemCode::Conflict).hint(hint));
     }
 
     let weight = target.whole("weight", 0..=TARGET_WEIGHT, findings).unwrap_or(1);

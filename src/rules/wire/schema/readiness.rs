@@ -48,8 +48,8 @@ pub(super) fn check_ready(
         let detail = "requires an exact path in every alternative of `match`, because it takes \
                       precedence over all other rules";
         let hint = "for example match: { any: [{ path: { exact: /.well-known/ready } }] }";
-        let flaw = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
-        findings.add(&data.pointer_to("ready"), flaw);
+        let error = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
+        findings.add(&data.pointer_to("ready"), error);
     }
 
     for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
@@ -83,9 +83,9 @@ pub(in crate::wire) fn check_drain_id(
 ) {
     let Action::Drain(Drain { region, .. }) = action else { return };
     if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
-        let flaw = InvalidValue::new(format!("is valid only in the rule with the id {expected}"));
+        let error = InvalidValue::new(format!("is valid only in the rule with the id {expected}"));
         let hint = format!("create this rule with `tradewind drain --region {region}`");
-        findings.add(&pointer_to(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
+        findings.add(&pointer_to(at, "drain"), error.code(ProblemCode::Conflict).hint(hint));
     }
 }
 
@@ -93,8 +93,8 @@ fn required_rule(text: &str) -> Result<String, InvalidValue> {
     if RuleId::parse(text).is_some() {
         return Ok(text.to_owned());
     }
-    let flaw = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
-    Err(flaw.hint("use the id of a rule that has targets and health.active"))
+    let error = InvalidValue::new(format!("{} is not a valid rule id", quoted(text)));
+    Err(error.hint("use the id of a rule that has targets and health.active"))
 }
 
 #[cfg(test)]

@@ -23,17 +23,17 @@ impl Normal for TargetAddress {
 pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, InvalidValue> {
     let wrong = |why: &str| InvalidValue::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
-        let flaw = wrong("a target URL must start with http://, https://, h2c:// or tcp://");
+        let error = wrong("a target URL must start with http://, https://, h2c:// or tcp://");
         let meant = format!("http://{text}");
         return Err(if text.starts_with("unix:") || text.starts_with('/') {
-            flaw.hint(
+            error.hint(
                 "Unix sockets are not supported as targets; make the application \
                  listen on a TCP port",
             )
         } else if target_address(&meant).is_ok() {
-            flaw.did_you_mean(&meant)
+            error.did_you_mean(&meant)
         } else {
-            flaw
+            error
         });
     };
 
@@ -43,9 +43,9 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
         "https" => Scheme::Https,
         "h2c" => Scheme::H2c,
         other => {
-            let mut flaw = wrong("the scheme must be http, https, h2c or tcp");
-            flaw.hint = did_you_mean(other, &["http", "https", "h2c", "tcp"]);
-            return Err(flaw);
+            let mut error = wrong("the scheme must be http, https, h2c or tcp");
+            error.hint = did_you_mean(other, &["http", "https", "h2c", "tcp"]);
+            return Err(error);
         }
     };
 
@@ -58,9 +58,9 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
         ('/', "a target URL must not include a path"),
     ] {
         if authority.contains(mark) {
-            let flaw = wrong(why);
+            let error = wrong(why);
             let rewrite = "use a rewrite filter to change the path";
-            return Err(if mark == '/' { flaw.hint(rewrite) } else { flaw });
+            return Err(if mark == '/' { error.hint(rewrite) } else { error });
         }
     }
 
