@@ -58,7 +58,7 @@ pub enum AffectedRequests {
 /// Why a path does not seem to reach its target. This decides for how long the path is avoided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathFailure {
-    /// A request received no answer. It may have been a long poll, so the next request or probe
+    /// A request received no response. It may have been a long poll, so the next request or probe
     /// decides.
     NoAnswer,
     /// There was no connection to the target.

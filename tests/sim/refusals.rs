@@ -182,7 +182,8 @@ impl TrafficSimulation {
         versions.insert(0, (self.second, version));
     }
 
-    /// A commit that locks nobody out. Half of them change protection, such as a further user.
+    /// Makes a commit that does not lock any client out. Half of these commits change the
+    /// protection, for example by adding a user.
     fn commit_harmlessly(&mut self) {
         let rule = SERVICES.get(self.rng.random_range(0..8)).map_or(SITE, |service| service.rule);
         let same = self.versions[&id(rule)][0].1.outline.clone();

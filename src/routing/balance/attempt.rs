@@ -49,9 +49,10 @@ pub struct Attempt {
     stage: AttemptStage,
     /// The rule's usual response times when the attempt began.
     profile: Profile,
-    /// The target's place (its group of equally distant targets), if the rule chooses by latency.
-    place: Option<LocalityKey>,
-    /// The attempt's entry in the history of its place, if it was sampled.
+    /// The target's locality (its group of equally distant targets), if the rule chooses by
+    /// latency.
+    locality: Option<LocalityKey>,
+    /// The attempt's entry in the history of its locality, if it was sampled.
     entry: Option<SampleIndex>,
     /// The same in the history of the rule's group.
     group_entry: Option<SampleIndex>,
@@ -108,13 +109,13 @@ impl Attempt {
 
     /// Records which client receives the response, so that an error can be attributed to that
     /// client.
-    pub fn witnessed(&mut self, witness: AffectedClient) {
-        self.witness = Some(witness);
+    pub fn witnessed(&mut self, client: AffectedClient) {
+        self.witness = Some(client);
     }
 
     /// Whether the caller should measure the duration of the response body.
     pub fn times_body(&self) -> bool {
-        self.is_measured && self.place.is_some() || self.is_sampled()
+        self.is_measured && self.locality.is_some() || self.is_sampled()
     }
 
     /// Adds the wait for one part of the response body to the service time.
@@ -169,8 +170,8 @@ impl TargetCell {
         let profile = selector.profile();
         let is_measured = selector.measured.claim(sample_interval_ms(profile.median()), now);
 
-        let place = selector.place(&self.location(set));
-        let has_choice = place.is_some() || selector.has_choice();
+        let locality = selector.locality(&self.location(set));
+        let has_choice = locality.is_some() || selector.has_choice();
         let mut attempt = Attempt {
             begun: now,
             sent: now,
@@ -180,15 +181,15 @@ impl TargetCell {
             ..Attempt::default()
         };
 
-        if let Some(place) = &place {
-            place.requests.add(now);
+        if let Some(locality) = &locality {
+            locality.requests.add(now);
             self.address.requests.add(now);
-            attempt.place = Some(place.location);
+            attempt.locality = Some(locality.location);
             attempt.is_measured |= self.address.slowness.awaits_test();
-            self.add_to_history(&mut attempt, place, selector);
+            self.add_to_history(&mut attempt, locality, selector);
         }
 
-        self.start_waiting(&attempt, place.as_deref());
+        self.start_waiting(&attempt, locality.as_deref());
         attempt
     }
 
@@ -202,9 +203,9 @@ impl TargetCell {
     /// target.
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
-            let place = selector.locality_at(attempt.place);
-            self.stop_waiting(attempt, selector, place.as_deref(), Time::Unknown);
-            self.excuse(attempt, place.as_deref());
+            let locality = selector.locality_at(attempt.locality);
+            self.stop_waiting(attempt, selector, locality.as_deref(), Time::Unknown);
+            self.excuse(attempt, locality.as_deref());
 
             attempt.stage = AttemptStage::Sending;
             for health in self.healths() {
@@ -224,21 +225,21 @@ impl TargetCell {
         attempt.stage = AttemptStage::Waiting;
         attempt.begun = since.max(attempt.begun);
 
-        let place = selector.locality_at(attempt.place);
-        if let Some(place) = &place {
-            self.add_to_history(attempt, place, selector);
+        let locality = selector.locality_at(attempt.locality);
+        if let Some(locality) = &locality {
+            self.add_to_history(attempt, locality, selector);
         }
-        self.start_waiting(attempt, place.as_deref());
+        self.start_waiting(attempt, locality.as_deref());
     }
 
-    fn start_waiting(&self, attempt: &Attempt, place: Option<&Locality>) {
+    fn start_waiting(&self, attempt: &Attempt, locality: Option<&Locality>) {
         for health in self.healths() {
             health.begin(attempt.begun);
         }
 
         if attempt.is_watched() {
             self.address.ages.add(attempt.begun, attempt.profile.median());
-            self.expect_answer(attempt, place);
+            self.expect_answer(attempt, locality);
         }
     }
 
@@ -246,7 +247,7 @@ impl TargetCell {
         &self,
         attempt: &Attempt,
         rule: &Selector,
-        place: Option<&Locality>,
+        locality: Option<&Locality>,
         time: Time,
     ) {
         if attempt.stage == AttemptStage::Sending {
@@ -269,8 +270,8 @@ impl TargetCell {
             }
         }
 
-        if let Some(place) = place {
-            attempt.record(place, rule, time);
+        if let Some(locality) = locality {
+            attempt.record(locality, rule, time);
         }
     }
 
@@ -285,13 +286,13 @@ impl TargetCell {
         }
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
 
-        let place = selector.locality_at(attempt.place);
+        let locality = selector.locality_at(attempt.locality);
 
         // End the wait for the head. If the rule streams, a bound of 0 lets the sampled time grow
         // until the body ends. In other rules, that growth might only measure a slow client.
         let streams = attempt.is_sampled() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
-        self.stop_waiting(attempt, selector, place.as_deref(), time);
+        self.stop_waiting(attempt, selector, locality.as_deref(), time);
         attempt.stage = AttemptStage::Responding;
         attempt.service_ms = service_ms as f32;
 
@@ -304,12 +305,12 @@ impl TargetCell {
 
         // Update the latency samples and the detection of hangs.
         if attempt.has_choice {
-            cell.learn_from_head(attempt, place.as_deref(), selector, now);
+            cell.learn_from_head(attempt, locality.as_deref(), selector, now);
         }
         if attempt.is_measured && !attempt.has_lost {
             selector.sample(service_ms, now);
         }
-        cell.answered(attempt, place.as_deref(), selector, now);
+        cell.answered(attempt, locality.as_deref(), selector, now);
 
         // Record the success, which may end an ejection.
         for health in cell.healths() {
@@ -346,7 +347,7 @@ impl TargetCell {
         outlier: &Outlier,
         unit: f64,
     ) -> Option<Ejected> {
-        let place = selector.locality_at(attempt.place);
+        let locality = selector.locality_at(attempt.locality);
 
         // If the caller gave up, decide whether that is the target's failure.
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
@@ -366,17 +367,18 @@ impl TargetCell {
         };
 
         // End the wait for the head, unless `respond` has already done so.
-        let ending = Ending { selector, place: place.as_deref(), outcome, outlier, unit, now };
+        let ending =
+            Ending { selector, locality: locality.as_deref(), outcome, outlier, unit, now };
         match (attempt.stage, outcome) {
             (AttemptStage::Responding, _) => {}
             (_, RequestOutcome::Good) => self.respond(&mut attempt, now, selector),
             _ => self.end_without_good_head(&attempt, &ending),
         }
 
-        if let Some(place) = ending.place
+        if let Some(locality) = ending.locality
             && attempt.stage == AttemptStage::Responding
         {
-            self.learn_from_body(&attempt, place, &ending);
+            self.learn_from_body(&attempt, locality, &ending);
         }
 
         self.record_outcome(&attempt, &ending)
@@ -391,10 +393,10 @@ impl TargetCell {
         );
         let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
         let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
-        self.stop_waiting(attempt, at.selector, at.place, time);
+        self.stop_waiting(attempt, at.selector, at.locality, time);
 
         if !is_given_up || at.now <= self.due_at(attempt) {
-            self.excuse(attempt, at.place);
+            self.excuse(attempt, at.locality);
         }
 
         if !attempt.is_due() || !attempt.is_watched() || !is_late {
@@ -435,7 +437,7 @@ impl TargetCell {
 /// The circumstances in which an attempt ends.
 struct Ending<'a> {
     selector: &'a Selector,
-    place: Option<&'a Locality>,
+    locality: Option<&'a Locality>,
     outcome: RequestOutcome,
     outlier: &'a Outlier,
     unit: f64,

@@ -1,14 +1,14 @@
-//! Estimates how long a request will take at a place. Times are in milliseconds.
+//! Estimates how long a request will take at a locality. Times are in milliseconds.
 //!
 //! Latency has two parts: the network round trip (`net`), and the service time (`svc`) that the
 //! target needs to respond.
 //!
 //! - `distance` measures the round trip to a target.
 //! - `durations` holds the distribution of a rule's service times.
-//! - `place` keeps a `history` of recent requests, from which `fit` predicts the service time.
-//! - `slowness` compares the speed of a target with that of the others in its place.
+//! - `locality` keeps a `history` of recent requests, from which `fit` predicts the service time.
+//! - `slowness` compares the speed of a target with that of the others in its locality.
 //! - `errors` tracks the recent error rate.
-//! - `cost` combines these values into the number by which places are compared.
+//! - `cost` combines these values into the number by which localities are compared.
 
 use std::time::Duration;
 

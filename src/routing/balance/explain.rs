@@ -1,5 +1,5 @@
-//! Explains the choice between targets: what each place and target costs at this moment, and the part of
-//! the requests that it gets.
+//! Explains the choice between targets: what each locality and target costs at this moment, and the
+//! part of the requests that it gets.
 //!
 //! Chooses no target and changes no estimate.
 
@@ -16,28 +16,28 @@ use super::estimate::Cost;
 use super::state::cell::Availability;
 use super::state::selector::Selector;
 
-/// The current costs and traffic shares of a rule's targets and places.
+/// The current costs and traffic shares of a rule's targets and localities.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BalanceExplanation {
     /// The targets, in the rule's order.
     pub targets: Vec<Explained>,
-    /// The places of the eligible targets. Empty unless the rule chooses among several targets by
-    /// latency.
+    /// The localities of the eligible targets. Empty unless the rule chooses among several targets
+    /// by latency.
     pub places: Vec<ExplainedLocality>,
 }
 
-/// The current cost and traffic share of a place.
+/// The current cost and traffic share of a locality.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExplainedLocality {
-    /// The indexes of the place's targets.
+    /// The indexes of the locality's targets.
     pub targets: Vec<usize>,
     /// The sum of the targets' shares.
     pub share: f64,
-    /// The cost of the next request at this place.
+    /// The cost of the next request at this locality.
     pub cost: Cost,
     /// The open requests at the target that would receive the next request.
     pub open_requests: u32,
-    /// Whether the service time is a default, because the place has had too few requests lately.
+    /// Whether the service time is a default, because the locality has had too few requests lately.
     pub is_time_assumed: bool,
     /// Whether the round trip is a default or a hint.
     pub is_distance_assumed: bool,
@@ -72,10 +72,10 @@ pub fn explain(
 ) -> BalanceExplanation {
     // Describe each target, at first without a share.
     let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
-        let standing = candidate.availability(now);
+        let availability = candidate.availability(now);
         let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
-        Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
+        Explained { standing: availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = BalanceExplanation { targets, places: Vec::new() };
@@ -89,7 +89,7 @@ pub fn explain(
         return explanation;
     };
 
-    // Divide the share of each set among its targets: by place under the latency policy, and
+    // Divide the share of each set among its targets: by locality under the latency policy, and
     // otherwise by weight.
     for (set, share) in choice.shares() {
         let eligible = choice.narrow(set, false);
@@ -111,23 +111,23 @@ pub fn explain(
 }
 
 impl BalanceExplanation {
-    /// Adds the places of a set that receives `share` of the traffic.
+    /// Adds the localities of a set that receives `share` of the traffic.
     ///
     /// The share of each target blends its recent requests with its expected share, which weighs as
     /// much as one request.
     fn add_localities(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
         let now = eligible.now;
         let cell = |index: usize| eligible.candidates[index].cell;
-        let places = Localities::survey(eligible, selector, |all, factors| {
+        let localities = Localities::survey(eligible, selector, |all, factors| {
             all.iter().copied().min_by_key(|&index| {
                 (cell(index).errors(now).certain > 0.0, factors.of(index) > 1.0, cell(index).open())
             })
         });
 
         // Find the targets that would receive the next request.
-        let cheapest = Cheapest::of(&places);
-        let mut in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
-        in_use.retain(|index| places.factors.of(*index) == 1.0);
+        let cheapest = Cheapest::of(&localities);
+        let mut in_use = localities.best_targets(|at| cheapest.includes(&localities.offers[at]));
+        in_use.retain(|index| localities.factors.of(*index) == 1.0);
         if in_use.is_empty() {
             in_use = eligible.usable().collect();
         }
@@ -139,21 +139,22 @@ impl BalanceExplanation {
             expected[*index] = eligible.weight(*index) / total;
         }
 
-        // Describe each place, blending the expected shares with its recent requests.
-        let requests: f64 = places.offers.iter().map(|it| it.place.requests.count(now)).sum();
-        for (at, offer) in places.offers.iter().enumerate() {
-            let members = places.members().filter(|(.., offer)| *offer == at);
+        // Describe each locality, blending the expected shares with its recent requests.
+        let requests: f64 =
+            localities.offers.iter().map(|it| it.locality.requests.count(now)).sum();
+        for (at, offer) in localities.offers.iter().enumerate() {
+            let members = localities.members().filter(|(.., offer)| *offer == at);
             let targets: Vec<usize> = members.map(|(index, ..)| index).collect();
 
-            // Divide the place's requests among its targets, in proportion to their own counts.
+            // Divide the locality's requests among its targets, in proportion to their own counts.
             // Those counts cannot be used directly, because they include other rules.
             let count = |index: &usize| cell(*index).address.requests.count(now);
             let count_sum = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
             for index in &targets {
-                let received = offer.place.requests.count(now) * (count(index) / count_sum);
+                let received = offer.locality.requests.count(now) * (count(index) / count_sum);
                 self.targets[*index].share =
                     share * (received + expected[*index]) / (requests + 1.0);
-                self.targets[*index].cost = places.estimate(*index, at).cost();
+                self.targets[*index].cost = localities.estimate(*index, at).cost();
             }
 
             self.places.push(ExplainedLocality {

@@ -91,7 +91,7 @@ impl Hedging<'_> {
     }
 
     /// Chooses the target for a copy: the least loaded healthy target in the same set, level and
-    /// place as `first`.
+    /// locality as `first`.
     pub fn second_target(
         self,
         candidates: &[Candidate<'_>],

@@ -7,30 +7,30 @@
 //! # The steps of a choice
 //!
 //! Each step narrows the targets that remain after the previous step. Targets that fail their
-//! health check or are ejected are left out first, unless too few others would remain.
+//! health check or are ejected are excluded first, unless too few others would remain.
 //!
 //! 1. **Priority.** The lowest priority that has an available target takes the request ([`levels`]).
 //! 2. **Set.** Weights divide the traffic among sets, such as a release and its canary ([`sets`]).
 //! 3. **Region.** The first step of `balance.regions` that has an available target is used.
-//! 4. **Place.** The latency policy takes the place with the lowest [`Cost`]. Places that are about as
-//!    near and as cheap share the requests. Other policies skip this step.
+//! 4. **Locality.** The latency policy takes the locality with the lowest [`Cost`]. Localities that
+//!    are about as near and as cheap share the requests. Other policies skip this step.
 //! 5. **Target.** The latency policy takes the target with the least load for its weight and speed. Other
 //!    policies go by turn, open requests, a [`hash`] or the order in the rule.
 //! 6. **Replica.** A host name is one target, which is as available as its best replica. A turn or a hash
 //!    chooses the name first and then the replica. For a choice by load, its usable replicas share its weight.
 //!
 //! If a rule has more than 32 targets, most choices sample only eight of them, but at least two
-//! from each place ([`Shortlist`]).
+//! from each locality ([`Shortlist`]).
 //!
 //! # How latency is estimated
 //!
 //! Latency is the network **round trip** plus the **service time**, which the target needs to
 //! complete its response. The round trip is measured for each target, and the service time for each
-//! place.
+//! locality.
 //!
-//! A **place** consists of the targets of one set and region that are about equally far from the
+//! A **locality** consists of the targets of one set and region that are about equally far from the
 //! node. It keeps its last 192 sampled requests, each with its start, its service time and the load
-//! of its target. The rule keeps the distribution of the service times at its best place.
+//! of its target. The rule keeps the distribution of the service times at its best locality.
 //!
 //! - **Window.** A log-rank test finds the newest samples that differ significantly from the rule's
 //!   distribution. For an open request, it uses the age as a lower bound. If nothing has changed,
@@ -39,25 +39,25 @@
 //!   time that each further request at a target adds (the slope). A proven slope decays slowly.
 //! - **Noise.** Level and slope each start from an assumption, and leave it only as far as the
 //!   evidence exceeds the noise. The assumed level is the rule's mean, which is scaled by the
-//!   window's median after a change. The assumed slope blames load for any time that the place
-//!   needs beyond the best other place.
+//!   window's median after a change. The assumed slope blames load for any time that the locality
+//!   needs beyond the best other locality.
 //! - **Cost.** The cost is the round trip, plus the line's time for the target that would receive
 //!   the request. Time that is due to load has a surcharge, because a request delays the requests
-//!   behind it. Errors cost extra, and each nearer place adds 15 % of the service time.
-//! - **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided places and targets. If a
-//!   slow place responds much faster than its window predicts, its history is cleared.
+//!   behind it. Errors cost extra, and each nearer locality adds 15 % of the service time.
+//! - **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided localities and targets.
+//!   If a slow locality responds much faster than its window predicts, its history is cleared.
 //!
-//! A slow place thus has a high line, and an overloaded place has a steep line. If a shared
-//! database slows down, all lines rise and the nearest place wins.
+//! A slow locality thus has a high line, and an overloaded locality has a steep line. If a shared
+//! database slows down, all lines rise and the nearest locality wins.
 //!
-//! Within a place, each target has a **slowness** that all rules share. A clearly slow target is used
-//! only while the others are busy (`choose/speeds.rs`). Quiet rules with the same targets form a
-//! [`RuleGroup`], which compares places like one rule with their combined traffic.
+//! Within a locality, each target has a **slowness** that all rules share. A clearly slow target is
+//! used only while the others are busy (`choose/speeds.rs`). Quiet rules with the same targets form
+//! a [`RuleGroup`], which compares localities like one rule with their combined traffic.
 //!
 //! # How estimates decay
 //!
-//! - The samples of a place expire after 30 s, or later for slow and quiet rules. A place without
-//!   samples is assumed to have the rule's mean service time (`estimate/locality.rs`).
+//! - The samples of a locality expire after 30 s, or later for slow and quiet rules. A locality
+//!   without samples is assumed to have the rule's mean service time (`estimate/locality.rs`).
 //! - A slow target is tested again after a number of requests that grows with its slowness
 //!   (`estimate/slowness.rs`).
 //! - The round trip is the minimum of the last two one-minute windows that had a measurement
@@ -83,7 +83,7 @@
 //! - A request is **overdue** once it has taken clearly longer than 95 % of its rule's requests,
 //!   and at least 100 ms.
 //! - A target **hangs** if three of its requests are overdue, and it has answered nothing since
-//!   they began. A target, host name or place also hangs if twelve requests in a row exceed both
+//!   they began. A target, host name or locality also hangs if twelve requests in a row exceed both
 //!   twice the median and 500 ms.
 //! - An **ejection** takes a target out of service for a pause, after several failures in a row.
 //! - A **trial** is the single request that decides whether a target returns after an ejection. The
@@ -94,14 +94,14 @@
 //! A hang is detected without a timeout. The following steps describe the latency policy. Round
 //! robin and the choice by open requests also avoid and explore a hanging target.
 //!
-//! 1. Each waiting request is load, so the other targets of its place take over from the first one on.
-//!    With little traffic, that may be all that happens. From the third overdue request on, the target
-//!    gets no ordinary requests while its place has another one.
-//! 2. If all targets of the place hang, its cost grows with the duration of the hang. Requests move to a
-//!    farther place as soon as that costs less.
-//! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy. If
-//!    ordinary requests still go there after five seconds, the target is compared with others. If it loses,
-//!    they count as failures and eject it.
+//! 1. Each waiting request is load, so the other targets of its locality take over from the first
+//!    one on. With little traffic, that may be all that happens. From the third overdue request on,
+//!    the target gets no ordinary requests while its locality has another one.
+//! 2. If all targets of the locality hang, its cost grows with the duration of the hang. Requests
+//!    move to a farther locality as soon as that costs less.
+//! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy.
+//!    If ordinary requests still go there after five seconds, a comparison probe tests the target.
+//!    If it fails, they count as failures and eject it.
 //! 4. Explorations still go to the target, and by default their clients wait for the rule's whole
 //!    timeout. If the rule retries timeouts (`"504"` in `retry.on`), an exploration gets only the short
 //!    time of [`TargetCell::trial`], and is then retried elsewhere.

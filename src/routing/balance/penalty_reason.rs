@@ -38,8 +38,8 @@ pub enum PenaltyReason {
 }
 
 impl PenaltyReason {
-    /// Returns the handicap of a target across all its rules, or `None` if it is as fast as its
-    /// distance suggests.
+    /// Returns the penalty reason of a target across all its rules, or `None` if it is as fast as
+    /// its distance suggests.
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<PenaltyReason> {
         let estimate =
             Estimate { errors: cell.address.failures.share(now).certain, ..cell.own_estimate(now) };
@@ -59,7 +59,7 @@ impl PenaltyReason {
         all: &[Explained],
         is_rival: impl Fn(usize, usize) -> bool,
     ) -> Vec<Option<PenaltyReason>> {
-        let handicap = |(index, own): (usize, &Explained)| {
+        let penalty = |(index, own): (usize, &Explained)| {
             let rivals = (0..all.len()).filter(|at| all[*at].share > 0.0 && is_rival(index, *at));
             let best =
                 rivals.map(|at| &all[at]).min_by(|a, b| a.cost.total.total_cmp(&b.cost.total))?;
@@ -68,7 +68,7 @@ impl PenaltyReason {
             })
         };
 
-        all.iter().enumerate().map(handicap).collect()
+        all.iter().enumerate().map(penalty).collect()
     }
 
     /// Explains for each target of a latency rule why it receives clearly fewer requests for its
@@ -84,7 +84,7 @@ impl PenaltyReason {
         let share =
             |at: usize| all[at].share * replicas[at] / f64::from(candidates[at].weight.max(1));
 
-        let handicap = |(index, own): (usize, &Explained)| {
+        let penalty = |(index, own): (usize, &Explained)| {
             let is_preferred = |at: usize| {
                 let net_ms = all[at].net_ms;
                 share(index) < REDUCED_SHARE * share(at)
@@ -99,10 +99,10 @@ impl PenaltyReason {
             PenaltyReason::of_avoided(candidates[index].cell, &own.cost, now)
         };
 
-        all.iter().enumerate().map(handicap).collect()
+        all.iter().enumerate().map(penalty).collect()
     }
 
-    /// Finds the reason why a target that is in service is avoided within its place.
+    /// Finds the reason why a target that is in service is avoided within its locality.
     fn of_avoided(cell: &TargetCell, cost: &Cost, now: Moment) -> Option<PenaltyReason> {
         if cell.hangs(now) {
             return Some(PenaltyReason::Stalled(cost.stall));
@@ -118,16 +118,17 @@ impl PenaltyReason {
             .or((factor * REDUCED_SHARE > 1.0).then_some(PenaltyReason::Slower(factor)))
     }
 
-    /// Returns the handicap of a target that was clearly slower than its siblings at the last choice.
+    /// Returns the penalty reason for a target that was clearly slower than its siblings at the
+    /// last choice.
     fn of_slow(cell: &TargetCell) -> Option<PenaltyReason> {
         let slowness = &cell.address.slowness;
         slowness.is_slow().then(|| PenaltyReason::Reserve(slowness.factor()))
     }
 
-    /// Derives the handicap from a target's standing, or else from the largest surcharge in its
-    /// cost.
-    fn of(standing: Availability, cost: &Cost) -> Option<PenaltyReason> {
-        match standing {
+    /// Derives the penalty reason from a target's availability, or else from the largest surcharge
+    /// in its cost.
+    fn of(availability: Availability, cost: &Cost) -> Option<PenaltyReason> {
+        match availability {
             Availability::Down => return Some(PenaltyReason::Down),
             Availability::Ejected | Availability::HalfOpen => return Some(PenaltyReason::Ejected),
             _ if cost.stall > 1.0 => {
@@ -141,8 +142,8 @@ impl PenaltyReason {
             (cost.svc * (1.0 - 1.0 / cost.price), PenaltyReason::Slower(cost.price)),
             ((cost.total - cost.est - cost.err) * cost.q.min(1.0), PenaltyReason::Queue),
         ];
-        let (added, handicap) = parts.into_iter().max_by(|a, b| a.0.total_cmp(&b.0))?;
-        (added > MIN_ADDED_MS).then_some(handicap)
+        let (added, penalty) = parts.into_iter().max_by(|a, b| a.0.total_cmp(&b.0))?;
+        (added > MIN_ADDED_MS).then_some(penalty)
     }
 }
 
@@ -186,5 +187,5 @@ const NOTABLE_SLOWNESS: f64 = 3.0;
 /// A target's share is reported as reduced if it is below this fraction of an equally near target's
 /// share.
 const REDUCED_SHARE: f64 = 0.7;
-/// The smallest addition to a target's cost that is reported as a handicap.
+/// The smallest addition to a target's cost that is reported as a penalty.
 const MIN_ADDED_MS: f64 = 5.0;

@@ -1,4 +1,4 @@
-//! The result of a comparison.
+//! The result of a comparison probe.
 
 use crate::path_health::ForwardingPath;
 

@@ -4,15 +4,15 @@
 //!
 //! | action | needs |
 //! |---|---|
-//! | Steer a free request, or give a connection no new requests | suspicion |
-//! | Repeat a GET on another path | suspicion, and a path that works |
+//! | Steer a request without affinity, or stop using a connection for new requests | suspicion |
+//! | Retry a GET on another path | suspicion, and a path that works |
 //! | Send unsent requests past an overloaded target | a wait that has cost clients |
-//! | Move bound requests, or open a standby | failures, or a wait and a comparison |
-//! | End open requests and tunnels | a timeout, or a long silence and a comparison |
+//! | Move requests with affinity, or fail over to a standby | failures, or a wait and a comparison probe |
+//! | Abort open requests and tunnels | a timeout, or a long silence and a comparison probe |
 //!
-//! In a **comparison** the suspect fails a test, then an alternative passes, and then the suspect
-//! fails a fresh test. The proxy's module `compare` runs the tests, and this module decides what
-//! follows from them.
+//! In a **comparison probe**, the suspect fails a test, then an alternative passes, and then the
+//! suspect fails a fresh test. The proxy's module `compare` runs the tests, and this module decides
+//! what follows from them.
 
 mod finding;
 mod overload;

@@ -76,7 +76,7 @@ impl TargetCell {
     }
 
     /// When the target last answered a request or accepted a test. A quiet node may get only tests
-    /// through, because other nodes take the free places in the queue.
+    /// through, because other nodes take the free slots in the queue.
     fn last_sign_of_life(&self) -> Moment {
         self.address.health.answered.load().max(self.address.overload.accepted_test.load())
     }

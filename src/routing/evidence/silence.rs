@@ -1,4 +1,4 @@
-//! Decides when to close a connection whose packets get no answer.
+//! Decides when to close a connection whose packets get no response.
 //!
 //! Closing a connection loses its requests and sessions. That is worthwhile only if the clients
 //! then get a working connection.
@@ -27,7 +27,7 @@ const MIN_MISSES: u32 = 2;
 pub struct Signs {
     /// The retransmissions or keep-alive probes in a row that the peer has not acknowledged.
     pub misses: u32,
-    /// Whether an answer of the peer's process is outstanding. Its kernel may still acknowledge
+    /// Whether a response from the peer's process is outstanding. Its kernel may still acknowledge
     /// packets.
     pub owes_answer: bool,
 }
@@ -81,7 +81,7 @@ impl ConnectionSilence {
         self.is_to_relay || self.signs.owes_answer || self.age >= FIRST_COMPARISON
     }
 
-    /// Records the result of the latest comparison.
+    /// Records the result of the latest comparison probe.
     pub fn compared(&mut self, finding: ComparisonResult) {
         self.finding = finding;
         self.peer_works_since = match finding {

@@ -23,8 +23,8 @@ pub enum WaitDecision {
     Undeserved,
     /// The target answers other requests. The waiting request moves only to an equally good target.
     Busy,
-    /// The target or the network has gone silent. The request moves if a comparison finds another
-    /// path or target.
+    /// The target or the network has gone silent. The request moves if a comparison probe finds
+    /// another path or target.
     Silent,
     /// Nothing has worked for too long. The request fails, but no target is to blame.
     Exhausted,
@@ -36,7 +36,7 @@ impl TargetCell {
     pub fn has_worked(&self, now: Moment) -> bool {
         self.address.health.answered.load() != Moment::START
             && matches!(
-                self.standing_in(self.name(), now),
+                self.availability_in(self.name(), now),
                 Availability::Ready | Availability::Unknown
             )
             && !self.has_lost_comparison(now)

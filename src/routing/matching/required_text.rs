@@ -33,11 +33,11 @@ pub(super) fn requirements(pattern: &str) -> Vec<RequiredText> {
 }
 
 fn of(expression: &Hir) -> Vec<RequiredText> {
-    let mut reading = TextCollector::default();
-    reading.add(expression);
-    reading.end_text();
+    let mut collector = TextCollector::default();
+    collector.add(expression);
+    collector.end_text();
 
-    let mut found = reading.found;
+    let mut found = collector.found;
     if found.is_empty() {
         found.push(RequiredText(vec![Text::default()]));
     }

@@ -1,5 +1,5 @@
-//! The plan of one request. It asks `paths` whether the attempt can go on, and otherwise `targets` whether
-//! another attempt follows.
+//! The plan of one request. It asks `paths` whether the attempt can continue, and otherwise
+//! `targets` whether another attempt follows.
 
 use super::environment::{Environment, PlanTiming, PlanVerdict};
 use super::failure::{RequestDelivery, SendFailure};

@@ -48,13 +48,13 @@ pub struct RetryRule<'r> {
 /// Whether a request may be repeated after a target may have processed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// The request is never repeated, like a POST.
+    /// The request is never retried, like a POST.
     Write,
     /// The request is idempotent, like a PUT. It is repeated after a stale connection and after the
     /// failures in `retry.on`.
     Idempotent,
-    /// The request is a GET, or has a method in `retry.methods`. It is repeated like an idempotent
-    /// request, and by default also if its connection breaks.
+    /// The request is a GET, or has a method in `retry.methods`. It is retried like an idempotent
+    /// request, and by default even if its connection breaks.
     Read,
 }
 
@@ -191,7 +191,7 @@ impl<'r> Retries<'r> {
             && self.is_retried_by_rule(failure, path)
     }
 
-    /// Whether the attempt may go on with a send that uses no retry.
+    /// Whether the attempt may continue with a send that does not count as a retry.
     pub(super) fn allows_free_send(&self, failure: &SendFailure) -> bool {
         self.is_safe_after(failure) && self.has_free_send()
     }
@@ -208,7 +208,7 @@ impl<'r> Retries<'r> {
             return Err(StopReason::NotInRetryOn);
         }
 
-        // Never repeat a write that may have arrived, or may still arrive.
+        // Never retry a write that may have arrived, or may still arrive.
         if failure.delivery != RequestDelivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
         }
@@ -260,7 +260,7 @@ impl<'r> Retries<'r> {
             && (has_status || failure.cause == FailureCause::StaleResponse)
     }
 
-    /// Whether a rule without `retry.on` repeats the request at another target, as nginx does.
+    /// Whether a rule without `retry.on` retries the request at another target, as nginx does.
     pub(super) fn is_retried_by_default(&self, failure: &SendFailure) -> bool {
         matches!(
             failure.cause,

@@ -49,9 +49,9 @@ pub enum ConnectionReuse {
 pub enum Purpose {
     /// This is the request's first send.
     First,
-    /// The attempt goes on over another connection or stream.
+    /// The attempt continues on another connection or stream.
     SamePath,
-    /// The attempt goes on over the next path.
+    /// The attempt continues on the next path.
     NextPath,
     /// A further attempt begins.
     NextAttempt,
@@ -87,7 +87,7 @@ words! {
     }
 }
 
-/// How an attempt goes on.
+/// How an attempt continues.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PathStep {
     SamePath,

@@ -240,16 +240,16 @@ impl TargetChoice {
             return true;
         }
 
-        // Also try a new connection for a sticky visitor, or for a host name with several replicas.
+        // Also try a new connection for a sticky session, or for a host name with several replicas.
         // An ordinary retry would lose the session, or abandon the name although only one replica
         // has stopped.
         retries.is_retried_by_default(failure)
             && (env.binding(*target) == Binding::Cookie || env.replicas_of(*target).len() > 1)
     }
 
-    /// Chooses where to repeat a request, without a pause, after its connection broke. If a pooled
-    /// connection was merely stale, a bound request stays at its target, and no standby is put into
-    /// use.
+    /// Chooses where to retry a request, without a pause, after its connection broke. If a pooled
+    /// connection was merely stale, a request with affinity stays at its target, and does not fail
+    /// over to a standby.
     fn after_broken_connection(
         &mut self,
         failed: &FailedAttempt,

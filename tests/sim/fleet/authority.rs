@@ -139,7 +139,8 @@ impl Authority {
         }
     }
 
-    /// Whether a follower gets anything of the ledger: what it holds is known, and writes go on.
+    /// Whether the ledger is served to a follower. The follower's state must be known, and writes
+    /// must be enabled.
     pub fn serves(&self, node: usize) -> bool {
         let at = self.followers.get(&node).map(|follower| follower.at);
         let known = |signed: SignedHead| !self.commits.judge(&signed).is_news();
@@ -157,7 +158,7 @@ impl Authority {
         self.merges += u32::from(self.commits.ledger().position() != before);
     }
 
-    /// Takes over overrides that were written while nobody ordered writes.
+    /// Adopts overrides that were written while no orchestrator was ordering writes.
     pub fn adopt(&mut self, handed: &[Override], now: WallTime) -> Vec<Settled> {
         let adoption = self.commits.adopt(handed, now);
         self.commits.seal(&self.key);
@@ -165,7 +166,7 @@ impl Authority {
         adoption.settled
     }
 
-    /// Goes on from another store: a backup, or one that was lost.
+    /// Resumes from another store, as after restoring a backup or losing the store.
     pub fn restore(&mut self, ledger: Ledger, fence: Option<Fence>) {
         self.commits = Commits::new(ledger, self.key.public(), fence);
         self.tick += 1_000_000;

@@ -70,7 +70,7 @@ impl Origin {
         (Purge { soft, ..purge_of(scope) }, self.versions[page] * PAGES as u64 + page as u64)
     }
 
-    /// The purge of a change has got its place in a log.
+    /// Records that the purge for a change was assigned a position in a log.
     pub fn issued(&mut self, change: u64, receipt: Receipt) {
         let (page, version) = (change % PAGES as u64, change / PAGES as u64);
         self.purged[usize::try_from(page).unwrap()].push((receipt, version));

@@ -45,7 +45,7 @@ impl SimulatedFleet {
                     self.authority.followers.remove(&index);
                 }
             }
-            // There is one orchestrator: nobody is nearer.
+            // There is only one orchestrator, so there is nothing to measure.
             Effect::MeasureOrchestrators(_) => {}
             Effect::SendReport(_) => self.report(index),
             Effect::SendLedger(ledger) => {
@@ -114,9 +114,9 @@ impl SimulatedFleet {
     fn report(&mut self, index: usize) {
         let Some(engine) = &mut self.nodes[index].engine else { return };
         let arrives = !self.faults.black_holes.contains(&index);
-        for sighting in engine.take_indirect_reports(self.now).into_iter().filter(|_| arrives) {
-            let sighted = self.counts.sighted.entry(sighting.node).or_default();
-            sighted.push((self.now, sighting.position));
+        for indirect in engine.take_indirect_reports(self.now).into_iter().filter(|_| arrives) {
+            let sighted = self.counts.sighted.entry(indirect.node).or_default();
+            sighted.push((self.now, indirect.position));
         }
     }
 

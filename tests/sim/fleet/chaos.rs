@@ -1,6 +1,6 @@
-//! Everything at once: loss, cuts, crashes, old disks, an orchestrator that comes and goes.
+//! Combines all faults: message loss, partitions, crashes, stale disks and orchestrator outages.
 //!
-//! The checks watch every activation; in the end all is healed and everybody must be equal.
+//! Every activation is checked. At the end, all faults are repaired and all nodes must converge.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

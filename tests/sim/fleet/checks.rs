@@ -49,7 +49,7 @@ impl Checks {
         }
     }
 
-    /// The orchestrator goes on from another store: its history may go another way.
+    /// Records that the orchestrator resumed from another store, so its history may diverge.
     pub fn restored(&mut self) {
         self.heads.clear();
         self.bodies.clear();

@@ -1,4 +1,4 @@
-//! Rules reach everybody: by the stream, by peers, from disks, as overrides.
+//! Tests that rules reach every node: through the stream, from peers, from disk and as overrides.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -147,7 +147,7 @@ fn changes_are_gossiped_only_to_nodes_with_stalled_streams() {
 }
 
 /// Runs for 30 s with a change every half second, and requires each of these nodes to be reported soon
-/// after each change. Returns the most sightings of one node.
+/// after each change. Returns the highest number of indirect reports about one node.
 fn indirect_reports_during_changes(
     sim: &mut SimulatedFleet,
     stalled: Range<usize>,
@@ -190,7 +190,7 @@ fn stalled_node_is_reported_once_per_change() {
     let mut sim = fleet(20, 33);
     sim.run(SECOND * 30);
     let most = indirect_reports_during_changes(&mut sim, 4..20, SECOND * 3 / 2);
-    assert!(most < 60 * 3 / 2, "{most} sightings for 60 changes");
+    assert!(most < 60 * 3 / 2, "{most} indirect reports for 60 changes");
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn body(text: &str) -> Body {
     Body::Live(bytes::Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// The orchestrator ends, and goes on from another store.
+/// Stops the orchestrator, and restarts it from another store.
 fn restore(sim: &mut SimulatedFleet, ledger: Ledger, fence: Option<Fence>) {
     sim.set_authority(false);
     sim.run(SECOND);

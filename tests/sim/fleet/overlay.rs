@@ -80,7 +80,7 @@ fn distant_neighbours_keep_large_fleet_connected() {
 #[ignore = "slow"]
 fn orchestrator_connects_isolated_regions() {
     const CITIES: usize = 3;
-    // In a large region all places are taken, so the link waits for the next far neighbour.
+    // In a large region all slots are taken, so the link waits for the next far neighbour.
     for (nodes, seconds) in [(6, 30), (30, 165)] {
         let options = Options { nodes, cities: CITIES, ..Options::default() };
         let mut sim = SimulatedFleet::new(options, seed(23));

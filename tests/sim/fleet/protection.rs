@@ -38,7 +38,7 @@ impl OutlineReader for PlainTextReader {
     }
 }
 
-/// What the author of a host has in force for it.
+/// The active configuration that a host's author has set for it.
 #[derive(Default)]
 struct Host {
     rules: Vec<String>,

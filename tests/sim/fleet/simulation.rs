@@ -53,7 +53,7 @@ pub struct Node {
     pub city: usize,
     pub life: u32,
     pub told: Vec<(Moment, Told)>,
-    /// The position last put in force, and when.
+    /// The last activated position, and when it was activated.
     pub active: Option<(Position, Moment)>,
     pub(super) tick_at: Option<Moment>,
     stream_free_at: Moment,
@@ -94,7 +94,7 @@ impl Default for Options {
 /// What goes wrong, at the moment.
 #[derive(Default)]
 pub struct Faults {
-    /// Of messages between peers that are lost.
+    /// The fraction of messages between peers that are lost.
     pub loss: f64,
     /// Ordered pairs that cannot reach each other.
     pub cuts: BTreeSet<(usize, usize)>,
@@ -102,9 +102,10 @@ pub struct Faults {
     pub black_holes: BTreeSet<usize>,
     /// Nodes that cannot reach the orchestrator at all.
     pub no_stream: BTreeSet<usize>,
-    /// Of pulled deltas that arrive with something changed.
+    /// The fraction of pulled deltas that are corrupted in transit.
     pub flips: f64,
-    /// Of pulled overrides that are left for a later pull, as if the write were too large for one.
+    /// The fraction of pulled overrides that are left for a later pull, as if the write were too
+    /// large for one.
     pub parts: f64,
     /// Nodes whose digests and replies have no details, and which read none.
     pub earlier_release: BTreeSet<usize>,
@@ -116,7 +117,7 @@ pub struct Counts {
     pub digests: u64,
     /// The marks of overrides in digests and replies.
     pub marks: usize,
-    /// For each node, when it was sighted by a report that arrived, and at which position.
+    /// For each node, the time and position of each indirect report about it that arrived.
     pub sighted: BTreeMap<NodeId, Vec<(Moment, Position)>>,
     pub pulls: u64,
     pub lost: u64,
@@ -221,7 +222,8 @@ impl SimulatedFleet {
             seeds.push(address(self.rng.random_range(0..self.options.nodes)));
         }
         if index > 0 {
-            // A chain back to the first node: whoever starts can reach everybody in the end.
+            // The seeds form a chain back to the first node, so a new node eventually reaches all
+            // others.
             seeds.push(address(self.rng.random_range(0..index)));
         }
         let config = EngineConfig {
@@ -279,7 +281,7 @@ impl SimulatedFleet {
         self.start_cache(index);
     }
 
-    /// Ends a node without a word; its disk keeps what was stored.
+    /// Crashes a node without notifying its peers. Its disk keeps the stored data.
     pub fn crash(&mut self, index: usize) {
         self.counts.crashes += 1;
         // The disk may be a moment behind: what was not stored yet does not bind the next life.
@@ -369,7 +371,7 @@ impl SimulatedFleet {
         self.input_later(index, delay, Input::Stream { ticket, message });
     }
 
-    /// Writes overrides at a node; the answer appears in `answers`.
+    /// Writes overrides at a node. The response appears in `answers`.
     pub fn write_at(&mut self, index: usize, writes: Vec<OverrideWrite>) -> Ticket {
         let ticket = self.ticket();
         let wall = self.wall();
@@ -414,7 +416,7 @@ impl SimulatedFleet {
         })
     }
 
-    /// Whether every living node has this rule at this version in force.
+    /// Whether this version of the rule is active on every running node.
     pub fn all_have(&self, id: &str, version: u64) -> bool {
         let id = RuleId::parse(id).unwrap();
         self.alive().all(|(_, engine)| {
@@ -594,7 +596,7 @@ impl SimulatedFleet {
         self.answer(question, to, Input::NeighboursAnswered { from, card, list, rtt });
     }
 
-    /// Brings an answer back to whoever asked.
+    /// Delivers a response to the node that sent the request.
     pub(super) fn answer(&mut self, question: Ticket, from: usize, input: Input) {
         self.answer_with(question, from, |node, life| SimEvent::Input { node, life, input });
     }

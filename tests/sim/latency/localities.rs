@@ -206,10 +206,10 @@ fn overloaded_region_does_not_spill_into_region_rejecting_requests() {
 
         let all: Vec<_> = seeds().map(run).collect();
         let ranges = [0.95..1.01, 0.2..0.7, 0.0..0.02, 0.0..2_000.0, 0.9..1.01];
-        let figures = ["before", "during", "failed", "p99", "after"].iter().zip(ranges);
-        for (at, (figure, range)) in figures.enumerate() {
+        let measurements = ["before", "during", "failed", "p99", "after"].iter().zip(ranges);
+        for (at, (measurement, range)) in measurements.enumerate() {
             findings.require(
-                &format!("streams {streams}, {figure}"),
+                &format!("streams {streams}, {measurement}"),
                 all.iter().map(|it| it[at]),
                 range,
             );

@@ -213,9 +213,9 @@ fn client_timeouts_steer_traffic_away_from_hung_target() {
 
         let all: Vec<[f64; 4]> = seeds().map(run).collect();
         let ranges = [1.0..most_in_a_row, 0.0..0.05, 0.0..0.02, 0.9..1.01];
-        let figures = ["in a row", "later", "farthest", "recovered"].iter().zip(ranges);
-        for (at, (figure, range)) in figures.enumerate() {
-            let what = format!("{name}, after {before} s, {figure}");
+        let measurements = ["in a row", "later", "farthest", "recovered"].iter().zip(ranges);
+        for (at, (measurement, range)) in measurements.enumerate() {
+            let what = format!("{name}, after {before} s, {measurement}");
             findings.require(&what, all.iter().map(|one| one[at]), range);
         }
     }
@@ -328,10 +328,10 @@ fn target_hanging_for_one_rule_still_serves_other_rule() {
         };
 
         let runs: Vec<[f64; 3]> = seeds().map(run).collect();
-        let figures = |at: usize| runs.iter().map(move |run| run[at]);
-        findings.require(&format!("{name}, API"), figures(0), 0.0..0.1);
-        findings.require(&format!("{name}, pages"), figures(1), 0.9..1.01);
-        findings.require(&format!("{name}, API afterwards"), figures(2), 0.8..1.01);
+        let measurements = |at: usize| runs.iter().map(move |run| run[at]);
+        findings.require(&format!("{name}, API"), measurements(0), 0.0..0.1);
+        findings.require(&format!("{name}, pages"), measurements(1), 0.9..1.01);
+        findings.require(&format!("{name}, API afterwards"), measurements(2), 0.8..1.01);
     }
     findings.assert_none();
 }

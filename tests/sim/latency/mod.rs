@@ -1,10 +1,11 @@
 //! Choosing targets by latency in seeded simulations with virtual time.
 //!
-//! `simulation` has regions and targets with queues, `node` chooses between them, and `traffic` describes
-//! the requests. The other files hold what is promised of the latency policy: `steering` with
-//! requests of one kind, `comparison` against other proxies, `mixed` with real traffic,
-//! `places` between regions of several pods, `groups` with many quiet rules, `changes` after deployments
-//! and stalls, and `pods`, `regions` and `hangs` with random workloads. `sweep` compares with an oracle.
+//! `simulation` has regions and targets with queues, `node` chooses between them, and `traffic`
+//! describes the requests. The other files test the guarantees of the latency policy: `steering`
+//! with requests of one kind, `comparison` against other proxies, `mixed` with real traffic,
+//! `localities` between regions of several pods, `groups` with many quiet rules, `changes` after
+//! deployments and stalls, and `pods`, `regions` and `hangs` with random workloads. `sweep`
+//! compares with an oracle.
 
 mod changes;
 mod comparison;

@@ -28,7 +28,7 @@ pub enum Policy {
     RandomTwo,
     /// The one with the fewest requests outstanding: HAProxy's `leastconn`.
     LeastConn,
-    /// Everybody in turn.
+    /// Each target in turn.
     RoundRobin,
     /// Always the first target.
     First,

@@ -244,7 +244,8 @@ fn slow_pod_receives_only_occasional_requests() {
 #[ignore = "slow"]
 fn fast_requests_do_not_queue_behind_abandoned_slow_request() {
     let mut findings = Findings::default();
-    // With many workers the report is no obstacle, and avoiding its pod must not harm either.
+    // With many workers the report does not block other requests, and avoiding its pod must not do
+    // harm either.
     for (workers, report_ms, timeout_ms, most) in
         [(1, 5_000.0, 600, 0.028), (1, 10_000.0, 3_000, 0.023), (16, 5_000.0, 600, 0.014)]
     {

@@ -1,7 +1,7 @@
 //! Nodes that send requests, targets that take their time, and the distance between them.
 //!
-//! Each target has a number of servers; what does not fit waits. A target goes on working on a
-//! request that its node has given up.
+//! Each target has a number of servers, and excess requests are queued. A target keeps working on a
+//! request that its node has abandoned.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

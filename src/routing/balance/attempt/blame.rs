@@ -36,22 +36,22 @@ impl TargetCell {
             return None;
         }
 
-        // Update the error rates of the target and its place.
+        // Update the error rates of the target and its locality.
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         if !has_failed {
             self.address.failing_rules.store(0, Relaxed);
         }
         self.address.failures.add(has_failed, now);
-        if let Some(place) = at.place {
-            place.failures.add(has_failed, now);
-            place.refusals.add(outcome == RequestOutcome::Refused, now);
+        if let Some(locality) = at.locality {
+            locality.failures.add(has_failed, now);
+            locality.refusals.add(outcome == RequestOutcome::Refused, now);
         }
 
         // Update the target's health, which may eject it.
         match outcome {
             RequestOutcome::Failed(fault) => return cell.failed(attempt, fault, at),
             RequestOutcome::Refused => {
-                cell.answered(attempt, at.place, selector, now);
+                cell.answered(attempt, at.locality, selector, now);
                 cell.refused(now);
                 cell.clear_name(&cells, now);
             }
@@ -88,12 +88,12 @@ impl TargetCell {
             }
         }
 
-        if let Some(place) = at.place
+        if let Some(locality) = at.locality
             && self.address.is_exploration(attempt.begun)
-            && place.backoff_ms.load() < 1.0
+            && locality.backoff_ms.load() < 1.0
         {
-            place.failures.forgive(FORGIVEN_BY_EXPLORATION);
-            place.refusals.forgive(FORGIVEN_BY_EXPLORATION);
+            locality.failures.forgive(FORGIVEN_BY_EXPLORATION);
+            locality.refusals.forgive(FORGIVEN_BY_EXPLORATION);
         }
 
         if self.has_own_health() && self.health().is_at_rest(at.now) {
@@ -143,7 +143,7 @@ impl TargetCell {
         // Record what the failure reveals. An error response shows that the target still answers.
         match fault {
             AttemptFault::Unavailable { .. } | AttemptFault::Application if !is_late => {
-                self.answered(attempt, at.place, selector, now);
+                self.answered(attempt, at.locality, selector, now);
                 if is_of_rule && !is_common {
                     address.health.ejection.succeeded(now);
                     self.clear_name(&RuleCells::default(), now);
@@ -161,11 +161,11 @@ impl TargetCell {
             if fault == AttemptFault::Unreachable { &address.health } else { self.health() };
 
         // Decide whether the target should get frequent trials once it is ejected. Trials cost
-        // failed requests, so this is worthwhile only if no other target of the place has taken
+        // failed requests, so this is worthwhile only if no other target of the locality has taken
         // over, or if they are a tiny share of the rule's requests.
         let name_troubled = self.name().map(|name| selector.cells().of(name).last_error());
         let troubled = name_troubled.into_iter().fold(health.troubled.load(), Moment::min);
-        let has_sibling = at.place.is_some_and(|place| place.worked.load() > troubled);
+        let has_sibling = at.locality.is_some_and(|locality| locality.worked.load() > troubled);
         let had_worked = !health.ejection.has_failures();
         let is_urgent = !has_sibling || selector.is_busy();
 
@@ -183,7 +183,8 @@ impl TargetCell {
         });
         let pay = || *is_paid;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
-        let failure = FailedRequest { fault, outlier, unit, witness: attempt.witness, pay: &pay };
+        let failure =
+            FailedRequest { fault, outlier, unit, affected_client: attempt.witness, pay: &pay };
 
         // Count the failure towards an ejection for this rule.
         let name = self.name();
@@ -217,5 +218,5 @@ impl TargetCell {
 
 /// A target that fails for this many rules, without a success in between, is ejected for all rules.
 const MANY_RULES: u32 = 5;
-/// The fraction of a place's errors that is forgotten after a successful exploration.
+/// The fraction of a locality's errors that is forgotten after a successful exploration.
 const FORGIVEN_BY_EXPLORATION: f64 = 0.5;

@@ -4,8 +4,8 @@
 //! their target by a hash, a cookie, `first`, a weight or a priority move only after an ejection.
 //!
 //! An ejection needs more evidence: the hang must have lasted, and either the target's clients give
-//! up, it has lost a comparison, or the hang has outlasted the rule's timeout. A target loses a
-//! comparison if it fails a test that another target passes.
+//! up, it has failed a comparison probe, or the hang has outlasted the rule's timeout. A target
+//! fails a comparison probe if it fails a test that another target passes.
 
 use std::time::Duration;
 
@@ -26,15 +26,15 @@ use crate::balance::state::selector::Selector;
 /// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
 /// garbage collector.
 pub(crate) const LASTING_HANG: Duration = Duration::from_secs(5);
-/// The shortest hang that needs no comparison, even if the rule has a shorter timeout. A shorter
-/// hang may be a gap in the network.
+/// The shortest hang that ejects a target without a comparison probe, even if the rule has a
+/// shorter timeout. A shorter hang may be a gap in the network.
 pub(super) const ENDLESS_HANG: Duration = Duration::from_secs(60);
 /// The wait after which an abandoned request may have been a long poll. It then confirms a hang only
 /// with the further evidence that `stuck` describes.
 const LONG_POLL_MS: f64 = 20_000.0;
 /// A response is expected within this multiple of the slowest known response for its path.
 const LONGEST_MARGIN: f64 = 1.5;
-/// The minimum time between two comparisons, in which one target is tested against the others.
+/// The minimum time between two comparison probes, which test one target against the others.
 pub(super) const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
 /// How long a target stays suspect after failing a test that another target passed.
 const COMPARISON_TTL_MS: f64 = 10_000.0;
@@ -60,20 +60,20 @@ impl TargetCell {
         selector: &Selector,
         outlier: &Outlier,
         timeout: Duration,
-        stake: impl FnOnce() -> FailoverCost,
+        failover_cost: impl FnOnce() -> FailoverCost,
     ) -> Option<HangStep> {
         let now = attempt.begun;
-        let place = selector.locality_at(attempt.place);
-        let place = place.as_deref();
-        let hang = self.hang_in(place, now);
+        let locality = selector.locality_at(attempt.locality);
+        let locality = locality.as_deref();
+        let hang = self.hang_in(locality, now);
         if attempt.is_measured || hang.is_some() {
             attempt.path = Some(PathKeys::of(path));
         }
 
-        // Record the path of a request that is sent during a hang. Go on only if the hang has
-        // lasted.
+        // Record the path of a request that is sent during a hang. Continue only if the hang has
+        // lasted long enough.
         let (since, path) = hang.zip(attempt.path)?;
-        for silence in self.silences(place) {
+        for silence in self.silences(locality) {
             silence.add_path(path.whole);
         }
         let cells = selector.cells();
@@ -83,28 +83,29 @@ impl TargetCell {
         }
 
         // Let this request confirm the hang if it stays unanswered for longer than its path needs.
-        let expected = self.expected_by(attempt, place, selector)?;
-        for silence in self.silences(place) {
+        let expected = self.expected_by(attempt, locality, selector)?;
+        for silence in self.silences(locality) {
             silence.confirming.add(expected.max(self.due_at(attempt)));
         }
 
         // Stop if the target is already out of service, or the rule ejects no targets.
-        let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
-        let is_in_service = matches!(standing, Availability::Ready | Availability::Unknown);
+        let availability = self.availability_in(self.name().map(|name| cells.of(name)), now);
+        let is_in_service = matches!(availability, Availability::Ready | Availability::Unknown);
         if !is_in_service || outlier.max_ejected <= 0.0 {
             return None;
         }
 
-        // Before an ejection moves bound requests, test the target against the others, because slow
-        // requests can look like a hang. Further requests confirm the hang in the meantime.
+        // Before an ejection moves requests with affinity, test the target against the others,
+        // because slow requests can look like a hang. Further requests confirm the hang in the
+        // meantime.
         let is_stuck =
             cells.of(self).check_stuck(selector, now) || self.is_stuck_too(attempt, path, selector);
         let has_evidence =
             is_stuck || self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
-        if !has_evidence && stake() == FailoverCost::Moving {
+        if !has_evidence && failover_cost() == FailoverCost::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
-        if !is_stuck && !self.silences(place).any(|silence| silence.is_confirmed(now)) {
+        if !is_stuck && !self.silences(locality).any(|silence| silence.is_confirmed(now)) {
             return None;
         }
 
@@ -114,8 +115,10 @@ impl TargetCell {
         let consecutive = outlier.consecutive.saturating_sub(departures);
         let outlier = &Outlier { consecutive, ..*outlier };
         let outcome = RequestOutcome::Failed(AttemptFault::TimedOut);
-        let ejected = self
-            .record_outcome(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
+        let ejected = self.record_outcome(
+            attempt,
+            &Ending { selector, locality, outcome, outlier, unit: 0.5, now },
+        );
 
         // Write off the hanging requests, so that the trial after the ejection does not wait for
         // them.
@@ -143,8 +146,8 @@ impl TargetCell {
         self.health().compared.claim(COMPARISON_INTERVAL_MS, now)
     }
 
-    /// Records that the target failed a comparison that another target passed. This is ignored if
-    /// the target has answered a real request since the comparison began.
+    /// Records that the target failed a comparison probe that another target passed. This is
+    /// ignored if the target has responded to a real request since the probe began.
     pub fn lose_comparison(&self, begun: Moment, now: Moment) {
         if self.health().answered.load() < begun {
             self.health().lost_comparison.store(now);
@@ -170,25 +173,25 @@ impl TargetCell {
         now.since(since) >= timeout.max(ENDLESS_HANG) && self.address.ages.held(now).any(is_stuck)
     }
 
-    /// When the target or its whole place began to hang, if either does.
-    pub(crate) fn hang_in(&self, place: Option<&Locality>, now: Moment) -> Option<Moment> {
-        let of_place = place.and_then(|place| place.silence.hangs_since(now));
-        self.hangs_since(now).into_iter().chain(of_place).min()
+    /// When the target or its whole locality began to hang, if either does.
+    pub(crate) fn hang_in(&self, locality: Option<&Locality>, now: Moment) -> Option<Moment> {
+        let of_locality = locality.and_then(|locality| locality.silence.hangs_since(now));
+        self.hangs_since(now).into_iter().chain(of_locality).min()
     }
 
     /// Registers a watched attempt as unanswered, for the detection of hangs.
-    pub(super) fn expect_answer(&self, attempt: &Attempt, place: Option<&Locality>) {
+    pub(super) fn expect_answer(&self, attempt: &Attempt, locality: Option<&Locality>) {
         let due = self.due_at(attempt);
         for health in self.healths() {
             health.expect_answer(self.overdue_at(attempt));
             health.silence.expect_answer(due);
         }
 
-        // Record the request for the place if there is one, and otherwise for the host name. The
+        // Record the request for the locality if there is one, and otherwise for the host name. The
         // latency policy uses only a name's near replicas, so their silence must not apply to the
         // whole name.
         let of_name = self.name().map(|name| &name.health().silence);
-        if let Some(silence) = place.map(|place| &place.silence).or(of_name) {
+        if let Some(silence) = locality.map(|locality| &locality.silence).or(of_name) {
             silence.expect_answer_from(self.key(), due);
         }
     }
@@ -197,7 +200,7 @@ impl TargetCell {
     pub(super) fn answered(
         &self,
         attempt: &Attempt,
-        place: Option<&Locality>,
+        locality: Option<&Locality>,
         rule: &Selector,
         now: Moment,
     ) {
@@ -205,7 +208,7 @@ impl TargetCell {
         for health in self.healths() {
             health.answer(now);
         }
-        for silence in self.silences(place) {
+        for silence in self.silences(locality) {
             silence.answer(attempt.begun, is_prompt, now);
         }
 
@@ -219,9 +222,9 @@ impl TargetCell {
 
     /// Removes an attempt from the unanswered requests, because it stopped waiting for a reason
     /// other than a hang.
-    pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Locality>) {
+    pub(super) fn excuse(&self, attempt: &Attempt, locality: Option<&Locality>) {
         if attempt.is_watched() && attempt.is_due() {
-            for silence in self.silences(place) {
+            for silence in self.silences(locality) {
                 silence.excuse(attempt.begun);
             }
         }
@@ -229,8 +232,8 @@ impl TargetCell {
 
     /// Whether a client has given up on a target that was already known to hang.
     ///
-    /// This is recorded as a failure. Sticky visitors who give up before the rule's timeout would
-    /// otherwise never leave the target.
+    /// This is recorded as a failure. Clients with sticky sessions that give up before the rule's
+    /// timeout would otherwise never leave the target.
     pub(super) fn confirms_hang(&self, attempt: &Attempt, rule: &Selector, now: Moment) -> bool {
         if attempt.is_left_after_long_wait(now) && rule.cells().of(self).check_stuck(rule, now) {
             return true;
@@ -242,7 +245,7 @@ impl TargetCell {
             || now > self.due_at(attempt) && self.silences(None).any(|it| it.is_confirmed(now));
         let is_late_for_path = match attempt.path {
             Some(_) => self.expected_by(attempt, None, rule).is_some_and(|by| by <= now),
-            None => attempt.place.is_some(),
+            None => attempt.locality.is_some(),
         };
 
         attempt.is_due()
@@ -258,10 +261,11 @@ impl TargetCell {
     fn expected_by(
         &self,
         attempt: &Attempt,
-        place: Option<&Locality>,
+        locality: Option<&Locality>,
         rule: &Selector,
     ) -> Option<Moment> {
-        let (_, slowest_ms) = self.slowest_response(attempt.path?, place, rule, attempt.begun)?;
+        let (_, slowest_ms) =
+            self.slowest_response(attempt.path?, locality, rule, attempt.begun)?;
         Some(attempt.after(LONGEST_MARGIN * slowest_ms))
     }
 
@@ -272,12 +276,12 @@ impl TargetCell {
     pub(super) fn slowest_response(
         &self,
         path: PathKeys,
-        place: Option<&Locality>,
+        locality: Option<&Locality>,
         rule: &Selector,
         at: Moment,
     ) -> Option<(u32, f64)> {
         let of_key = |key| Some((key, rule.history().path_times.longest_ms(key, at)?));
-        let has_many_paths = || self.silences(place).any(RequestSilence::has_many_paths);
+        let has_many_paths = || self.silences(locality).any(RequestSilence::has_many_paths);
         of_key(path.whole).or_else(|| of_key(path.directory).filter(|_| has_many_paths()))
     }
 
@@ -292,13 +296,13 @@ impl TargetCell {
         attempt.after(attempt.profile.prompt_within(self.net_ms()))
     }
 
-    /// The records of unanswered requests for this target, its host name and its place.
+    /// The records of unanswered requests for this target, its host name and its locality.
     fn silences<'a>(
         &'a self,
-        place: Option<&'a Locality>,
+        locality: Option<&'a Locality>,
     ) -> impl Iterator<Item = &'a RequestSilence> {
         let healths = self.healths().chain(self.name().map(TargetCell::health));
-        healths.map(|health| &health.silence).chain(place.map(|place| &place.silence))
+        healths.map(|health| &health.silence).chain(locality.map(|locality| &locality.silence))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Updates the latency estimates of a target, its place and its rule from the times of an attempt.
-//! Error responses are not sampled.
+//! Updates the latency estimates of a target, its locality and its rule from the times of an
+//! attempt. Error responses are not sampled.
 
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
@@ -13,12 +13,14 @@ use crate::balance::state::selector::Selector;
 
 impl Attempt {
     /// Records what is known about the service time, in the histories that have the attempt.
-    pub(super) fn record(&self, place: &Locality, rule: &Selector, time: Time) {
+    pub(super) fn record(&self, locality: &Locality, rule: &Selector, time: Time) {
         if let Some(entry) = self.entry {
-            place.history.record(entry, self.begun, time);
+            locality.history.record(entry, self.begun, time);
         }
         if let Some(entry) = self.group_entry {
-            in_group(place, rule, |place, _| place.history.record(entry, self.begun, time));
+            in_group(locality, rule, |locality, _| {
+                locality.history.record(entry, self.begun, time)
+            });
         }
     }
 
@@ -27,93 +29,100 @@ impl Attempt {
         f64::from(self.service_ms) > self.profile.longest_usual()
     }
 
-    /// Discards the samples of `place` if this response ends a stall that no place has escaped.
-    fn end_stall(&self, place: &Locality, rule: &Selector, now: Moment) {
+    /// Discards the samples of `locality` if this response ends a stall that no locality has
+    /// escaped.
+    fn end_stall(&self, locality: &Locality, rule: &Selector, now: Moment) {
         let stall = &rule.by_latency().stall;
         stall.answer(now);
 
         if self.profile.is_known()
             && self.is_late()
             && let Some(end) =
-                stall.excuse(self.begun, self.profile.longest_usual(), place.worked.load(), now)
+                stall.excuse(self.begun, self.profile.longest_usual(), locality.worked.load(), now)
         {
-            place.forget(end);
+            locality.forget(end);
         }
     }
 }
 
-/// Calls `learn` with the counterparts of `place` and `rule` in the group that the rule follows.
+/// Calls `learn` with the counterparts of `locality` and `rule` in the group that the rule follows.
 fn in_group<T>(
-    place: &Locality,
+    locality: &Locality,
     rule: &Selector,
     learn: impl FnOnce(&Locality, &Selector) -> T,
 ) -> Option<T> {
     let group = rule.followed_group()?;
-    let place = group.combined.place(&place.location)?;
-    Some(learn(&place, &group.combined))
+    let locality = group.combined.locality(&locality.location)?;
+    Some(learn(&locality, &group.combined))
 }
 
 impl TargetCell {
-    /// Adds an attempt to the histories of its place, if the rule has several places and a sample is
-    /// due.
-    pub(super) fn add_to_history(&self, attempt: &mut Attempt, place: &Locality, rule: &Selector) {
-        if rule.places().len() <= 1 {
+    /// Adds an attempt to the histories of its locality, if the rule has several localities and a
+    /// sample is due.
+    pub(super) fn add_to_history(
+        &self,
+        attempt: &mut Attempt,
+        locality: &Locality,
+        rule: &Selector,
+    ) {
+        if rule.localities().len() <= 1 {
             return;
         }
 
         // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
         // by load already avoids a single slow target.
         let now = attempt.begun;
-        let is_typical = !self.address.is_cold(place, now) && !self.address.slowness.is_slow();
+        let is_typical = !self.address.is_cold(locality, now) && !self.address.slowness.is_slow();
 
         let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
-        let add = |place: &Locality, of: &Selector, member: u16| {
-            let is_due = place.history.newest.claim(of.by_latency().interval_ms(), now);
-            let has_turn = member == 0 || rule.may_add_to(of, place, now);
+        let add = |locality: &Locality, of: &Selector, member: u16| {
+            let is_due = locality.history.newest.claim(of.by_latency().interval_ms(), now);
+            let has_turn = member == 0 || rule.may_add_to(of, locality, now);
             (is_due && is_typical && has_turn).then(|| {
                 of.by_latency().stall.expect_answer(overdue);
-                place.history.add(in_flight, member, now)
+                locality.history.add(in_flight, member, now)
             })
         };
 
-        attempt.entry = add(place, rule, 0);
+        attempt.entry = add(locality, rule, 0);
         attempt.group_entry =
-            in_group(place, rule, |place, group| add(place, group, rule.member_number())).flatten();
+            in_group(locality, rule, |locality, group| add(locality, group, rule.member_number()))
+                .flatten();
     }
 
-    /// Learns from a good response head whether the target and its place work.
+    /// Learns from a good response head whether the target and its locality work.
     pub(super) fn learn_from_head(
         &self,
         of: &Attempt,
-        place: Option<&Locality>,
+        locality: Option<&Locality>,
         rule: &Selector,
         now: Moment,
     ) {
-        if let Some(place) = place.filter(|_| rule.places().len() > 1) {
-            of.end_stall(place, rule, now);
-            in_group(place, rule, |place, group| {
-                of.end_stall(place, group, now);
+        if let Some(locality) = locality.filter(|_| rule.localities().len() > 1) {
+            of.end_stall(locality, rule, now);
+            in_group(locality, rule, |locality, group| {
+                of.end_stall(locality, group, now);
                 if !of.is_late() {
-                    place.worked.advance(of.begun);
+                    locality.worked.advance(of.begun);
                 }
             });
             if of.is_late() {
-                rule.report_if_slow(place, of.begun, now);
+                rule.report_if_slow(locality, of.begun, now);
             }
         }
         if of.is_late() {
             return;
         }
 
-        let hang = self.hang_in(place, now);
+        let hang = self.hang_in(locality, now);
         let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
-        if let Some(place) = place {
+        if let Some(locality) = locality {
             let out_since = hang.or(ejected.map(|health| health.troubled.load()));
-            if out_since.is_some_and(|since| place.worked.load() < since) {
-                // The whole place has recovered from an outage, so its samples are obsolete.
-                place.forget(of.begun);
+            if out_since.is_some_and(|since| locality.worked.load() < since) {
+                // The whole locality has recovered from an outage, so its samples are obsolete.
+                locality.forget(of.begun);
             }
-            place.worked.advance(of.begun);
+            locality.worked.advance(of.begun);
         }
 
         for health in self.healths() {
@@ -127,17 +136,17 @@ impl TargetCell {
     }
 
     /// Records the total service time of an attempt that received a good response head.
-    pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Locality, at: &Ending<'_>) {
+    pub(super) fn learn_from_body(&self, attempt: &Attempt, locality: &Locality, at: &Ending<'_>) {
         let Ending { selector: rule, now, outcome, .. } = *at;
         let service_ms = f64::from(attempt.service_ms);
 
-        // Complete the request's sample in the history of its place.
+        // Complete the request's sample in the history of its locality.
         let time = match (outcome, attempt.is_left) {
             (RequestOutcome::Good, false) => Time::Exactly(service_ms),
             (RequestOutcome::Good, true) if rule.streams() => Time::AtLeast(service_ms),
             _ => Time::Unknown,
         };
-        attempt.record(place, rule, time);
+        attempt.record(locality, rule, time);
 
         if !attempt.times_body() || !matches!(time, Time::Exactly(_)) {
             return;
@@ -145,32 +154,36 @@ impl TargetCell {
 
         // Update how slow the target is, relative to the rule's median.
         let durations = rule.total_durations();
-        let is_current = !place.history.is_obsolete(attempt.begun);
+        let is_current = !locality.history.is_obsolete(attempt.begun);
         if is_current && !attempt.is_bound && !durations.is_long_poll(service_ms) {
             let sample = Slowness::sample(service_ms, durations.profile.load().median());
             self.address.slowness.record(sample, now);
         }
 
-        let is_typical = !attempt.has_lost && !self.address.is_cold(place, attempt.begun);
+        let is_typical = !attempt.has_lost && !self.address.is_cold(locality, attempt.begun);
         self.address.count_response();
 
-        let learn = |place: &Locality, rule: &Selector, is_measured: bool| {
-            // Discard the place's samples if an exploration is much faster than they are, because
-            // the place has then recovered.
+        let learn = |locality: &Locality, rule: &Selector, is_measured: bool| {
+            // Discard the locality's samples if an exploration is much faster than they are,
+            // because the locality has then recovered.
             if self.address.is_exploration(attempt.begun)
-                && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
+                && service_ms < locality.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
             {
-                place.forget(attempt.begun);
+                locality.forget(attempt.begun);
             }
 
-            if is_measured && is_typical && !place.history.is_obsolete(attempt.begun) {
-                place.sample_for_rule(service_ms, rule.by_latency(), now);
+            if is_measured && is_typical && !locality.history.is_obsolete(attempt.begun) {
+                locality.sample_for_rule(service_ms, rule.by_latency(), now);
             }
         };
         let is_first = durations.mean() == 0.0;
-        learn(place, rule, attempt.is_measured);
-        in_group(place, rule, |place, group| {
-            learn(place, group, attempt.group_entry.is_some() || is_first && rule.resembles(group));
+        learn(locality, rule, attempt.is_measured);
+        in_group(locality, rule, |locality, group| {
+            learn(
+                locality,
+                group,
+                attempt.group_entry.is_some() || is_first && rule.resembles(group),
+            );
         });
     }
 

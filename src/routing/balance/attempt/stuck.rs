@@ -126,8 +126,8 @@ impl TargetCell {
     /// Returns the key under which a path is known and the time of its slowest response, if the path
     /// used to be fast.
     fn fast_path(&self, keys: PathKeys, of: &Attempt, rule: &Selector) -> Option<(u32, Duration)> {
-        let place = rule.locality_at(of.place);
-        let (key, ms) = self.slowest_response(keys, place.as_deref(), rule, of.begun)?;
+        let locality = rule.locality_at(of.locality);
+        let (key, ms) = self.slowest_response(keys, locality.as_deref(), rule, of.begun)?;
         (ms < millis(LASTING_HANG)).then(|| (key, Duration::from_secs_f64(ms / 1e3)))
     }
 

@@ -1,7 +1,8 @@
-//! The latency policy: the cheapest places (groups of equally distant targets) share the requests,
-//! and a few requests explore the other places.
+//! The latency policy: the cheapest localities (groups of equally distant targets) share the
+//! requests, and a few requests explore the other localities.
 //!
-//! `places` computes the costs, `by_load` chooses the target, and `exploration` makes the exceptions.
+//! `localities` computes the costs, `by_load` chooses the target, and `exploration` makes the
+//! exceptions.
 
 use rand::Rng;
 
@@ -13,15 +14,15 @@ use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::state::selector::Selector;
 
-/// The cost and round trip of the cheapest place. Other places must come close to both to receive
-/// ordinary requests.
+/// The cost and round trip of the cheapest locality. Other localities must come close to both to
+/// receive ordinary requests.
 #[derive(Clone, Copy)]
 pub(crate) struct Cheapest {
     cost: f64,
     pub(super) net: f64,
-    /// The extra time beyond its usual cost at the cheapest place whose fitness is `Open`. A place
-    /// at its slow start limit receives further requests only if its whole cost is below this
-    /// delay.
+    /// The extra time beyond its usual cost at the cheapest locality whose fitness is `Open`. A
+    /// locality at its slow start limit receives further requests only if its whole cost is below
+    /// this delay.
     delay: f64,
     /// The longest acceptable round trip. Targets that are notably farther receive no requests at
     /// all.
@@ -29,14 +30,14 @@ pub(crate) struct Cheapest {
 }
 
 impl Cheapest {
-    pub(crate) fn of(places: &Localities<'_>) -> Cheapest {
-        let offers = places.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
+    pub(crate) fn of(localities: &Localities<'_>) -> Cheapest {
+        let offers = localities.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
         let by_cost = |a: &&LocalityOffer, b: &&LocalityOffer| a.cost.total_cmp(&b.cost);
 
-        // If the choice must stay near, limit the reach to the round trip of the cheapest place.
-        // Ignore places whose round trip is still 0, because only a first request measures it.
+        // If the choice must stay near, limit the reach to the round trip of the cheapest locality.
+        // Ignore localities whose round trip is still 0, because only a first request measures it.
         let placed =
-            offers.clone().filter(|it| places.eligible.stays_near && it.estimate.net > 0.0);
+            offers.clone().filter(|it| localities.eligible.stays_near && it.estimate.net > 0.0);
         let reach = placed.min_by(by_cost).map_or(f64::INFINITY, |offer| offer.estimate.net);
         let offers = offers.filter(|offer| is_nearby(offer.estimate.net, reach));
 
@@ -48,14 +49,14 @@ impl Cheapest {
         cheapest.map_or(none, |it| Cheapest { cost: it.cost, net: it.estimate.net, ..none })
     }
 
-    /// Whether a place is near and cheap enough to receive ordinary requests, and not only
+    /// Whether a locality is near and cheap enough to receive ordinary requests, and not only
     /// explorations.
     pub(crate) fn includes(&self, offer: &LocalityOffer) -> bool {
         self.admits(offer) && self.is_as_good(offer.cost, offer.estimate.net)
     }
 
-    /// Whether a place is within reach and can take a request. A hanging place is admitted too,
-    /// because the hang already raises its cost.
+    /// Whether a locality is within reach and can take a request. A hanging locality is admitted
+    /// too, because the hang already raises its cost.
     fn admits(&self, offer: &LocalityOffer) -> bool {
         is_nearby(offer.estimate.net, self.reach)
             && match offer.fitness {
@@ -65,10 +66,10 @@ impl Cheapest {
             }
     }
 
-    /// Whether a cost and a round trip are as good as those of the cheapest place.
+    /// Whether a cost and a round trip are as good as those of the cheapest locality.
     ///
     /// Costs are estimates, so they have a tolerance. Distances are exact and are compared
-    /// separately, so that long requests do not make a far place look equal.
+    /// separately, so that long requests do not make a far locality look equal.
     fn is_as_good(&self, cost: f64, net: f64) -> bool {
         cost <= self.cost * (1.0 + TOLERANCE) + TOLERANCE_MS && is_nearby(net, self.net)
     }
@@ -86,31 +87,31 @@ impl Eligible<'_> {
     pub(super) fn by_latency(&self, selector: &Selector, rng: &mut impl Rng) -> Option<usize> {
         selector.earn(self.now);
         let streams = selector.streams();
-        let places = Localities::survey(self, selector, |all, factors| {
+        let localities = Localities::survey(self, selector, |all, factors| {
             self.by_load(all, factors, streams, rng)
         });
-        if let Some(group) = &places.group {
+        if let Some(group) = &localities.group {
             group.combined.earn(self.now);
         }
-        let cheapest = Cheapest::of(&places);
+        let cheapest = Cheapest::of(&localities);
 
-        if let Some(trial) = places.trial(&cheapest, rng) {
+        if let Some(trial) = localities.trial(&cheapest, rng) {
             return Some(trial);
         }
         if !self.is_retry
-            && let Some(explored) = places.explore(&cheapest, rng)
+            && let Some(explored) = localities.explore(&cheapest, rng)
         {
             return Some(explored);
         }
 
-        let mut in_use = places.offers.iter().filter(|offer| cheapest.includes(offer));
+        let mut in_use = localities.offers.iter().filter(|offer| cheapest.includes(offer));
         let first = in_use.next()?;
         if in_use.next().is_none() {
             return Some(first.target);
         }
 
-        let targets = places.best_targets(|at| cheapest.includes(&places.offers[at]));
-        self.by_load(&targets, &places.factors, streams, rng)
+        let targets = localities.best_targets(|at| cheapest.includes(&localities.offers[at]));
+        self.by_load(&targets, &localities.factors, streams, rng)
     }
 }
 
@@ -128,7 +129,7 @@ impl Localities<'_> {
     }
 }
 
-/// The share by which a place may cost more than the cheapest place and still be treated as equal.
-/// `TOLERANCE_MS` is allowed on top.
+/// The share by which a locality may cost more than the cheapest locality and still be treated as
+/// equal. `TOLERANCE_MS` is allowed on top.
 const TOLERANCE: f64 = 0.15;
 const TOLERANCE_MS: f64 = 0.5;

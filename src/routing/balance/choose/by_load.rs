@@ -1,4 +1,4 @@
-//! Chooses among the targets of a place: the one with the least load for its weight.
+//! Chooses among the targets of a locality: the one with the least load for its weight.
 //!
 //! A request that waits for its response head adds a load of 1 to 4, depending on its age. An open
 //! body or tunnel adds 1. A late request still adds load for a while after it was abandoned,

@@ -82,7 +82,7 @@ impl<'a> Candidate<'a> {
     /// ejection of its host name.
     #[inline]
     pub fn availability(&self, now: Moment) -> Availability {
-        if self.down { Availability::Down } else { self.cell.standing_in(self.name, now) }
+        if self.down { Availability::Down } else { self.cell.availability_in(self.name, now) }
     }
 
     /// Whether the target is down, or has had no success since it or its host name was ejected.

@@ -46,7 +46,8 @@ pub(crate) struct Eligible<'a> {
     /// The targets whose trial is under way.
     pub(crate) on_trial: Vec<usize>,
     pub(crate) is_retry: bool,
-    /// Whether the choice binds a visitor for a long time, and so must not explore far targets.
+    /// Whether the choice pins a client to the target for a long time, and so must not explore far
+    /// targets.
     pub(crate) stays_near: bool,
 }
 

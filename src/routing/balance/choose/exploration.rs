@@ -1,4 +1,5 @@
-//! Sends a few requests to avoided places and targets, which may be better than their estimates.
+//! Sends a few requests to avoided localities and targets, which may be better than their
+//! estimates.
 
 use rand::Rng;
 
@@ -35,11 +36,11 @@ impl Localities<'_> {
         self.offers.iter().filter(|offer| !cheapest.includes(offer))
     }
 
-    /// Returns the rule or group whose estimate an offer has, with its own record of the place.
+    /// Returns the rule or group whose estimate an offer has, with its own record of the locality.
     fn source<'o>(&'o self, offer: &'o LocalityOffer) -> (&'o Selector, &'o Locality) {
         match (&self.group, &offer.of_group) {
-            (Some(group), Some(place)) => (&group.combined, place),
-            _ => (self.selector, &offer.place),
+            (Some(group), Some(locality)) => (&group.combined, locality),
+            _ => (self.selector, &offer.locality),
         }
     }
 
@@ -51,16 +52,16 @@ impl Localities<'_> {
         asked.age_ms(now) >= pause.max(rule.exploration_pause_ms())
     }
 
-    fn is_locality_due(&self, rule: &Selector, place: &Locality) -> bool {
-        self.is_due(rule, [&place.history.newest, &place.worked], MAX_PAUSE_MS)
+    fn is_locality_due(&self, rule: &Selector, locality: &Locality) -> bool {
+        self.is_due(rule, [&locality.history.newest, &locality.worked], MAX_PAUSE_MS)
     }
 
     /// Chooses a target that would be in use if it were as fast as the rule's mean.
     fn promising_target(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
-        let of_places = self.unused(cheapest).filter_map(|offer| {
-            let (rule, place) = self.source(offer);
+        let of_localities = self.unused(cheapest).filter_map(|offer| {
+            let (rule, locality) = self.source(offer);
             let is_due =
-                cheapest.would_use(&offer.estimate, 1.0) && self.is_locality_due(rule, place);
+                cheapest.would_use(&offer.estimate, 1.0) && self.is_locality_due(rule, locality);
             is_due.then_some((offer.target, rule))
         });
         let stuck = self.stuck(cheapest).filter(|index| {
@@ -71,36 +72,41 @@ impl Localities<'_> {
         });
 
         // Leave enough budget for one trial of an ejected target.
-        let due = of_places.chain(stuck.map(|index| (index, self.selector)));
+        let due = of_localities.chain(stuck.map(|index| (index, self.selector)));
         let (index, payer) = draw(due.filter(|(_, payer)| payer.can_spend(1.0)), |_| 1.0, rng)?;
         payer.spend(1.0).then_some(index)
     }
 
-    /// Chooses a target of a redeployed place that is avoided only for being slow. Like a single new
-    /// target, the place keeps a part of its requests until it has had the chance to warm up.
+    /// Chooses a target of a redeployed locality that is avoided only for being slow. Like a single
+    /// new target, the locality keeps a part of its requests until it has had the chance to warm
+    /// up.
     fn target_to_warm_up(&self, cheapest: &Cheapest) -> Option<usize> {
         let Eligible { candidates, now, .. } = *self.eligible;
         let is_due = |(at, offer): &(usize, &LocalityOffer)| {
-            let (rule, place) = self.source(offer);
+            let (rule, locality) = self.source(offer);
             let members = self.members().filter(|(.., of)| of == at);
             let responses = members.map(|(index, ..)| {
-                candidates[index].cell.address.responses_if_added(&offer.place).unwrap_or(u32::MAX)
+                candidates[index]
+                    .cell
+                    .address
+                    .responses_if_added(&offer.locality)
+                    .unwrap_or(u32::MAX)
             });
 
             !cheapest.includes(offer)
                 && cheapest.would_use(&offer.estimate, 1.0)
                 && !offer.is_faulty()
-                && place.history.newest.age_ms(now) >= rule.request_interval_ms() / MIN_CHANCE
+                && locality.history.newest.age_ms(now) >= rule.request_interval_ms() / MIN_CHANCE
                 && responses.fold(0, u32::saturating_add) < WARM_UP_RESPONSES
         };
         self.offers.iter().enumerate().find(is_due).map(|(_, offer)| offer.target)
     }
 
-    /// Chooses a place that could win only by being unusually fast, at growing intervals. Only a
+    /// Chooses a locality that could win only by being unusually fast, at growing intervals. Only a
     /// request can show whether its speed makes up for its distance.
     ///
-    /// A member of a group also tries on its own, because its data may be nearer to that place. Each
-    /// try is charged to both, so that a group explores no more than its members would alone.
+    /// A member of a group also tries on its own, because its data may be nearer to that locality.
+    /// Each try is charged to both, so that a group explores no more than its members would alone.
     fn long_shot(&self, cheapest: &Cheapest) -> Option<usize> {
         let could_win = |offer: &&LocalityOffer| {
             cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
@@ -109,15 +115,15 @@ impl Localities<'_> {
 
         let offer = self.unused(cheapest).filter(could_win).find(|offer| {
             has_full_budget(self.source(offer).0)
-                && self.payers(offer).any(|(rule, place)| self.is_long_shot_due(rule, place))
+                && self.payers(offer).any(|(rule, locality)| self.is_long_shot_due(rule, locality))
         })?;
 
-        for (rule, place) in self.payers(offer) {
+        for (rule, locality) in self.payers(offer) {
             rule.add_to_budget(-1.0);
-            // Back off only while the place shows no sign of being better.
-            if !place.may_be_fastest(rule.mean_ms()) {
-                let backoff_ms = 3.0 * place.backoff_ms.load();
-                place.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
+            // Back off only while the locality shows no sign of being better.
+            if !locality.may_be_fastest(rule.mean_ms()) {
+                let backoff_ms = 3.0 * locality.backoff_ms.load();
+                locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
             }
         }
         Some(offer.target)
@@ -128,22 +134,22 @@ impl Localities<'_> {
         &'o self,
         offer: &'o LocalityOffer,
     ) -> impl Iterator<Item = (&'o Selector, &'o Locality)> {
-        let own = offer.of_group.is_some().then_some((self.selector, &*offer.place));
+        let own = offer.of_group.is_some().then_some((self.selector, &*offer.locality));
         std::iter::once(self.source(offer)).chain(own)
     }
 
-    fn is_long_shot_due(&self, rule: &Selector, place: &Locality) -> bool {
+    fn is_long_shot_due(&self, rule: &Selector, locality: &Locality) -> bool {
         // For a quiet rule, the pause is stretched so that it spans enough requests.
         let stretch = (rule.request_interval_ms() / QUIET_INTERVAL_MS).max(1.0);
-        let pause_ms = stretch * place.backoff_ms.load();
-        let has_waited = place.history.newest.age_ms(self.eligible.now) >= pause_ms;
+        let pause_ms = stretch * locality.backoff_ms.load();
+        let has_waited = locality.history.newest.age_ms(self.eligible.now) >= pause_ms;
 
-        (has_waited || place.may_be_fastest(rule.mean_ms()))
-            && self.is_locality_due(rule, place)
+        (has_waited || locality.may_be_fastest(rule.mean_ms()))
+            && self.is_locality_due(rule, locality)
             && has_full_budget(rule)
     }
 
-    /// Chooses a slow target of a place in use, if it is due for a test.
+    /// Chooses a slow target of a locality in use, if it is due for a test.
     fn slow_target(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let Eligible { candidates, now, .. } = *self.eligible;
         if self.factors.is_empty() {
@@ -160,7 +166,7 @@ impl Localities<'_> {
     }
 
     /// Returns the targets that are unused only because they have unanswered requests. Such a
-    /// target either hangs while others of its place work, or has a trial in progress.
+    /// target either hangs while others of its locality work, or has a trial in progress.
     fn stuck(&self, cheapest: &Cheapest) -> impl Iterator<Item = usize> {
         let Eligible { candidates, on_trial, stays_near, .. } = self.eligible;
         let hanging = self.members().filter(|(_, fitness, at)| {
@@ -182,18 +188,18 @@ fn has_full_budget(rule: &Selector) -> bool {
     rule.can_spend(3.0)
 }
 
-/// The shortest pause between the last request to a target or place and its exploration.
+/// The shortest pause between the last request to a target or locality and its exploration.
 const MIN_PAUSE_MS: f64 = 100.0;
 /// The limit to which the pause before an exploration grows.
 const MAX_PAUSE_MS: f64 = 2_000.0;
 /// The longest pause before a stuck target is explored, if equally near targets have taken over its
 /// requests. It replaces `MAX_PAUSE_MS`.
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
-/// The best case for an unknown place: its service time as a fraction of the rule's mean.
+/// The best case for an unknown locality: its service time as a fraction of the rule's mean.
 const BEST_CASE_FRACTION: f64 = 0.25;
-/// The first pause between explorations of a place that shows no sign of being better. The pause
+/// The first pause between explorations of a locality that shows no sign of being better. The pause
 /// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;
 const MAX_BACKOFF_MS: f64 = 600_000.0;
-/// The responses after which a place with only new targets is considered warm.
+/// The responses after which a locality with only new targets is considered warm.
 const WARM_UP_RESPONSES: u32 = 256;

@@ -60,8 +60,8 @@ impl Fitness {
                 Fitness::DueForTrial
             }
             Availability::HalfOpen if is_out() => Fitness::OnTrial,
-            standing => match Fitness::in_service(cell, now) {
-                Fitness::Open if standing == Availability::Unknown && !cell.is_free() => {
+            availability => match Fitness::in_service(cell, now) {
+                Fitness::Open if availability == Availability::Unknown && !cell.is_free() => {
                     Fitness::Full
                 }
                 fitness => fitness,

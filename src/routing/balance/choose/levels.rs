@@ -20,8 +20,8 @@ const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 /// Where a target stands in the order of use at one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level {
-    /// Whether the target is used only after all others, except by visitors that are already bound
-    /// to it.
+    /// Whether the target is used only after all others, except by clients that already have
+    /// affinity to it.
     pub leaving: bool,
     /// The target's priority in the rule.
     pub priority: u8,
@@ -234,7 +234,7 @@ pub fn keeps_client<'c>(
         // Stay if no other target is available, because moving would only lose the session.
         Availability::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
         // Leave a target that hangs during its trial. The trial may never end, and all of the
-        // target's visitors would wait too.
+        // target's clients would wait too.
         Availability::HalfOpen if own.cell.hangs(now) => {
             outlier.max_ejected <= 0.0 || !has_alternative()
         }

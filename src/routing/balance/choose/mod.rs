@@ -6,8 +6,9 @@
 //! - `eligible` applies the rule's policy to those targets, with all of their usable replicas.
 //! - `shortlist` saves most of this work for rules with many targets.
 //!
-//! The latency policy is `by_latency`, which compares `places` and lets `by_load` choose the target.
-//! `speeds` finds the slow targets of a place, and `exploration` tests what is being avoided.
+//! The latency policy is `by_latency`, which compares `localities` and lets `by_load` choose the
+//! target. `speeds` finds the slow targets of a locality, and `exploration` tests what is being
+//! avoided.
 
 pub mod hash;
 pub mod levels;

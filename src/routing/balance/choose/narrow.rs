@@ -127,8 +127,8 @@ impl<'a> BalanceChoice<'a> {
         // Decide which ejections to ignore.
         let is_retry = !self.tried.is_empty();
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
-        // If the best target is ejected, also admit targets that were already tried, as they are no
-        // worse.
+        // If the best target is ejected, also admit targets that were already tried, because they
+        // are at least as good.
         let worst = if best == Fitness::Ejected { Fitness::Tried } else { best };
 
         let on_trial = with(Fitness::OnTrial).collect();

@@ -28,7 +28,7 @@ pub enum Picked {
 pub struct Steering<'a> {
     /// The levels of the rule's targets, or `None` if all have the same level.
     pub levels: Option<&'a Levels>,
-    /// Whether a cookie will keep the visitor on the chosen target.
+    /// Whether a cookie will keep the client on the chosen target.
     pub is_sticky: bool,
     /// The result of `choose_set`, which the first attempt follows while that set is available.
     pub set: Option<ChosenSet>,
@@ -57,8 +57,8 @@ pub fn pick(
 ) -> Picked {
     if let ([only], []) = (candidates, tried) {
         // A single target that is in service needs no choice and no bookkeeping.
-        let standing = only.availability(now);
-        if only.weight > 0 && matches!(standing, Availability::Ready | Availability::Unknown) {
+        let availability = only.availability(now);
+        if only.weight > 0 && matches!(availability, Availability::Ready | Availability::Unknown) {
             return Picked::Target(0);
         }
     }

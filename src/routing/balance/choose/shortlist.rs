@@ -1,8 +1,8 @@
 //! Chooses among many targets without looking at all of them.
 //!
-//! An occasional choice examines all targets, and lists the eligible targets by set and place. The
-//! choices in between pass only a few targets of each place to the policy. If one of these is no
-//! longer in service, the list is rebuilt.
+//! An occasional choice examines all targets, and lists the eligible targets by set and locality.
+//! The choices in between pass only a few targets of each locality to the policy. If one of these
+//! is no longer in service, the list is rebuilt.
 //!
 //! Retries, hashes with a key and the policy `first` always examine all targets.
 
@@ -35,8 +35,8 @@ pub struct Shortlist(ArcSwapOption<ShortlistedTargets>);
 struct ShortlistedTargets {
     until: Moment,
     targets: Vec<Entry>,
-    /// Each place, with its range in `targets`.
-    places: Vec<(LocalityKey, Range<usize>)>,
+    /// Each locality, with its range in `targets`.
+    localities: Vec<(LocalityKey, Range<usize>)>,
 }
 
 #[derive(Debug)]
@@ -44,8 +44,8 @@ struct Entry {
     index: u32,
     /// The cumulative share of the requests, by weight, up to and including this target.
     share: f32,
-    /// The cumulative number of host names in the place, up to and including this target. A replica
-    /// adds a fraction of a name.
+    /// The cumulative number of host names in the locality, up to and including this target. A
+    /// replica adds a fraction of a name.
     names: f32,
 }
 
@@ -125,17 +125,17 @@ impl ShortlistedTargets {
             && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
         let until = now + if is_calm { LIST_TTL } else { CHANGING_LIST_TTL };
 
-        let mut listed = ShortlistedTargets { until, targets: vec![], places: vec![] };
+        let mut listed = ShortlistedTargets { until, targets: vec![], localities: vec![] };
         let mut share_sum = 0.0;
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
                 // Return an empty list, which makes each choice examine all targets. Some ejections
                 // are being ignored, and a sample cannot show which.
-                return ShortlistedTargets { until, targets: vec![], places: vec![] };
+                return ShortlistedTargets { until, targets: vec![], localities: vec![] };
             }
 
-            // Sort the set's targets, so that those of one place are adjacent.
+            // Sort the set's targets, so that those of one locality are adjacent.
             let location = |index: usize| match choice.criteria.balance {
                 Balance::Latency => choice.candidates[index].cell.location(set),
                 _ => LocalityKey { set, ..LocalityKey::default() },
@@ -143,17 +143,17 @@ impl ShortlistedTargets {
             let mut located: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
             located.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
 
-            // Append each target with its cumulative share, and extend the range of its place.
+            // Append each target with its cumulative share, and extend the range of its locality.
             let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
             for (location, index) in located {
                 let at = listed.targets.len();
                 let mut names = eligible.part_of_name(index) as f32;
-                match listed.places.last_mut() {
-                    Some((place, range)) if place.includes(&location) => {
+                match listed.localities.last_mut() {
+                    Some((locality, range)) if locality.includes(&location) => {
                         range.end += 1;
                         names += listed.targets[at - 1].names;
                     }
-                    _ => listed.places.push((location, at..at + 1)),
+                    _ => listed.localities.push((location, at..at + 1)),
                 }
 
                 share_sum += share * eligible.weight(index) / total;
@@ -168,11 +168,11 @@ impl ShortlistedTargets {
     fn at_turn(&self, turn: u64) -> Option<(usize, Option<SetNumber>)> {
         let position = turn.wrapping_mul(GOLDEN_RATIO) as f32 / u64::MAX as f32;
         let at = self.targets.partition_point(|entry| entry.share < position);
-        let (place, _) = self.places.iter().find(|(_, range)| range.contains(&at))?;
-        Some((at, place.set))
+        let (locality, _) = self.localities.iter().find(|(_, range)| range.contains(&at))?;
+        Some((at, locality.set))
     }
 
-    /// Samples a few targets from each place of the request's set. For round robin, returns only
+    /// Samples a few targets from each locality of the request's set. For round robin, returns only
     /// the target whose turn it is.
     fn draw(
         &self,
@@ -186,11 +186,11 @@ impl ShortlistedTargets {
         let Some((at, set)) = self.at_turn(turn) else { return Targets::new() };
         let set = chosen.map_or(set, |chosen| Some(chosen.number));
 
-        // Divide the sample equally among the places of that set.
+        // Divide the sample equally among the localities of that set.
         let mut drawn = Targets::new();
-        let places = self.places.iter().filter(|(place, _)| place.set == set);
-        let sampled = (SAMPLE_SIZE / places.clone().count().max(1)).max(2);
-        for (_, range) in places {
+        let localities = self.localities.iter().filter(|(locality, _)| locality.set == set);
+        let sampled = (SAMPLE_SIZE / localities.clone().count().max(1)).max(2);
+        for (_, range) in localities {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
                 return Targets::from_elem(self.targets[at].index as usize, 1);
             }
@@ -213,7 +213,7 @@ impl ShortlistedTargets {
     }
 }
 
-/// How many targets are sampled in total. At least two are sampled from each place.
+/// How many targets are sampled in total. At least two are sampled from each locality.
 const SAMPLE_SIZE: usize = 8;
 /// How long a list is used before it is rebuilt.
 const LIST_TTL: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Finds the targets of a place that are clearly slower than the others.
+//! Finds the targets of a locality that are clearly slower than the others.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,7 +8,7 @@ use super::eligible::{Eligible, FEW_TARGETS};
 use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::slowness::{Slowness, TOLERATED_SLOWNESS};
 
-/// For each candidate, how many times as long it takes as the reference target of its place. The
+/// For each candidate, how many times as long it takes as the reference target of its locality. The
 /// list is empty while no target is slow.
 #[derive(Default)]
 pub(crate) struct SlowFactors(Vec<f64>);
@@ -22,15 +22,21 @@ impl SlowFactors {
         self.0.is_empty()
     }
 
-    /// Compares the `targets` of one place. A new target keeps the factor 1, because it needs
+    /// Compares the `targets` of one locality. A new target keeps the factor 1, because it needs
     /// requests to warm up.
-    pub(super) fn compare(&mut self, eligible: &Eligible<'_>, targets: &[usize], place: &Locality) {
+    pub(super) fn compare(
+        &mut self,
+        eligible: &Eligible<'_>,
+        targets: &[usize],
+        locality: &Locality,
+    ) {
         eligible.import_slowness(targets);
         let reference = eligible.reference(targets);
 
         for &index in targets {
             let address = &eligible.candidates[index].cell.address;
-            if address.slowness.compare(reference) && !address.is_warming_up(place, eligible.now) {
+            if address.slowness.compare(reference) && !address.is_warming_up(locality, eligible.now)
+            {
                 self.0.resize(eligible.candidates.len(), 1.0);
                 self.0[index] = address.slowness.factor();
             }
@@ -85,6 +91,7 @@ impl<'a> Eligible<'a> {
     }
 }
 
-/// The least share of a place's capacity that is preferred to the rest. Nodes do not see each other's
-/// load, so they would overwhelm a single target that is only a little faster than many others.
+/// The least share of a locality's capacity that is preferred to the rest. Nodes do not see each
+/// other's load, so they would overwhelm a single target that is only a little faster than many
+/// others.
 const PREFERRED_CAPACITY: f64 = 0.4;

@@ -29,7 +29,7 @@ pub(crate) struct Estimate {
     pub(crate) usual: f64,
     /// The expected service time at the target's current load.
     pub(crate) service: f64,
-    /// Whether `service` is just the rule's mean, because the place has too few samples.
+    /// Whether `service` is just the rule's mean, because the locality has too few samples.
     pub(crate) is_assumed: bool,
     /// The delay that one more request would cause for other requests.
     pub(crate) queue: f64,
@@ -37,7 +37,7 @@ pub(crate) struct Estimate {
     pub(crate) hang: Option<f64>,
     /// The error rate for which the target is penalised.
     pub(crate) errors: f64,
-    /// How many of the rule's other places are clearly nearer.
+    /// How many of the rule's other localities are clearly nearer.
     pub(crate) nearer: usize,
     /// Requests in progress, without those that the target seems to have lost.
     pub(crate) in_flight: u32,
@@ -65,14 +65,14 @@ impl Estimate {
         self.net + part * self.usual + self.margin(part * self.usual)
     }
 
-    /// The surcharge for being farther away than other places. Service times are noisy and
-    /// distances are not, so a farther place has to be clearly faster.
+    /// The surcharge for being farther away than other localities. Service times are noisy and
+    /// distances are not, so a farther locality has to be clearly faster.
     fn margin(&self, service: f64) -> f64 {
         MARGIN * self.nearer as f64 * service
     }
 }
 
-/// The fraction of its service time that is added to a place's cost for each nearer place.
+/// The fraction of its service time that is added to a locality's cost for each nearer locality.
 const MARGIN: f64 = 0.15;
 /// The fixed part of the surcharge for an error rate of 100 %.
 const ERROR_MS: f64 = 1_000.0;

@@ -137,7 +137,7 @@ impl Durations {
     }
 
     /// Whether long polls are normal for the rule, which means more than 1.5 % of its samples. A
-    /// smaller share may come from a faulty place that has not been noticed yet.
+    /// smaller share may come from a faulty locality that has not been noticed yet.
     pub(super) fn has_long_polls(&self) -> bool {
         self.is_long_poll(self.quantile(0.985))
     }

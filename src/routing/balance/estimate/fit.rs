@@ -1,13 +1,13 @@
-//! Predicts the service time of a place, by a linear regression of its recent service times on the
-//! load of their targets.
+//! Predicts the service time of a locality, by a linear regression of its recent service times on
+//! the load of their targets.
 //!
-//! A slow place has a high line, and an overloaded place has a steep line. Without evidence, the
-//! line is flat at the rule's mean. All times are service times in milliseconds.
+//! A slow locality has a high line, and an overloaded locality has a steep line. Without evidence,
+//! the line is flat at the rule's mean. All times are service times in milliseconds.
 
 use super::durations::{Durations, TOLERANCE};
 use super::history::LatencySample;
 
-/// The regression line of one place: its service time as a function of a target's load.
+/// The regression line of one locality: its service time as a function of a target's load.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fit {
     pub(crate) samples: usize,
@@ -25,18 +25,18 @@ pub(crate) struct Fit {
     /// The lowest time that is predicted. It limits extrapolation to low loads, for which there are
     /// no samples.
     floor: f64,
-    /// The service time below which a response shows that a slow place has recovered. It is 0
-    /// unless the place has become slow.
+    /// The service time below which a response shows that a slow locality has recovered. It is 0
+    /// unless the locality has become slow.
     pub(crate) refuted_below: f64,
     /// Whether the samples hint at a change of the service times, but do not prove it yet.
     pub(super) is_undecided: bool,
 }
 
 impl Fit {
-    /// Fits a line to `samples`. If the place's service time `has_changed`, the caller passes only
-    /// the samples since the change.
+    /// Fits a line to `samples`. If the locality's service time `has_changed`, the caller passes
+    /// only the samples since the change.
     ///
-    /// `elsewhere` is the service time (`level`) of the best other place, and `before` is the
+    /// `elsewhere` is the service time (`level`) of the best other locality, and `before` is the
     /// previous fit.
     pub(super) fn of(
         (samples, has_changed): (&[LatencySample], bool),
@@ -108,8 +108,8 @@ impl Fit {
         let proven = if evidence > QUEUE_EVIDENCE { slope_from(0.0, PROVEN_ERRORS) } else { 0.0 };
         let proven_slope = proven.min(level / load).max(before.proven_slope);
 
-        // Estimate the final slope. If this place is slower than the best other place, assume that
-        // load is the cause, until samples at other loads show otherwise.
+        // Estimate the final slope. If this locality is slower than the best other locality, assume
+        // that load is the cause, until samples at other loads show otherwise.
         let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
         let slope = slope_from(assumed, DOUBTED_ERRORS).max(proven_slope);
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
@@ -220,9 +220,9 @@ fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
     if gap * gap > noise.max(0.0) { measured - noise.max(0.0) / gap } else { assumed }
 }
 
-/// The log-likelihood ratio that hints at a change of a place's service times.
+/// The log-likelihood ratio that hints at a change of a locality's service times.
 const HINT_EVIDENCE: f64 = 3.0;
-/// The log-likelihood ratio that proves a change of a place's service times.
+/// The log-likelihood ratio that proves a change of a locality's service times.
 pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
 /// The number of standard errors by which a measured level or slope must differ from the assumed
 /// value to have any effect.
@@ -235,5 +235,5 @@ const QUEUE_EVIDENCE: f64 = 1.5;
 /// of this factor always applies, and the whole factor is added once the queue is statistically
 /// proven.
 pub(crate) const QUEUE_SURCHARGE: f64 = 4.0;
-/// The fit of a place with fewer samples than this is unreliable.
+/// The fit of a locality with fewer samples than this is unreliable.
 pub(crate) const FEW_SAMPLES: usize = 8;

@@ -1,7 +1,7 @@
-//! The last requests of one rule at one place, in the order in which they began.
+//! The last requests of one rule at one locality, in the order in which they began.
 //!
 //! A request is added when it begins, and its age serves as its time until it ends. Recording only
-//! responses would mislead: the fastest arrive first, and those of a hanging place never arrive.
+//! responses would mislead: the fastest arrive first, and those of a hanging locality never arrive.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,7 +46,7 @@ pub(crate) enum Time {
     Exactly(f64),
     /// A lower bound. With 0, the request's growing age is used as the bound.
     AtLeast(f64),
-    /// The request does not reflect the speed of its place, and is discarded.
+    /// The request does not reflect the speed of its locality, and is discarded.
     Unknown,
 }
 
@@ -102,7 +102,7 @@ impl LocalityHistory {
     }
 
     /// Returns the requests of the last `memory_ms`, newest first. `net_ms` is the round trip to
-    /// the place.
+    /// the locality.
     pub(super) fn samples(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<LatencySample> {
         let slots = self.slots.get().map_or(&[][..], |slots| slots);
         let (newer, older) = slots.split_at(slots.len().min(self.added.load(Relaxed) % SLOTS));

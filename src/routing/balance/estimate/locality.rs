@@ -1,5 +1,5 @@
-//! The latency and error statistics of one rule at one place. A place consists of the targets of
-//! one set and region that are about equally far away.
+//! The latency and error statistics of one rule at one locality. A locality consists of the targets
+//! of one set and region that are about equally far away.
 //!
 //! The statistics outlive individual targets. Each sample records the load of its own target, so
 //! the samples stay valid when the number of targets changes.
@@ -28,29 +28,29 @@ pub struct SetNumber(pub(crate) NonZeroU16);
 /// What the latency policy knows about one rule.
 #[derive(Debug, Default)]
 pub(crate) struct LatencyState {
-    /// The rule's places, nearest first.
-    pub(crate) places: ArcSwap<Vec<Arc<Locality>>>,
+    /// The rule's localities, nearest first.
+    pub(crate) localities: ArcSwap<Vec<Arc<Locality>>>,
     /// The service times to the end of the response.
     pub(crate) durations: Durations,
     pub(crate) stall: Stall,
 }
 
-/// Where a target or a place is.
+/// Where a target or a locality is.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct LocalityKey {
     pub(crate) set: Option<SetNumber>,
     /// A hash of the region's name; 0 without one.
     pub(crate) region: u32,
-    /// The round trip in milliseconds. A place keeps the round trip of its first target.
+    /// The round trip in milliseconds. A locality keeps the round trip of its first target.
     pub(crate) net: f32,
 }
 
-/// The statistics of one rule at one place.
+/// The statistics of one rule at one locality.
 #[derive(Debug, Default)]
 pub(crate) struct Locality {
     pub(crate) location: LocalityKey,
     pub(crate) created: SharedMoment,
-    /// When a choice last found a target in this place.
+    /// When a choice last found a target in this locality.
     pub(crate) seen: SharedMoment,
     pub(crate) requests: DecayingCount,
     pub(crate) history: LocalityHistory,
@@ -61,25 +61,25 @@ pub(crate) struct Locality {
     pub(crate) refusals: RecentErrors,
     /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
-    /// The pause between explorations while the place shows no sign of being better.
+    /// The pause between explorations while the locality shows no sign of being better.
     pub(crate) backoff_ms: Float,
     /// Whether a deployment has replaced all targets that the last choice found here.
     pub(crate) has_only_new_targets: AtomicBool,
-    /// For the place of a group: until when a busy member's report that it is slow is valid, and the
-    /// reported factor.
+    /// For the locality of a group: until when a busy member's report that it is slow is valid, and
+    /// the reported factor.
     pub(crate) reported_until: SharedMoment,
     pub(crate) reported_factor: Float,
 }
 
 impl LatencyState {
-    /// The minimum time between two samples of a place.
+    /// The minimum time between two samples of a locality.
     pub(crate) fn interval_ms(&self) -> f64 {
         sample_interval_ms(self.durations.mean()).max(4.0)
     }
 }
 
 impl LocalityKey {
-    /// Whether a target belongs to the place at this location.
+    /// Whether a target belongs to the locality at this location.
     pub(crate) fn includes(&self, target: &LocalityKey) -> bool {
         (self.set, self.region) == (target.set, target.region)
             && target.net >= NEARER_SHARE * self.net - NEARER_MS
@@ -89,13 +89,13 @@ impl LocalityKey {
 
 impl Locality {
     pub(crate) fn new(location: LocalityKey, now: Moment) -> Locality {
-        let place = Locality { location, ..Locality::default() };
-        place.created.store(now);
-        place.seen.store(now);
-        place
+        let locality = Locality { location, ..Locality::default() };
+        locality.created.store(now);
+        locality.seen.store(now);
+        locality
     }
 
-    /// Returns the current regression line of the place, based on the samples of the last
+    /// Returns the current regression line of the locality, based on the samples of the last
     /// `memory_ms`. The result is cached for two sample intervals.
     pub(crate) fn fit(&self, rule: &LatencyState, memory_ms: f64, now: Moment) -> Fit {
         // Reuse the previous fit if there are no samples, or if it is recent.
@@ -115,8 +115,8 @@ impl Locality {
         // Let the slope of a proven queue decay exponentially. New samples may prove it again.
         before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
 
-        // Collect the samples, looking further back if the place may be the fastest. Proving that
-        // takes many explorations, while too good an estimate is soon corrected.
+        // Collect the samples, looking further back if the locality may be the fastest. Proving
+        // that takes many explorations, while too good an estimate is soon corrected.
         let memory_ms = memory_ms * if self.may_be_fastest(usual) { 3.0 } else { 1.0 };
         let mut samples = self.history.samples(self.location.net.into(), memory_ms, now);
 
@@ -141,8 +141,8 @@ impl Locality {
             }
         }
 
-        // Note a change that is hinted at but not proven. Ignore such hints in a new place, where
-        // only the short requests have ended so far.
+        // Note a change that is hinted at but not proven. Ignore such hints in a new locality,
+        // where only the short requests have ended so far.
         let is_settled = self.created.age_ms(now) > 20.0 * usual;
         fit.is_undecided = is_settled
             && count > 0
@@ -153,8 +153,8 @@ impl Locality {
             && let Some(last) = samples.get(count)
             && has_common_cause(fit.level, elsewhere, usual)
         {
-            // All places have slowed down, so discard the samples from before the change. The new
-            // times will soon be the usual ones, and would look like a queue beside the older
+            // All localities have slowed down, so discard the samples from before the change. The
+            // new times will soon be the usual ones, and would look like a queue beside the older
             // samples.
             self.history.forgotten.advance(now - Duration::from_secs_f64(last.age_ms / 1e3));
         }
@@ -168,28 +168,28 @@ impl Locality {
         self.fit.load().samples > 0
     }
 
-    /// How many times as long as usual the place takes, if it is slow while another place is not. That
-    /// place must have answered a request that began after `since`.
+    /// How many times as long as usual the locality takes, if it is slow while another locality is
+    /// not. That locality must have answered a request that began after `since`.
     pub(crate) fn proven_slowdown(&self, rule: &LatencyState, since: Moment) -> Option<f64> {
         let usual = rule.durations.mean();
         let factor = self.fit.load().level / usual;
         let is_proven = factor > TOLERANCE * TOLERANCE
             && self.best_other(rule)? <= TOLERANCE * usual
-            && rule.places.load().iter().any(|other| other.worked.load() > since);
+            && rule.localities.load().iter().any(|other| other.worked.load() > since);
         is_proven.then_some(factor)
     }
 
-    /// Whether the place's samples suggest that it beats the rule's mean by more than its round trip.
-    /// Once they include the rule's rare slow requests, their mean is too uncertain for that.
+    /// Whether the locality's samples suggest that it beats the rule's mean by more than its round
+    /// trip. Once they include the rule's rare slow requests, their mean is too uncertain for that.
     pub(crate) fn may_be_fastest(&self, usual: f64) -> bool {
         let fit = self.fit.load();
         fit.samples > 0 && TOLERANCE * fit.highest_mean + f64::from(self.location.net) < usual
     }
 
-    /// Adds a service time to the rule's distribution, which should describe the best place.
+    /// Adds a service time to the rule's distribution, which should describe the best locality.
     ///
-    /// The times of a clearly slower place are ignored. If all places are slow, the time is added
-    /// several times, so that the distribution adapts quickly.
+    /// The times of a clearly slower locality are ignored. If all localities are slow, the time is
+    /// added several times, so that the distribution adapts quickly.
     pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &LatencyState, now: Moment) {
         let Fit { level, is_undecided, .. } = **self.fit.load();
         let weight = match self.best_other(rule) {
@@ -205,25 +205,27 @@ impl Locality {
         }
     }
 
-    /// The lowest `Fit::level` among the other places of the same set that have enough samples.
+    /// The lowest `Fit::level` among the other localities of the same set that have enough samples.
     fn best_other(&self, rule: &LatencyState) -> Option<f64> {
-        let places = rule.places.load();
+        let localities = rule.localities.load();
         let own = self.location;
 
-        let others = places.iter().filter(|it| it.location != own && it.location.set == own.set);
+        let others =
+            localities.iter().filter(|it| it.location != own && it.location.set == own.set);
         let fits = others.map(|other| other.fit.load()).filter(|fit| fit.samples >= FEW_SAMPLES);
         fits.map(|fit| fit.level).min_by(f64::total_cmp)
     }
 
-    /// Discards the samples that began up to `begun`, because the place has recovered.
+    /// Discards the samples that began up to `begun`, because the locality has recovered.
     pub(crate) fn forget(&self, begun: Moment) {
         self.history.forgotten.store(begun);
         self.fitted.store(Moment::START);
     }
 }
 
-/// Returns the member of a group whose samples add most to the `difference` between a place's level and
-/// the `usual` time. Returns `None` if there is no difference, or the samples are those of one rule.
+/// Returns the member of a group whose samples add most to the `difference` between a locality's
+/// level and the `usual` time. Returns `None` if there is no difference, or the samples are those
+/// of one rule.
 fn main_contributor(samples: &[LatencySample], usual: f64, difference: f64) -> Option<u16> {
     if difference == 0.0 || samples.first()?.member == 0 {
         return None;
@@ -236,13 +238,13 @@ fn main_contributor(samples: &[LatencySample], usual: f64, difference: f64) -> O
     sums.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).map(|(member, _)| member)
 }
 
-/// Whether both this place (`level`) and the best other place (`elsewhere`) are slower than usual,
-/// as with a slow shared database. Their times then become the usual ones.
+/// Whether both this locality (`level`) and the best other locality (`elsewhere`) are slower than
+/// usual, as with a slow shared database. Their times then become the usual ones.
 fn has_common_cause(level: f64, elsewhere: f64, usual: f64) -> bool {
     level.min(elsewhere) > TOLERANCE * usual
 }
 
-/// A target starts a new place if its round trip is below this share of the place's, minus
-/// `NEARER_MS`. A place could otherwise span twice the distance that is considered nearby.
+/// A target starts a new locality if its round trip is below this share of the locality's, minus
+/// `NEARER_MS`. A locality could otherwise span twice the distance that is considered nearby.
 const NEARER_SHARE: f32 = 0.85;
 const NEARER_MS: f32 = 3.0;

@@ -1,4 +1,4 @@
-//! Counts consecutive unanswered requests at a target, a host name or a place.
+//! Counts consecutive unanswered requests at a target, a host name or a locality.
 //!
 //! A few requests show a hang only when they are older than nearly all requests of their rule. That
 //! takes seconds if the rule has slow requests. However, at most half of any rule's requests take
@@ -41,11 +41,11 @@ pub(crate) struct RequestSilence {
     newest_prompt: SharedMoment,
     late_answers: AtomicU32,
     /// The key of the last request's target. It is set only in the record of a host name or a
-    /// place, which covers several targets.
+    /// locality, which covers several targets.
     last_target: AtomicUsize,
 }
 
-/// Detects a time in which no place of a rule answers, as during a pause of a shared database.
+/// Detects a time in which no locality of a rule answers, as during a pause of a shared database.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     /// The sampled requests since the last response.
@@ -60,7 +60,7 @@ impl Stall {
         self.unanswered.add(overdue);
     }
 
-    /// Records a response from any place.
+    /// Records a response from any locality.
     pub(crate) fn answer(&self, now: Moment) {
         if self.unanswered.is_empty() {
             return;
@@ -76,8 +76,8 @@ impl Stall {
     /// Returns the end of the stall that explains why the request from `begun` was answered late. That
     /// end is at most `usual_ms` ago.
     ///
-    /// A place that has not `worked` since the previous stall is simply slow, and its requests come in
-    /// bursts.
+    /// A locality that has not `worked` since the previous stall is simply slow, and its requests
+    /// come in bursts.
     pub(crate) fn excuse(
         &self,
         begun: Moment,
@@ -126,7 +126,7 @@ impl RequestSilence {
         self.requests.add(due);
     }
 
-    /// Like `expect_answer`, for a host name or a place. Consecutive requests to the same target
+    /// Like `expect_answer`, for a host name or a locality. Consecutive requests to the same target
     /// are counted once, because they reveal nothing about the other targets.
     pub(crate) fn expect_answer_from(&self, target: usize, due: Moment) {
         if self.last_target.swap(target, Relaxed) != target {

@@ -1,4 +1,4 @@
-//! How slow one target is compared with the others of its place, and when it is tested again.
+//! How slow one target is compared with the others of its locality, and when it is tested again.
 //!
 //! Times are measured against the median of their rule, so all rules of a target share the evidence.
 //! The evidence ages by requests and not by the clock, so it lasts as long as a quiet rule needs it.
@@ -22,8 +22,8 @@ pub(crate) struct Slowness {
     baseline: Float,
     /// Whether a sample has arrived since `baseline` was set.
     needs_baseline: AtomicBool,
-    /// How far the mean was above that of the reference at the last comparison, or 0 if the target
-    /// was not clearly slower.
+    /// How far the mean was above that of the reference when they were last compared, or 0 if the
+    /// target was not clearly slower.
     gap: Float,
     /// How many usual response times the target may waste while it warms up, once it has become slow.
     /// Responses at the usual speed earn this credit.
@@ -48,7 +48,7 @@ impl Slowness {
         self.mean.load()
     }
 
-    /// The result of the last comparison: how many times as long as its reference the target takes.
+    /// How many times slower the target was than its reference when they were last compared.
     pub(crate) fn factor(&self) -> f64 {
         self.gap.load().exp()
     }
@@ -103,7 +103,8 @@ impl Slowness {
         }
     }
 
-    /// Compares the target with the `reference` of its place, and returns whether it is clearly slower.
+    /// Compares the target with the `reference` of its locality, and returns whether it is clearly
+    /// slower.
     ///
     /// Only the target's own samples widen the gap. After a period in which all targets were slow,
     /// the first one to recover would otherwise keep all requests.

@@ -1,8 +1,8 @@
 //! Tracks which clients have received a target's errors since its last success, to decide whether
 //! the target is at fault.
 //!
-//! A client with a damaged account gets errors from every target, and for many paths. The errors of
-//! a single client are therefore **doubted** until its request for a failed path succeeds at
+//! A client with a corrupt account gets errors from every target, and for many paths. The errors of
+//! a single client therefore remain **unconfirmed** until its request for a failed path succeeds at
 //! another target.
 
 use std::sync::OnceLock;
@@ -67,8 +67,8 @@ pub(crate) struct AffectedClients {
     /// A bit for each client that has received an error, chosen by its hash. The value is
     /// `EVERYBODY` once the target's fault is proven.
     affected: AtomicU64,
-    /// The number of errors while only one client was affected. They are doubted, because the
-    /// client may be their cause.
+    /// The number of errors while only one client was affected. They are unconfirmed, because the
+    /// client may have caused them.
     doubted: AtomicU32,
     first_doubted: SharedMoment,
     last_doubted: SharedMoment,
@@ -120,19 +120,19 @@ impl AffectedClients {
     /// a second client adds them all.
     pub(crate) fn add(
         &self,
-        witness: Option<AffectedClient>,
+        affected_client: Option<AffectedClient>,
         fault: AttemptFault,
         is_trial: bool,
         now: Moment,
     ) -> u32 {
-        let Some(witness) = witness else {
+        let Some(affected_client) = affected_client else {
             self.affected.store(EVERYBODY, Relaxed);
             return 1;
         };
-        self.affected.fetch_or(1 << (witness.client() % CLIENT_BITS), Relaxed);
+        self.affected.fetch_or(1 << (affected_client.client() % CLIENT_BITS), Relaxed);
 
-        if self.last.load(Relaxed) == NOBODY || self.is_only_client(witness) {
-            self.doubt(witness, now);
+        if self.last.load(Relaxed) == NOBODY || self.is_only_client(affected_client) {
+            self.doubt(affected_client, now);
             let is_withheld = fault == AttemptFault::Application && !(is_trial && self.are_many());
             self.withheld.fetch_add(is_withheld.into(), Relaxed);
             return (!is_withheld).into();
@@ -171,9 +171,13 @@ impl AffectedClients {
 
     /// Whether a `success` at another target proves that a single client's errors are this target's
     /// fault.
-    pub(crate) fn are_confirmed_by(&self, success: AffectedClient, stake: FailoverCost) -> bool {
+    pub(crate) fn are_confirmed_by(
+        &self,
+        success: AffectedClient,
+        failover_cost: FailoverCost,
+    ) -> bool {
         let Some(last) = self.doubted() else { return false };
-        match stake {
+        match failover_cost {
             FailoverCost::Moving => {
                 self.doubted.load(Relaxed) >= MIN_DOUBTED && self.would_fail(success)
             }
@@ -206,11 +210,11 @@ impl AffectedClients {
         self.doubted.load(Relaxed) >= needed && self.paths().enumerate().all(is_new)
     }
 
-    fn is_only_client(&self, witness: AffectedClient) -> bool {
-        self.doubted().is_some_and(|last| last.client() == witness.client())
+    fn is_only_client(&self, affected_client: AffectedClient) -> bool {
+        self.doubted().is_some_and(|last| last.client() == affected_client.client())
     }
 
-    fn doubt(&self, witness: AffectedClient, now: Moment) {
+    fn doubt(&self, affected_client: AffectedClient, now: Moment) {
         if self.doubted.load(Relaxed) == 0 {
             self.first_doubted.store(now);
         }
@@ -218,8 +222,8 @@ impl AffectedClients {
 
         let paths = self.paths.get_or_init(|| (0..MAX_PATHS).map(|_| AtomicU32::new(0)).collect());
         let slot = self.doubted.fetch_add(1, Relaxed) % MAX_PATHS;
-        paths[slot as usize].store(witness.path(), Relaxed);
-        self.last.store(witness.0, Relaxed);
+        paths[slot as usize].store(affected_client.path(), Relaxed);
+        self.last.store(affected_client.0, Relaxed);
     }
 
     fn paths(&self) -> impl Iterator<Item = u32> {
@@ -234,10 +238,10 @@ mod tests {
 
     /// After client 1 has got a 500 at each of these paths.
     fn failed_at(paths: impl Iterator<Item = u32>) -> AffectedClients {
-        let witnesses = AffectedClients::default();
+        let affected_clients = AffectedClients::default();
         for path in paths {
             assert_eq!(
-                witnesses.add(
+                affected_clients.add(
                     Some(AffectedClient::new(1, path)),
                     AttemptFault::Application,
                     false,
@@ -246,7 +250,7 @@ mod tests {
                 0
             );
         }
-        witnesses
+        affected_clients
     }
 
     #[test]
@@ -254,12 +258,15 @@ mod tests {
         for (errors, client, path, expected) in
             [(15, 1, 3, true), (14, 1, 3, false), (200, 2, 3, false), (200, 1, 99, false)]
         {
-            let witnesses = failed_at((0..8).cycle().take(errors));
+            let affected_clients = failed_at((0..8).cycle().take(errors));
             let request = AffectedClient::new(client, path);
-            assert!(!witnesses.are_many());
-            assert_eq!(witnesses.claim_trial(request, &Outlier::default()), expected);
-            assert_eq!(witnesses.are_confirmed_by(request, FailoverCost::Moving), expected);
-            assert!(!witnesses.claim_trial(request, &Outlier::default()), "one trial is enough");
+            assert!(!affected_clients.are_many());
+            assert_eq!(affected_clients.claim_trial(request, &Outlier::default()), expected);
+            assert_eq!(affected_clients.are_confirmed_by(request, FailoverCost::Moving), expected);
+            assert!(
+                !affected_clients.claim_trial(request, &Outlier::default()),
+                "one trial is enough"
+            );
         }
     }
 
@@ -279,8 +286,8 @@ mod tests {
         );
         assert!(slowly.claim_trial(next, &Outlier::default()));
 
-        let witnesses = failed_at(0..64);
-        assert!(witnesses.claim_trial(next, &Outlier::default()));
-        assert!(witnesses.are_confirmed_by(next, FailoverCost::Moving));
+        let affected_clients = failed_at(0..64);
+        assert!(affected_clients.claim_trial(next, &Outlier::default()));
+        assert!(affected_clients.are_confirmed_by(next, FailoverCost::Moving));
     }
 }

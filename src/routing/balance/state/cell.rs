@@ -106,7 +106,7 @@ impl TargetCell {
     }
 
     /// Sets the hash of the target's region. Targets in different regions belong to different
-    /// places, even if a load balancer next to the node hides their distances.
+    /// localities, even if a load balancer next to the node hides their distances.
     pub fn set_region(&self, region: u32) {
         self.address.region.store(region, Relaxed);
     }
@@ -157,7 +157,7 @@ impl TargetCell {
     /// Estimates the target from its own mean latency over all rules.
     ///
     /// The mean is mainly for display. The latency policy uses the service time of the target's
-    /// place instead, except while the mean comes from peers.
+    /// locality instead, except while the mean comes from peers.
     pub(crate) fn own_estimate(&self, now: Moment) -> Estimate {
         let net = self.net_ms();
         let service = self.mean_service_ms();
@@ -263,27 +263,27 @@ impl TargetCell {
     /// The client and path of the last error, if only one client has received errors since the last
     /// success.
     pub fn doubted_error(&self) -> Option<AffectedClient> {
-        self.health().ejection.witnesses.doubted()
+        self.health().ejection.affected_clients.doubted()
     }
 
     /// Whether `request` is expected to fail here: it comes from the only client that has received
     /// errors, for a path that fails.
     pub fn would_fail(&self, request: AffectedClient) -> bool {
-        self.health().ejection.witnesses.would_fail(request)
+        self.health().ejection.affected_clients.would_fail(request)
     }
 
     /// Records that a request succeeded at another target. This may confirm that the errors of a
     /// single client are this target's fault.
-    pub fn compare_errors(&self, success: AffectedClient, stake: FailoverCost) {
+    pub fn compare_errors(&self, success: AffectedClient, failover_cost: FailoverCost) {
         let ejection = &self.health().ejection;
-        if ejection.witnesses.are_confirmed_by(success, stake) {
+        if ejection.affected_clients.are_confirmed_by(success, failover_cost) {
             ejection.confirm();
         }
     }
 
     /// Whether this request should go to another target, to find out whether it works there.
     pub fn claim_trial_elsewhere(&self, request: AffectedClient, outlier: &Outlier) -> bool {
-        self.health().ejection.witnesses.claim_trial(request, outlier)
+        self.health().ejection.affected_clients.claim_trial(request, outlier)
     }
 
     /// Records that a response body or a tunnel has opened.

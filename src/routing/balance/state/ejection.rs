@@ -13,8 +13,8 @@
 //! half-open target receives one request at a time, and an aborted request does not decide its
 //! trial.
 //!
-//! `witnesses` decides which errors are the target's fault, and whether they affect all clients.
-//! Until they do, bound requests stay at an ejected target.
+//! `affected_clients` decides which errors are the target's fault, and whether they affect all
+//! clients. Until they do, requests with affinity stay at an ejected target.
 //!
 //! Latency plays no part here. The state is one atomic word, which the traffic threads share
 //! without a lock.
@@ -56,7 +56,7 @@ pub(crate) struct Ejection {
     pub(crate) sending: AtomicU32,
     /// How many of the `sending` requests began before the ejection.
     sending_before: AtomicU32,
-    pub(crate) witnesses: AffectedClients,
+    pub(crate) affected_clients: AffectedClients,
 }
 
 /// The details of a new ejection, for the log.
@@ -81,7 +81,7 @@ pub(crate) struct FailedRequest<'a> {
     /// times.
     pub(crate) unit: f64,
     /// The client that received the error, if the target sent an error response.
-    pub(crate) witness: Option<AffectedClient>,
+    pub(crate) affected_client: Option<AffectedClient>,
     /// Tries to charge a failed trial to the exploration budget. If that succeeds, the pause grows
     /// slowly and stays short.
     pub(crate) pay: &'a dyn Fn() -> bool,
@@ -109,7 +109,7 @@ impl Ejection {
     pub(crate) fn succeeded(&self, now: Moment) -> bool {
         self.failures_in_a_row.store(0, Relaxed);
         if self.has_failures() {
-            self.witnesses.clear();
+            self.affected_clients.clear();
         }
         if self.backoff.load(Relaxed) > 0 && !self.is_recent(now) {
             self.backoff.store(0, Relaxed);
@@ -143,21 +143,25 @@ impl Ejection {
     /// Whether a request has failed since the last success, even if the error is not yet attributed
     /// to the target.
     pub(crate) fn has_failures(&self) -> bool {
-        !self.witnesses.is_empty()
+        !self.affected_clients.is_empty()
     }
 
     /// Whether the target is ejected or on trial, and its errors affect more than a few clients.
     pub(crate) fn concerns_everybody(&self, now: Moment) -> bool {
         matches!(self.state(now), EjectionState::Ejected | EjectionState::HalfOpen)
-            && self.witnesses.are_many()
+            && self.affected_clients.are_many()
     }
 
     /// Records a failure. Returns the details if this takes the target out of service, but not if
     /// it only prolongs an ejection.
     pub(crate) fn failed(&self, failure: &FailedRequest<'_>, now: Moment) -> Option<Ejected> {
         // Count the failure, unless it may be the fault of a single client.
-        let counted =
-            self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now), now);
+        let counted = self.affected_clients.add(
+            failure.affected_client,
+            failure.fault,
+            self.is_half_open(now),
+            now,
+        );
         if counted == 0 {
             return None;
         }
@@ -214,7 +218,7 @@ impl Ejection {
     /// Blames the target for the errors that only one client has received so far, and for all
     /// further errors.
     pub(crate) fn confirm(&self) {
-        self.failures_in_a_row.fetch_add(self.witnesses.confirm(), Relaxed);
+        self.failures_in_a_row.fetch_add(self.affected_clients.confirm(), Relaxed);
     }
 
     fn next_pause(&self, unit: f64, paid: bool) -> Duration {

@@ -1,9 +1,10 @@
-//! Lets the quiet rules that have the same targets choose places like one rule with their combined
-//! traffic.
+//! Lets the quiet rules that have the same targets choose localities like one rule with their
+//! combined traffic.
 //!
-//! The group has places and an exploration budget of its own, and its quiet rules add their samples
-//! to it. They follow the group's estimate of a place unless their own samples differ from their
-//! usual times. Busy rules follow only their own samples, but report a slow place to the group.
+//! The group has localities and an exploration budget of its own, and its quiet rules add their
+//! samples to it. They follow the group's estimate of a locality unless their own samples differ
+//! from their usual times. Busy rules follow only their own samples, but report a slow locality to
+//! the group.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,7 +34,7 @@ pub(crate) struct Membership {
     number: AtomicU16,
 }
 
-/// The service time that a group expects at a place, as multiples of the usual time.
+/// The service time that a group expects at a locality, as multiples of the usual time.
 #[derive(Clone, Copy)]
 pub(crate) struct RelativeTimes {
     pub(crate) service: f64,
@@ -64,34 +65,35 @@ impl Selector {
         if self.is_quiet() { self.group() } else { None }
     }
 
-    /// Tells the group that `place` is slow, if this rule is busy and has proof. Call it after a late
-    /// response to a request from `begun`. A hang is not reported, because it may be the rule's own.
-    pub(crate) fn report_if_slow(&self, place: &Locality, begun: Moment, now: Moment) {
+    /// Tells the group that `locality` is slow, if this rule is busy and has proof. Call it after a
+    /// late response to a request from `begun`. A hang is not reported, because it may be the
+    /// rule's own.
+    pub(crate) fn report_if_slow(&self, locality: &Locality, begun: Moment, now: Moment) {
         if !self.is_quiet()
             && let Some(group) = self.group()
-            && let Some(factor) = place.proven_slowdown(self.by_latency(), begun)
+            && let Some(factor) = locality.proven_slowdown(self.by_latency(), begun)
         {
             // Keep the report until this rule's next exploration has had time to renew it.
             let valid_ms = 2.0 * self.exploration_pause_ms().max(EXPLORATION_MS);
-            let place = group.place(place, now);
-            place.reported_factor.store(factor);
-            place.reported_until.store(now + Duration::from_secs_f64(valid_ms / 1e3));
+            let locality = group.locality(locality, now);
+            locality.reported_factor.store(factor);
+            locality.reported_until.store(now + Duration::from_secs_f64(valid_ms / 1e3));
         }
     }
 
     /// Whether this rule's times are known to be similar enough to those of its `group` to be mixed
-    /// with them. Otherwise a burst of its requests would look like a change of the place.
+    /// with them. Otherwise a burst of its requests would look like a change of the locality.
     pub(crate) fn resembles(&self, group: &Selector) -> bool {
         let [own, common] = [self, group].map(|it| it.total_durations().profile.load().median());
         own > 0.0 && (common == 0.0 || own.max(common) <= MAX_SPREAD * own.min(common))
     }
 
-    /// Whether this rule may add the next sample to a `place` of its `group`. Members take turns, so
-    /// that no rule has more than half of the samples.
-    pub(crate) fn may_add_to(&self, group: &Selector, place: &Locality, now: Moment) -> bool {
+    /// Whether this rule may add the next sample to a `locality` of its `group`. Members take
+    /// turns, so that no rule has more than half of the samples.
+    pub(crate) fn may_add_to(&self, group: &Selector, locality: &Locality, now: Moment) -> bool {
         // If the rules that have defined the group's times are gone, let others take over.
         let is_abandoned = || group.total_durations().added.age_ms(now) > group.memory_ms();
-        !place.history.is_newest_from(self.member_number())
+        !locality.history.is_newest_from(self.member_number())
             && (self.resembles(group) || group.mean_ms() > 0.0 && is_abandoned())
     }
 
@@ -101,25 +103,25 @@ impl Selector {
 }
 
 impl RuleGroup {
-    /// Returns the group's place that corresponds to a member's place.
-    pub(crate) fn place(&self, of_member: &Locality, now: Moment) -> Arc<Locality> {
-        let found = self.combined.place(&of_member.location);
-        let place = found.unwrap_or_else(|| self.combined.add_locality(of_member.location, now));
-        place.seen.store(now);
-        place
+    /// Returns the group's locality that corresponds to a member's locality.
+    pub(crate) fn locality(&self, of_member: &Locality, now: Moment) -> Arc<Locality> {
+        let found = self.combined.locality(&of_member.location);
+        let locality = found.unwrap_or_else(|| self.combined.add_locality(of_member.location, now));
+        locality.seen.store(now);
+        locality
     }
 
-    /// Estimates one of the group's places, for a target with `in_flight` requests. Returns `None`
-    /// without any evidence.
+    /// Estimates one of the group's localities, for a target with `in_flight` requests. Returns
+    /// `None` without any evidence.
     pub(crate) fn estimate(
         &self,
-        place: &Locality,
+        locality: &Locality,
         in_flight: u32,
         now: Moment,
     ) -> Option<RelativeTimes> {
-        let fit = place.fit(self.combined.by_latency(), self.combined.memory_ms(), now);
-        if now < place.reported_until.load() {
-            return Some(RelativeTimes { service: place.reported_factor.load(), queue: 0.0 });
+        let fit = locality.fit(self.combined.by_latency(), self.combined.memory_ms(), now);
+        if now < locality.reported_until.load() {
+            return Some(RelativeTimes { service: locality.reported_factor.load(), queue: 0.0 });
         }
 
         let usual = self.combined.mean_ms();

@@ -20,7 +20,7 @@ use crate::balance::estimate::locality::{LatencyState, Locality, LocalityKey};
 use crate::balance::estimate::path_times::PathTimes;
 use crate::balance::estimate::shared::{Float, SharedMoment, millis};
 
-/// The balancing state of one rule: its usual response times, its places and its exploration
+/// The balancing state of one rule: its usual response times, its localities and its exploration
 /// budget.
 ///
 /// The fields that every request reads come first in memory.
@@ -30,10 +30,10 @@ pub struct Selector {
     profile: SharedProfile,
     /// The start of the latest request that was sampled.
     pub(crate) measured: SharedMoment,
-    /// Whether `history` has ever had cells. This flag and `has_places` let most requests avoid
+    /// Whether `history` has ever had cells. This flag and `has_localities` let most requests avoid
     /// reading `history`.
     has_cells: AtomicBool,
-    has_places: AtomicBool,
+    has_localities: AtomicBool,
     /// Whether a request could go elsewhere, so that hangs are worth noticing.
     has_choice: AtomicBool,
     turn: AtomicU32,
@@ -101,7 +101,7 @@ impl Selector {
         self.total_durations().profile.load().median() > 2.0 * self.profile().median() + JITTER_MS
     }
 
-    /// How long the samples of a place stay valid. Slow and quiet rules keep them for longer.
+    /// How long the samples of a locality stay valid. Slow and quiet rules keep them for longer.
     pub(crate) fn memory_ms(&self) -> f64 {
         MEMORY_MS + MEMORY_MEANS * self.mean_ms() + MEMORY_REQUESTS * self.request_interval_ms()
     }
@@ -111,7 +111,7 @@ impl Selector {
         self.history().long_interval.load()
     }
 
-    /// Whether the rule has too few requests to notice a slow place within seconds.
+    /// Whether the rule has too few requests to notice a slow locality within seconds.
     pub(crate) fn is_quiet(&self) -> bool {
         self.request_interval_ms() >= QUIET_INTERVAL_MS
     }
@@ -233,48 +233,49 @@ impl Selector {
         self.history().cells.prune(now);
     }
 
-    /// The places that the rule has had targets at lately, the nearest first.
-    pub(crate) fn places(&self) -> Guard<Arc<Vec<Arc<Locality>>>> {
-        self.by_latency().places.load()
+    /// The localities that the rule has had targets at lately, the nearest first.
+    pub(crate) fn localities(&self) -> Guard<Arc<Vec<Arc<Locality>>>> {
+        self.by_latency().localities.load()
     }
 
-    /// Whether the rule has chosen between several places lately.
+    /// Whether the rule has chosen between several localities lately.
     pub fn compares_places(&self, now: Moment) -> bool {
-        self.has_places.load(Relaxed)
+        self.has_localities.load(Relaxed)
             && now < self.history().asked.load() + TTL
-            && self.places().len() > 1
+            && self.localities().len() > 1
     }
 
-    /// The place of a target, if the rule chooses by latency.
+    /// The locality of a target, if the rule chooses by latency.
     #[inline]
-    pub(crate) fn place(&self, target: &LocalityKey) -> Option<Arc<Locality>> {
-        if !self.has_places.load(Relaxed) {
+    pub(crate) fn locality(&self, target: &LocalityKey) -> Option<Arc<Locality>> {
+        if !self.has_localities.load(Relaxed) {
             return None;
         }
-        self.places().iter().find(|place| place.location.includes(target)).cloned()
+        self.localities().iter().find(|locality| locality.location.includes(target)).cloned()
     }
 
     #[inline]
     pub(crate) fn locality_at(&self, location: Option<LocalityKey>) -> Option<Arc<Locality>> {
         let location = location?;
-        self.places().iter().find(|place| place.location == location).cloned()
+        self.localities().iter().find(|locality| locality.location == location).cloned()
     }
 
-    /// Adds a place for a target that has none, and drops the places that have had no targets for
-    /// `TTL`.
+    /// Adds a locality for a target that has none, and drops the localities that have had no
+    /// targets for `TTL`.
     pub(crate) fn add_locality(&self, location: LocalityKey, now: Moment) -> Arc<Locality> {
         let new = Arc::new(Locality::new(location, now));
-        self.by_latency().places.rcu(|places| {
-            let is_in_use = |place: &&Arc<Locality>| now < place.seen.load() + TTL;
-            let mut places: Vec<_> = places.iter().filter(is_in_use).cloned().collect();
-            if !places.iter().any(|place| place.location.includes(&location)) {
-                let at = places.partition_point(|place| place.location.net <= location.net);
-                places.insert(at, new.clone());
+        self.by_latency().localities.rcu(|localities| {
+            let is_in_use = |locality: &&Arc<Locality>| now < locality.seen.load() + TTL;
+            let mut localities: Vec<_> = localities.iter().filter(is_in_use).cloned().collect();
+            if !localities.iter().any(|locality| locality.location.includes(&location)) {
+                let at =
+                    localities.partition_point(|locality| locality.location.net <= location.net);
+                localities.insert(at, new.clone());
             }
-            places
+            localities
         });
 
-        self.has_places.store(true, Relaxed);
+        self.has_localities.store(true, Relaxed);
         new
     }
 }
@@ -285,8 +286,8 @@ pub(super) const EXPLORATION_MS: f64 = 2_500.0;
 const MIN_EXPLORED: f64 = 0.005;
 /// The largest share of a rule's requests that is budgeted for explorations.
 const MAX_EXPLORED: f64 = 0.04;
-/// The base lifetime of a place's samples. It is extended by `MEMORY_MEANS` mean service times and
-/// the time of `MEMORY_REQUESTS` requests.
+/// The base lifetime of a locality's samples. It is extended by `MEMORY_MEANS` mean service times
+/// and the time of `MEMORY_REQUESTS` requests.
 const MEMORY_MS: f64 = 30_000.0;
 const MEMORY_MEANS: f64 = 15.0;
 const MEMORY_REQUESTS: f64 = 150.0;

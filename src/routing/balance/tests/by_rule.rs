@@ -1,4 +1,4 @@
-//! Whom a fault concerns: all rules or one, all visitors or only new ones.
+//! Tests the scope of a fault: all rules or one, and all clients or only new ones.
 
 use super::*;
 use crate::balance::AffectedClient;
@@ -41,7 +41,7 @@ impl SharedTarget {
         (0..5).for_each(|_| self.request(None, false, RequestOutcome::Failed(fault)));
     }
 
-    fn standings(&self) -> [Availability; 2] {
+    fn availabilities(&self) -> [Availability; 2] {
         [0, 1].map(|rule| self.cell(rule).availability(self.now))
     }
 
@@ -68,7 +68,7 @@ fn only_connect_failures_eject_target_for_all_rules() {
         } else {
             Availability::Ready
         };
-        assert_eq!(target.standings(), [Availability::Ejected, other], "{fault:?}");
+        assert_eq!(target.availabilities(), [Availability::Ejected, other], "{fault:?}");
     }
 }
 
@@ -78,10 +78,10 @@ fn ejected_target_recovers_while_busy_with_other_rules() {
     target.eject(UNAVAILABLE);
     let _busy = target.cell.begin(&target.rules[1], None, target.now);
     target.now = target.now + Duration::from_secs(2);
-    assert!(target.standings()[0] == Availability::HalfOpen && target.cell(0).is_free());
+    assert!(target.availabilities()[0] == Availability::HalfOpen && target.cell(0).is_free());
     for has_own_health in [true, false] {
         target.request(None, true, RequestOutcome::Good);
-        assert_eq!(target.standings(), [Availability::Ready; 2]);
+        assert_eq!(target.availabilities(), [Availability::Ready; 2]);
         assert_eq!(target.cell(0).has_own_health(), has_own_health);
         target.now = target.now + Duration::from_secs(61);
     }
@@ -97,7 +97,7 @@ fn consecutive_failures_after_response_headers_eject_target() {
                 target.request(Some(client), true, RequestOutcome::Good);
             }
         }
-        assert_eq!(target.standings()[0], expected);
+        assert_eq!(target.availabilities()[0], expected);
     }
 }
 
@@ -105,7 +105,7 @@ fn consecutive_failures_after_response_headers_eject_target() {
 fn rejected_requests_neither_eject_target_nor_affect_latency() {
     let mut target = SharedTarget { cell: TargetCell::new(None), ..SharedTarget::new() };
     (0..50).for_each(|client| target.request(Some(client), false, RequestOutcome::Refused));
-    assert_eq!(target.standings(), [Availability::Ready; 2], "it has had its first request");
+    assert_eq!(target.availabilities(), [Availability::Ready; 2], "it has had its first request");
     assert_eq!(target.cell.readings(target.now), None);
 }
 
@@ -116,7 +116,10 @@ fn sticky_sessions_move_only_if_target_fails_many_clients() {
         for request in 0..5 {
             target.request(Some(request % clients), false, RequestOutcome::Failed(UNAVAILABLE));
         }
-        assert_eq!((target.standings()[0], target.keeps_sessions()), (Availability::Ejected, stay));
+        assert_eq!(
+            (target.availabilities()[0], target.keeps_sessions()),
+            (Availability::Ejected, stay)
+        );
         target.now = target.now + Duration::from_secs(2);
         target.request(Some(0), false, RequestOutcome::Failed(UNAVAILABLE));
         assert_eq!(target.keeps_sessions(), clients == 1, "after a failed trial");
@@ -135,15 +138,15 @@ fn health_check_recovery_ends_ejection() {
         target.eject(fault);
         target.now = target.now + ms(1.0);
         target.cell.passed_check(false, target.now);
-        assert_eq!(target.standings()[0], Availability::Ejected);
+        assert_eq!(target.availabilities()[0], Availability::Ejected);
         target.cell.passed_check(true, target.now);
-        assert_eq!(target.standings()[0], Availability::Ready);
+        assert_eq!(target.availabilities()[0], Availability::Ready);
 
         target.eject(fault);
         target.now = target.now + Duration::from_secs(5);
         target.cell.passed_check(false, target.now);
         assert_eq!(
-            target.standings()[0] == Availability::Ready,
+            target.availabilities()[0] == Availability::Ready,
             fault == AttemptFault::Unreachable
         );
     }
@@ -165,14 +168,14 @@ fn consecutive_errors_across_rules_eject_target_for_all() {
     for (succeeds_too, expected) in [(false, Availability::Ejected), (true, Availability::Ready)] {
         let mut target = SharedTarget::new();
         for _ in 0..5 {
-            assert_eq!(target.standings()[1], Availability::Ready);
+            assert_eq!(target.availabilities()[1], Availability::Ready);
             target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
             target.rules[0] = Selector::default();
             if succeeds_too {
                 target.request(None, true, RequestOutcome::Good);
             }
         }
-        assert_eq!(target.standings()[1], expected);
+        assert_eq!(target.availabilities()[1], expected);
     }
 }
 
@@ -185,10 +188,10 @@ fn failing_rule_does_not_block_recovery_for_other_rules() {
     }
     target.now = target.now + Duration::from_secs(2);
     target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
-    assert_eq!(target.standings(), [Availability::Ejected, Availability::HalfOpen]);
+    assert_eq!(target.availabilities(), [Availability::Ejected, Availability::HalfOpen]);
     target.rules.swap(0, 1);
     target.request(None, true, RequestOutcome::Good);
-    assert_eq!(target.standings(), [Availability::Ready, Availability::Ejected]);
+    assert_eq!(target.availabilities(), [Availability::Ready, Availability::Ejected]);
 }
 
 #[test]

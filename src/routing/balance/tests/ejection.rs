@@ -55,12 +55,12 @@ impl Target {
     fn apply(&mut self, event: Event) {
         let outlier = &Outlier::default();
         let fail = |count, retry_after| {
-            let (witness, pay) = (None, &|| false);
+            let (affected_client, pay) = (None, &|| false);
             let failure = FailedRequest {
                 fault: AttemptFault::Unavailable { retry_after },
                 outlier,
                 unit: 0.5,
-                witness,
+                affected_client,
                 pay,
             };
             (0..count).for_each(|_| _ = self.ejection.failed(&failure, self.now));
@@ -117,26 +117,26 @@ fn ejection_state_machine_follows_transition_table() {
 fn application_errors_eject_target_only_when_confirmed() {
     let outlier = Outlier::default();
     let meets = |ejection: &Ejection, client, path| {
-        let witness = Some(AffectedClient::new(client, path));
+        let affected_client = Some(AffectedClient::new(client, path));
         let failure = FailedRequest {
             fault: AttemptFault::Application,
             outlier: &outlier,
             unit: 0.5,
-            witness,
+            affected_client,
             pay: &|| false,
         };
         ejection.failed(&failure, start());
         ejection.state(start()) == EjectionState::Ejected
     };
     let one = Ejection::default();
-    assert!((0..100).all(|_| !meets(&one, 1, 1)), "one visitor reloads a page");
-    assert_eq!(one.witnesses.doubted(), Some(AffectedClient::new(1, 1)));
+    assert!((0..100).all(|_| !meets(&one, 1, 1)), "one client reloads a page");
+    assert_eq!(one.affected_clients.doubted(), Some(AffectedClient::new(1, 1)));
     assert!(meets(&one, 2, 1), "it fails for somebody else, too");
 
     let fast = Ejection::default();
     let met = (1..).take_while(|client| !meets(&fast, *client, 1)).count();
     assert_eq!(met + 1, outlier.consecutive as usize, "as fast as any other failure");
-    assert_eq!(fast.witnesses.doubted(), None);
+    assert_eq!(fast.affected_clients.doubted(), None);
 
     let elsewhere = Ejection::default();
     assert!((0..9).all(|_| !meets(&elsewhere, 1, 1)));

@@ -67,11 +67,11 @@ impl TwoRegions {
     }
 
     /// Why requests go to the far target.
-    fn handicap(&self) -> Option<PenaltyReason> {
+    fn penalty(&self) -> Option<PenaltyReason> {
         let all = self.explain().targets;
-        let handicaps = PenaltyReason::of_rule(&all, |_, _| true);
-        assert_eq!(handicaps[1], None, "no target is farther");
-        handicaps[0]
+        let penalties = PenaltyReason::of_rule(&all, |_, _| true);
+        assert_eq!(penalties[1], None, "no target is farther");
+        penalties[0]
     }
 }
 
@@ -96,7 +96,7 @@ fn unmeasured_target_is_initially_preferred_to_distant_one() {
     let BalanceExplanation { targets, places } =
         TwoRegions { cells, selector: Selector::default(), now: start() }.explain();
     assert_eq!((targets[0].share, targets[1].share), (1.0, 0.0));
-    assert!(places.iter().all(|place| place.is_time_assumed && place.is_distance_assumed));
+    assert!(places.iter().all(|locality| locality.is_time_assumed && locality.is_distance_assumed));
 }
 
 #[test]
@@ -120,26 +120,26 @@ fn known_long_polls_do_not_penalise_target() {
             poll
         };
         let polls: Vec<Attempt> = (0..30).map(&mut poll_and_pages).collect();
-        assert_eq!(regions.handicap().is_none(), is_known);
+        assert_eq!(regions.penalty().is_none(), is_known);
         regions.now = regions.now + Duration::from_secs(5);
         polls.into_iter().for_each(|poll| regions.end(poll, SUCCESS));
     }
-    assert_eq!(regions.handicap(), None, "nor do their responses, all at once");
+    assert_eq!(regions.penalty(), None, "nor do their responses, all at once");
 }
 
 #[test]
 fn three_overdue_requests_mark_target_as_stalled() {
     let mut regions = TwoRegions::new();
     let mut lost = vec![regions.begin(500.0)];
-    assert_eq!(regions.handicap(), None);
+    assert_eq!(regions.penalty(), None);
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.handicap(), Some(PenaltyReason::Slower(_))));
+    assert!(matches!(regions.penalty(), Some(PenaltyReason::Slower(_))));
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.handicap(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0));
+    assert!(matches!(regions.penalty(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0));
     let shown = PenaltyReason::of_target(&regions.cells[0], regions.now).unwrap().to_string();
     assert!(shown.starts_with("it hangs or has slowed down"), "{shown}");
     regions.answer(21.0);
-    assert_eq!(regions.handicap(), None);
+    assert_eq!(regions.penalty(), None);
 }
 
 #[test]
@@ -150,10 +150,10 @@ fn abandoned_requests_penalise_target_without_ejecting_it() {
         regions.end(attempt, ABANDONED);
     };
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
-    assert_eq!(regions.handicap(), None, "they did not wait as long as usual");
+    assert_eq!(regions.penalty(), None, "they did not wait as long as usual");
     (0..3).for_each(|_| give_up(&mut regions, 7_000.0));
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
-    assert!(matches!(regions.handicap(), Some(PenaltyReason::Stalled(_))));
+    assert!(matches!(regions.penalty(), Some(PenaltyReason::Stalled(_))));
     assert_eq!(regions.availability(), Availability::Ready, "clients eject nobody");
 }
 
@@ -165,7 +165,7 @@ fn timeouts_are_ignored_once_target_has_recovered() {
     assert_eq!(regions.next(), 0, "an exploration");
     regions.answer(21.0);
     lost.into_iter().for_each(|attempt| regions.end(attempt, TIMED_OUT));
-    assert_eq!((regions.next(), regions.handicap()), (0, None));
+    assert_eq!((regions.next(), regions.penalty()), (0, None));
     assert_eq!(regions.cells[0].in_flight(), 0);
 }
 
@@ -191,7 +191,7 @@ fn failures_are_reported_as_penalty_reason() {
                 regions.answer(21.0);
             }
         }
-        assert_eq!(regions.handicap(), Some(expected));
+        assert_eq!(regions.penalty(), Some(expected));
     }
 }
 

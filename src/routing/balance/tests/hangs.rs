@@ -1,4 +1,4 @@
-//! Hangs count under every policy, and long polls move nobody who is bound to a target.
+//! Tests that every policy detects hangs, and that long polls do not move clients with affinity.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ struct Clients {
     waiting: VecDeque<(Moment, TargetCell, Attempt)>,
     /// The rule's `timeouts.request`.
     timeout: Duration,
-    stake: FailoverCost,
+    failover_cost: FailoverCost,
     loses_comparisons: bool,
     comparisons: VecDeque<(Moment, TargetCell)>,
 }
@@ -31,7 +31,7 @@ impl Clients {
             ending: ABANDONED,
             waiting: VecDeque::new(),
             timeout: Duration::from_secs(60),
-            stake: FailoverCost::Moving,
+            failover_cost: FailoverCost::Moving,
             loses_comparisons: true,
             comparisons: VecDeque::new(),
         };
@@ -50,8 +50,9 @@ impl Clients {
             let id = now.as_nanos().to_string();
             let slug: String = id.bytes().map(|digit| char::from(digit - b'0' + b'a')).collect();
             let path = format!("{}/{id}", path.replace('*', &slug));
-            let step =
-                cell.ask_for(&mut attempt, &path, selector, outlier, self.timeout, || self.stake);
+            let step = cell.ask_for(&mut attempt, &path, selector, outlier, self.timeout, || {
+                self.failover_cost
+            });
             if step == Some(HangStep::Compare) && self.loses_comparisons {
                 self.comparisons.push_back((*now, cell.share()));
             }
@@ -144,16 +145,16 @@ fn hang_is_detected_even_if_paths_never_repeat() {
 #[test]
 fn stuck_target_fails_over_early_if_clients_leave_or_failover_is_cheap() {
     for balance in &POLICIES {
-        for (patience, stake, is_left) in [
+        for (patience, failover_cost, is_left) in [
             (50, FailoverCost::Moving, false),
             (10, FailoverCost::Moving, true),
             (50, FailoverCost::Steering, true),
         ] {
             let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
             clients.loses_comparisons = false;
-            clients.stake = stake;
+            clients.failover_cost = failover_cost;
             let chosen = clients.send(40, "/orders", |at| at == 0);
-            assert_eq!(chosen.contains(&1), is_left, "{balance:?} {patience} {stake:?}");
+            assert_eq!(chosen.contains(&1), is_left, "{balance:?} {patience} {failover_cost:?}");
         }
     }
 }

@@ -139,7 +139,7 @@ impl Service {
     }
 
     /// The names that the policy chooses from, those that are out of service, and those that keep their
-    /// sticky visitors.
+    /// sticky sessions.
     fn state(&self) -> [BTreeSet<usize>; 3] {
         let (cells, levels) = (self.selector.cells(), self.levels());
         let all: Vec<_> = (0..self.replicas.len()).map(|at| self.candidate(&cells, at)).collect();

@@ -1,4 +1,5 @@
-//! How targets that failed are kept out, and how they come back; who has much to do gets less.
+//! Tests how failed targets are ejected and return to service, and that busy targets receive fewer
+//! requests.
 
 use super::*;
 use crate::balance::prior::Prior;
@@ -9,8 +10,8 @@ fn retry_after_sets_ejection_duration() {
     let failed = retry_after(20);
     for _ in 0..4 {
         exchange(&cell, &selector, &mut now, 1.0, failed);
-        let standing = seen_by(&selector, &cell).availability(now);
-        assert_eq!(standing, Availability::Ready, "one caller may be asked to wait");
+        let availability = seen_by(&selector, &cell).availability(now);
+        assert_eq!(availability, Availability::Ready, "one caller may be asked to wait");
     }
     exchange(&cell, &selector, &mut now, 1.0, failed);
     let cell = seen_by(&selector, &cell);
@@ -52,9 +53,9 @@ fn uploads_from_before_ejection_do_not_delay_trial() {
 #[test]
 fn trial_request_to_slow_target_gets_short_timeout() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
-    let place = selector.add_locality(cell.location(None), now);
+    let locality = selector.add_locality(cell.location(None), now);
     let explore =
-        |cell: &TargetCell, now| cell.explore(&cell.estimate(&place, &selector, now), now);
+        |cell: &TargetCell, now| cell.explore(&cell.estimate(&locality, &selector, now), now);
     explore(&cell, now);
     assert_eq!(cell.trial(&selector, now), None, "nothing speaks against it");
     for _ in 0..4 {
@@ -72,7 +73,7 @@ fn trial_request_to_slow_target_gets_short_timeout() {
     assert!(cell.trial(&selector, now).is_some(), "after an ejection");
 
     exchange(&cell, &selector, &mut now, 20.0, SUCCESS);
-    let est = cell.estimate(&place, &selector, now).cost().est;
+    let est = cell.estimate(&locality, &selector, now).cost().est;
     assert!(est < 40.0, "what it took while it hung is forgotten: {est}");
     assert_eq!(cell.health().ejection.limit(), Some(2), "and it has to prove that");
 }

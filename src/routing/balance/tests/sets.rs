@@ -99,8 +99,8 @@ impl WeightedPool {
         self.cells[target].end(attempt, self.now, outcome, selector, outlier, 0.5);
     }
 
-    /// So many clients, each of which sends its next request when it has its answer. How many of
-    /// `requests` each target had.
+    /// Simulates clients that each send their next request as soon as they receive a response.
+    /// Returns how many of the `requests` each target received.
     fn serve(
         &mut self,
         balance: &Balance,

@@ -1,4 +1,4 @@
-//! Who waits for whom: clients that still send, clients that leave, and requests that are repeated.
+//! Tests how waiting time is attributed during uploads, client disconnects and retries.
 
 use super::*;
 
@@ -6,8 +6,8 @@ use super::*;
 fn slow_upload_does_not_penalise_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
-    let place = selector.add_locality(cell.location(None), begun);
-    let cost = |now| cell.estimate(&place, &selector, now).cost().total;
+    let locality = selector.add_locality(cell.location(None), begun);
+    let cost = |now| cell.estimate(&locality, &selector, now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
 

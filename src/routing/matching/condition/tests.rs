@@ -1,4 +1,4 @@
-//! Claims about conditions by themselves.
+//! Unit tests for individual conditions.
 
 use http::{HeaderMap, HeaderValue};
 use tradewind_model::network::Network;

@@ -1,5 +1,5 @@
-//! The conditions of protecting filters and rules. They are evaluated for all readings of a
-//! request, which are the ways in which a target may interpret it.
+//! The conditions of protecting filters and rules. They are evaluated for every way in which a
+//! target may interpret a request.
 //!
 //! Invariant: ambiguity is resolved against the request. A restricting condition (`deny`, `when`,
 //! the match of a protected rule) applies if it possibly holds. A permitting condition (`allow`)
@@ -8,7 +8,7 @@
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, ClientScheme};
 
-use super::interpretations::{PathInterpretations, Reading};
+use super::interpretations::{Interpretation, PathInterpretations};
 use super::path_condition::{CertainPath, PossiblePath};
 use crate::matching::condition::{FurtherMatcher, decoded, parameters};
 use crate::matching::matcher;
@@ -22,13 +22,13 @@ pub struct ProtectingConditions {
     has_paths: bool,
 }
 
-/// Whether a condition has to hold for any or for all readings of a request. A reading is one way
-/// in which a target may interpret it.
+/// Whether a condition has to hold for any or for all interpretations of a request, which are the
+/// ways in which a target may parse it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sense {
-    /// The condition holds for at least one reading.
+    /// The condition holds for at least one interpretation.
     Possibly,
-    /// The condition holds for every reading.
+    /// The condition holds for every interpretation.
     Certainly,
 }
 
@@ -79,21 +79,22 @@ impl ProtectingConditions {
         ProtectingConditions { alternatives, sense, has_paths }
     }
 
-    /// Whether the request meets one of the alternatives: in any reading for `Sense::Possibly`, and
-    /// in every reading for `Sense::Certainly`.
+    /// Whether the request meets one of the alternatives: in any interpretation for
+    /// `Sense::Possibly`, and in every interpretation for `Sense::Certainly`.
     pub fn hold(&self, request: &MatchInput<'_>) -> bool {
-        let holds =
-            |reading: Reading<'_>| self.alternatives.iter().any(|it| it.holds(request, &reading));
+        let holds = |interpretation: Interpretation<'_>| {
+            self.alternatives.iter().any(|it| it.holds(request, &interpretation))
+        };
         if !self.has_paths {
-            return holds(Reading::UNUSED);
+            return holds(Interpretation::UNUSED);
         }
 
-        let Some(readings) = PathInterpretations::of(request.path) else {
+        let Some(interpretations) = PathInterpretations::of(request.path) else {
             return self.sense == Sense::Possibly;
         };
         match self.sense {
-            Sense::Possibly => readings.iter().any(holds),
-            Sense::Certainly => readings.iter().all(holds),
+            Sense::Possibly => interpretations.iter().any(holds),
+            Sense::Certainly => interpretations.iter().all(holds),
         }
     }
 
@@ -131,12 +132,16 @@ impl ProtectingCondition {
         }
     }
 
-    /// Whether the alternative matches a request under one reading of its path.
-    pub(crate) fn holds(&self, request: &MatchInput<'_>, reading: &Reading<'_>) -> bool {
+    /// Whether the alternative matches a request under one interpretation of its path.
+    pub(crate) fn holds(
+        &self,
+        request: &MatchInput<'_>,
+        interpretation: &Interpretation<'_>,
+    ) -> bool {
         let path = match &self.path {
             ProtectedPath::Any => true,
-            ProtectedPath::Possible(path) => path.holds(reading),
-            ProtectedPath::Certain(path) => path.holds(reading),
+            ProtectedPath::Possible(path) => path.holds(interpretation),
+            ProtectedPath::Certain(path) => path.holds(interpretation),
         };
 
         path && self.has_method(request.method)
@@ -147,7 +152,7 @@ impl ProtectingCondition {
                 .iter()
                 .all(|(name, value)| has_parameter(request, name, value, self.sense))
             && self.meets_further(request)
-            && !self.not.iter().any(|condition| condition.holds(request, reading))
+            && !self.not.iter().any(|condition| condition.holds(request, interpretation))
     }
 
     fn meets_further(&self, request: &MatchInput<'_>) -> bool {

@@ -1,4 +1,4 @@
-//! Which alternative and which reading of a path decide a protecting condition.
+//! Which alternative and which interpretation of a path decide a protecting condition.
 //!
 //! This is used only for explanations. It compiles the conditions again, and is never on the
 //! request path.
@@ -6,7 +6,7 @@
 use tradewind_model::rule::Alternative;
 
 use super::conditions::{ProtectingCondition, RegexMode, Sense};
-use super::interpretations::{PathInterpretations, Reading};
+use super::interpretations::{Interpretation, PathInterpretations};
 use crate::matching::matcher::MatchInput;
 
 /// Why protecting conditions hold or not. `reading` is the interpretation of the path that decided,
@@ -26,27 +26,31 @@ pub enum MatchEvidence {
         /// one.
         reading: Option<String>,
     },
-    /// The path is too long to compare all its readings, so the condition is decided against the
-    /// request.
+    /// The path is too long to compare all its interpretations, so the condition is decided against
+    /// the request.
     TooManyReadings,
 }
 
-/// The evidence for conditions that hold if one reading meets them, such as `deny` and `when`.
+/// The evidence for conditions that hold if one interpretation meets them, such as `deny` and
+/// `when`.
 pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> MatchEvidence {
     let conditions = compile(alternatives, Sense::Possibly);
-    let Some(readings) = readings(&conditions, request) else {
+    let Some(interpretations) = interpretations(&conditions, request) else {
         return MatchEvidence::TooManyReadings;
     };
 
-    for reading in readings.iter() {
-        let Some(alternative) = first_met(&conditions, request, &reading) else { continue };
+    for interpretation in interpretations.iter() {
+        let Some(alternative) = first_met(&conditions, request, &interpretation) else { continue };
 
         let as_written = compile(&alternatives[alternative..=alternative], Sense::Certainly);
         // Report the folded path if the match relies on ignoring case, encoding or a trailing
         // slash.
-        let is_literal = first_met(&as_written, request, &reading).is_some();
-        let path =
-            if is_literal || reading.folded.is_empty() { reading.path } else { &reading.folded };
+        let is_literal = first_met(&as_written, request, &interpretation).is_some();
+        let path = if is_literal || interpretation.folded.is_empty() {
+            interpretation.path
+        } else {
+            &interpretation.folded
+        };
 
         let differs = conditions[alternative].has_path() && path != request.path;
         return MatchEvidence::Met { alternative, reading: differs.then(|| path.to_owned()) };
@@ -55,20 +59,24 @@ pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Match
     MatchEvidence::Unmet { reading: None }
 }
 
-/// The evidence for conditions that every reading has to meet, such as `allow`.
+/// The evidence for conditions that every interpretation has to meet, such as `allow`.
 pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> MatchEvidence {
     let conditions = compile(alternatives, Sense::Certainly);
-    let Some(readings) = readings(&conditions, request) else {
+    let Some(interpretations) = interpretations(&conditions, request) else {
         return MatchEvidence::TooManyReadings;
     };
 
     let mut met = None;
-    for reading in readings.iter() {
-        match first_met(&conditions, request, &reading) {
+    for interpretation in interpretations.iter() {
+        match first_met(&conditions, request, &interpretation) {
             Some(alternative) => met = met.or(Some(alternative)),
-            // Name the reading only if an earlier one was met, because the first reading is the
-            // path itself.
-            None => return MatchEvidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
+            // Name the interpretation only if an earlier one was met, because the first
+            // interpretation is the path itself.
+            None => {
+                return MatchEvidence::Unmet {
+                    reading: met.map(|_| interpretation.path.to_owned()),
+                };
+            }
         }
     }
 
@@ -83,7 +91,7 @@ fn compile(alternatives: &[Alternative], sense: Sense) -> Vec<ProtectingConditio
     alternatives.iter().map(compile).collect()
 }
 
-fn readings<'r>(
+fn interpretations<'r>(
     conditions: &[ProtectingCondition],
     request: &MatchInput<'r>,
 ) -> Option<PathInterpretations<'r>> {
@@ -94,7 +102,7 @@ fn readings<'r>(
 fn first_met(
     conditions: &[ProtectingCondition],
     request: &MatchInput<'_>,
-    reading: &Reading<'_>,
+    interpretation: &Interpretation<'_>,
 ) -> Option<usize> {
-    conditions.iter().position(|condition| condition.holds(request, reading))
+    conditions.iter().position(|condition| condition.holds(request, interpretation))
 }

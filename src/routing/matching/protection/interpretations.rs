@@ -1,16 +1,17 @@
-//! The readings of a request path: the different ways in which targets may interpret it.
+//! The interpretations of a request path: the different ways in which targets may normalise it.
 //!
-//! Each reading is the result of a set of normalisation steps. Targets differ in their steps, so
-//! every combination of the steps that can change the path is computed. An ordinary path has one
-//! reading, and needs no allocation. Case and a trailing slash are not steps, because
-//! `path_condition` ignores them when it compares.
+//! Each interpretation is the result of a set of normalisation steps. Targets differ in their
+//! steps, so every combination of the steps that can change the path is computed. An ordinary path
+//! has one interpretation, and needs no allocation. Case and a trailing slash are not steps,
+//! because `path_condition` ignores them when it compares.
 
 use std::borrow::Cow;
 use std::ops::BitOr;
 
 use tradewind_model::rule::PathMatch;
 
-/// The most bytes in all readings of one path. It bounds the work for a path that needs every step.
+/// The most bytes in all interpretations of one path. It bounds the work for a path that needs
+/// every step.
 const MAX_BYTES: usize = 256 << 10;
 
 static NO_INTERPRETATIONS: PathInterpretations<'static> =
@@ -26,7 +27,7 @@ pub(crate) struct PathInterpretations<'p> {
 
 /// One way in which a target may interpret a path.
 #[derive(Debug)]
-pub(crate) struct Reading<'r> {
+pub(crate) struct Interpretation<'r> {
     pub(crate) path: &'r str,
     /// The path decoded, in lower case and without trailing slashes (`fold`).
     pub(crate) folded: Cow<'r, str>,
@@ -45,17 +46,18 @@ struct Resolved {
     path: String,
     /// Whether the steps have uncovered a `..` segment.
     climbs: bool,
-    /// Whether no earlier reading has the same path.
+    /// Whether no earlier interpretation has the same path.
     is_new: bool,
 }
 
 impl<'p> PathInterpretations<'p> {
-    /// The readings of a path in its normal form; `None` if there are too many for its length.
+    /// The interpretations of a path in its normal form; `None` if there are too many for its
+    /// length.
     pub(crate) fn of(path: &'p str) -> Option<PathInterpretations<'p>> {
-        let mut readings = PathInterpretations { path, others: Vec::new() };
+        let mut interpretations = PathInterpretations { path, others: Vec::new() };
         let possible = Steps::possible_for(path);
         if possible == Steps::NONE {
-            return Some(readings);
+            return Some(interpretations);
         }
         if path.len() << possible.0.count_ones() > MAX_BYTES {
             return None;
@@ -63,32 +65,38 @@ impl<'p> PathInterpretations<'p> {
 
         for steps in (1..=possible.0).map(Steps).filter(|steps| possible.contains(*steps)) {
             let (other, climbs) = resolve(path, steps);
-            let is_new = other != path && readings.others.iter().all(|known| known.path != other);
-            readings.others.push(Resolved { steps, path: other, climbs, is_new });
+            let is_new =
+                other != path && interpretations.others.iter().all(|known| known.path != other);
+            interpretations.others.push(Resolved { steps, path: other, climbs, is_new });
         }
-        Some(readings)
+        Some(interpretations)
     }
 
-    /// The distinct readings. The first one is the path itself.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Reading<'_>> {
+    /// The distinct interpretations. The first one is the path itself.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Interpretation<'_>> {
         let others = self.others.iter().filter(|other| other.is_new).map(Some);
         std::iter::once(None).chain(others).map(move |resolved| {
             let path = resolved.map_or(self.path, |resolved| &resolved.path);
-            Reading { path, folded: fold(path), resolved, all: self }
+            Interpretation { path, folded: fold(path), resolved, all: self }
         })
     }
 }
 
-impl Reading<'_> {
-    /// A reading for conditions that do not look at the path.
-    pub(crate) const UNUSED: Reading<'static> =
-        Reading { path: "", folded: Cow::Borrowed(""), resolved: None, all: &NO_INTERPRETATIONS };
+impl Interpretation<'_> {
+    /// An interpretation for conditions that do not look at the path.
+    pub(crate) const UNUSED: Interpretation<'static> = Interpretation {
+        path: "",
+        folded: Cow::Borrowed(""),
+        resolved: None,
+        all: &NO_INTERPRETATIONS,
+    };
 
-    /// Returns this reading's path as it would be without the normalisation steps in `spelled`.
-    /// Those are the steps that would change the text of the condition itself.
+    /// Returns this interpretation's path as it would be without the normalisation steps in
+    /// `spelled`. Those are the steps that would change the text of the condition itself.
     ///
     /// A rule for `/caf%C3%A9` refers to the same page whether or not the target decodes it, so
-    /// decoding is left out. A reading with `..` leads to another page, and is returned unchanged.
+    /// decoding is skipped. An interpretation with `..` leads to another page, and is returned
+    /// unchanged.
     pub(crate) fn path_without(&self, spelled: Steps) -> &str {
         let Some(resolved) = self.resolved.filter(|resolved| !resolved.climbs) else {
             return self.path;

@@ -1,8 +1,9 @@
 //! Evaluates protecting conditions for every way in which a target may interpret a request's path.
 //!
 //! Routing compares a path in one normal form. Targets go further: nginx and Flask decode `%2F` and
-//! merge slashes, Tomcat drops `;parameters`, and Express ignores case and a trailing slash. A request
-//! has to satisfy the protection of each of these readings. Nothing here changes what a target receives.
+//! merge slashes, Tomcat drops `;parameters`, and Express ignores case and a trailing slash. A
+//! request has to satisfy the protection of each of these interpretations. Nothing here changes
+//! what a target receives.
 
 pub mod conditions;
 pub mod evidence;

@@ -1,15 +1,15 @@
-//! Compares a path condition with one reading of a request's path: one way in which a target may
-//! interpret it.
+//! Compares a path condition with one interpretation of a request's path: one way in which a target
+//! may normalise it.
 
 use regex_automata::meta::Regex;
 use tradewind_model::rule::PathMatch;
 
-use super::interpretations::{Reading, Steps, fold};
+use super::interpretations::{Interpretation, Steps, fold};
 use super::lenient_regex;
 use crate::matching::{expression, matcher};
 
-/// A path condition that holds if any target might treat a reading as a match. Case, encoding and a
-/// trailing slash are ignored.
+/// A path condition that holds if any target might treat an interpretation as a match. Case,
+/// encoding and a trailing slash are ignored.
 #[derive(Debug)]
 pub(super) enum PossiblePath {
     /// An exact path, normalised by `fold` like the texts of the other variants.
@@ -20,7 +20,7 @@ pub(super) enum PossiblePath {
     Beginning(String),
 }
 
-/// A path condition that holds only if a reading matches it as written.
+/// A path condition that holds only if an interpretation matches it as written.
 #[derive(Debug)]
 pub(super) struct CertainPath {
     condition: PathMatch,
@@ -47,17 +47,19 @@ impl PossiblePath {
         }
     }
 
-    pub(super) fn holds(&self, reading: &Reading<'_>) -> bool {
+    pub(super) fn holds(&self, interpretation: &Interpretation<'_>) -> bool {
         match self {
-            PossiblePath::Exact(path) => *path == reading.folded,
-            PossiblePath::Prefix(path) => path.is_empty() || matcher::covers(path, &reading.folded),
-            PossiblePath::Beginning(text) => reading.folded.starts_with(text),
+            PossiblePath::Exact(path) => *path == interpretation.folded,
+            PossiblePath::Prefix(path) => {
+                path.is_empty() || matcher::covers(path, &interpretation.folded)
+            }
+            PossiblePath::Beginning(text) => interpretation.folded.starts_with(text),
             PossiblePath::Regex(regex) => {
-                let bare = reading.path.trim_end_matches('/');
+                let bare = interpretation.path.trim_end_matches('/');
                 let matches = |bare: &str| regex.is_match(bare) || matches_with_slash(regex, bare);
-                regex.is_match(reading.path)
+                regex.is_match(interpretation.path)
                     || matches(bare)
-                    || bare != reading.folded && matches(&reading.folded)
+                    || bare != interpretation.folded && matches(&interpretation.folded)
             }
         }
     }
@@ -88,12 +90,12 @@ impl CertainPath {
         CertainPath { condition: condition.clone(), regex, spelled }
     }
 
-    pub(super) fn holds(&self, reading: &Reading<'_>) -> bool {
+    pub(super) fn holds(&self, interpretation: &Interpretation<'_>) -> bool {
         let matches = |path: &str| match &self.condition {
             PathMatch::Exact(exact) => exact == path,
             PathMatch::Prefix(prefix) => matcher::covers(prefix, path),
             PathMatch::Regex(_) => self.regex.as_ref().is_some_and(|regex| regex.is_match(path)),
         };
-        matches(reading.path) || matches(reading.path_without(self.spelled))
+        matches(interpretation.path) || matches(interpretation.path_without(self.spelled))
     }
 }

@@ -1,5 +1,5 @@
-//! Claims about readings, and about conditions by themselves. `proxy/tests/access/spellings.rs` compares whole
-//! configurations with models of targets.
+//! Unit tests for path interpretations and individual conditions. `proxy/tests/access/spellings.rs`
+//! compares whole configurations with models of targets.
 
 use http::{HeaderMap, HeaderValue};
 use tradewind_model::rule::condition::FurtherConditions;
@@ -43,8 +43,8 @@ fn ambiguous_path_expands_to_all_interpretations() {
         ("/%2Fa", &["/%2Fa", "//a", "/a"]),
         ("/a%3A%C3%A9%25%0A%FF", &["/a%3A%C3%A9%25%0A%FF", "/a:é%25%0A%FF"]),
     ] {
-        let readings = PathInterpretations::of(sent).unwrap();
-        assert_eq!(readings.iter().map(|it| it.path).collect::<Vec<_>>(), expected);
+        let interpretations = PathInterpretations::of(sent).unwrap();
+        assert_eq!(interpretations.iter().map(|it| it.path).collect::<Vec<_>>(), expected);
     }
 }
 

@@ -1,9 +1,10 @@
 //! An index of protecting rules and sites. It finds the protection that a request has to satisfy
 //! even though another rule handles the request.
 //!
-//! A site applies to every request for its hosts. A rule applies if it may match any reading of the
-//! request (`routing::matching::protection`), unless the rule that handles this reading takes
-//! precedence. For a host without protection, the only cost is the look-up of the host.
+//! A site applies to every request for its hosts. A rule applies if it may match any interpretation
+//! of the request (`routing::matching::protection`), unless the rule that handles this
+//! interpretation takes precedence. For a host without protection, the only cost is the look-up of
+//! the host.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -22,7 +23,9 @@ use crate::matching::matcher::{MatchInput, Rank};
 use crate::matching::protection::conditions::{
     ProtectingCondition, RegexMode, Sense, has_values_certainly,
 };
-use crate::matching::protection::interpretations::{PathInterpretations, Reading, Steps, fold};
+use crate::matching::protection::interpretations::{
+    Interpretation, PathInterpretations, Steps, fold,
+};
 
 /// The protecting rules and sites, indexed by host and by decoded, lower-case path. Cloning copies
 /// only a few pointers.
@@ -97,7 +100,7 @@ impl<T> Guard<T> {
     /// Whether the matching rule `other` takes precedence over this alternative, in the order of
     /// `Table::first_match`.
     ///
-    /// If the rules differ in their `home` region, doubt is resolved in favour of the protection. A
+    /// If the rules differ in their `home` region, ambiguous cases keep the protection. A
     /// rule of another region never lifts the protection of a local rule. A local rule lifts the
     /// protection of another region's rule only if it is at least as specific.
     fn yields_to<R>(&self, alternative: usize, other: &Matched<'_, R>, host: &str) -> bool {
@@ -170,7 +173,7 @@ impl<T> Guards<T> {
         wanted: &dyn Fn(&Guard<T>) -> bool,
     ) -> Vec<&'g Guard<T>> {
         let mut found: Vec<&Guard<T>> = Vec::new();
-        let mut readings = None;
+        let mut interpretations = None;
         let wanted = &|guard: &Guard<T>| wanted(guard) && guard.ports.has(routed.request.port);
 
         self.visit_host(routed.request.host, |paths| {
@@ -181,13 +184,16 @@ impl<T> Guards<T> {
             }
 
             // Check each way in which a target may interpret the path.
-            match readings.get_or_insert_with(|| PathInterpretations::of(routed.request.path)) {
-                Some(readings) => {
-                    for reading in readings.iter() {
-                        self.find_in(paths, routed, &reading, wanted, &mut found);
+            match interpretations
+                .get_or_insert_with(|| PathInterpretations::of(routed.request.path))
+            {
+                Some(interpretations) => {
+                    for interpretation in interpretations.iter() {
+                        self.find_in(paths, routed, &interpretation, wanted, &mut found);
                     }
                 }
-                // A path with too many readings cannot be checked, so all guards of the host apply.
+                // A path with too many interpretations cannot be checked, so all guards of the host
+                // apply.
                 None => {
                     let all = paths.literal.values().into_iter().chain([&paths.others]);
                     let guards = all.flat_map(GuardEntries::iter).map(|(guard, _)| &**guard);
@@ -205,20 +211,22 @@ impl<T> Guards<T> {
         &self,
         paths: &'g HostGuards<T>,
         routed: &MatchedRequest<'_, R>,
-        reading: &Reading<'_>,
+        interpretation: &Interpretation<'_>,
         wanted: &dyn Fn(&Guard<T>) -> bool,
         found: &mut Vec<&'g Guard<T>>,
     ) {
-        let literal = prefixes(&reading.folded, paths.longest);
+        let literal = prefixes(&interpretation.folded, paths.longest);
         let literal = literal.filter_map(|prefix| paths.literal.find(self.seed, prefix));
 
         let mut rivals = None;
         for (guard, alternative) in literal.chain([&paths.others]).flat_map(GuardEntries::iter) {
-            if !wanted(guard) || !guard.conditions[*alternative].holds(routed.request, reading) {
+            if !wanted(guard)
+                || !guard.conditions[*alternative].holds(routed.request, interpretation)
+            {
                 continue;
             }
 
-            let rivals = rivals.get_or_insert_with(|| routed.rules_for(reading));
+            let rivals = rivals.get_or_insert_with(|| routed.rules_for(interpretation));
             let host = routed.request.host;
             if !rivals.iter().flatten().any(|rival| guard.yields_to(*alternative, rival, host)) {
                 found.push(guard);
@@ -273,19 +281,19 @@ impl<T> Guards<T> {
 }
 
 impl<'r, R> MatchedRequest<'r, R> {
-    /// Returns the current rules that match this reading of the request: the rule that handles the
-    /// request, and the rule that the table finds for the reading.
-    fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
+    /// Returns the current rules that match this interpretation of the request: the rule that
+    /// handles the request, and the rule that the table finds for the interpretation.
+    fn rules_for(&self, interpretation: &Interpretation<'_>) -> [Option<Matched<'r, R>>; 2] {
         let taken = self.taken.filter(|taken| self.is_certain(taken));
         let taken = taken.and_then(|&Matched { route, alternative, prefix }| {
-            let still_matches = matches_reading(route, alternative, reading);
+            let still_matches = matches_interpretation(route, alternative, interpretation);
             still_matches.then_some(Matched { route, alternative, prefix })
         });
-        if taken.is_some() && reading.path == self.request.path {
+        if taken.is_some() && interpretation.path == self.request.path {
             return [taken, None];
         }
 
-        let request = MatchInput { path: reading.path, ..*self.request };
+        let request = MatchInput { path: interpretation.path, ..*self.request };
         // Skip redirects, because a redirect rule may pass the request on to the next rule.
         let found = self.table.first_wanted(&request, &|found| {
             self.is_certain(found) && !matches!(found.route.rule.action, Action::Redirect(_))
@@ -304,10 +312,14 @@ impl<'r, R> MatchedRequest<'r, R> {
     }
 }
 
-/// Whether the path condition of an alternative matches a reading.
-fn matches_reading<R>(route: &Route<R>, alternative: usize, reading: &Reading<'_>) -> bool {
+/// Whether the path condition of an alternative matches an interpretation.
+fn matches_interpretation<R>(
+    route: &Route<R>,
+    alternative: usize,
+    interpretation: &Interpretation<'_>,
+) -> bool {
     let condition = route.rule.alternatives[alternative].path.as_ref();
-    let path = reading.path_without(Steps::spelled_by(condition));
+    let path = interpretation.path_without(Steps::spelled_by(condition));
 
     match condition {
         None => true,

@@ -1,4 +1,4 @@
-//! The table against a naive reading of the precedence rules.
+//! Tests the table against a naive implementation of the precedence rules.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

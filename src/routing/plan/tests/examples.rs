@@ -23,7 +23,7 @@ fn after(
     (next.target, next.path.unwrap())
 }
 
-/// Who was blamed for each attempt so far.
+/// The blame assigned for each attempt so far.
 fn blames(request: &Request<'_>) -> Vec<Blame> {
     let mut blames = Vec::new();
     for verdict in &request.node.verdicts {

@@ -95,7 +95,7 @@ pub(super) struct Node<'r> {
     pub(super) waited: Duration,
     /// How many sends the request had when its last wait for a target ended.
     pub(super) sends_before_wait: usize,
-    /// What a comparison says about the next failure.
+    /// The result of the comparison probe for the next failure.
     pub(super) proven_path: Option<ForwardingPath>,
     pub(super) blame: Option<Blame>,
     unreachable: Vec<ForwardingPath>,
@@ -206,7 +206,7 @@ impl Rule {
 }
 
 impl Request<'_> {
-    /// Lets the next send fail in this way, and goes on to the next send or to the end.
+    /// Fails the next send with this cause, then advances to the following send or to the end.
     pub(super) fn fail(&mut self, cause: FailureCause, delivery: RequestDelivery) {
         let PlanStep::Send(send) = self.step else {
             panic!("the plan has stopped: {:?}", self.step)

@@ -90,35 +90,35 @@ pub(crate) struct AddressState {
 }
 
 impl AddressState {
-    /// The number of the target's responses, if it was added to `place` after that was created.
-    pub(crate) fn responses_if_added(&self, place: &Locality) -> Option<u32> {
-        (self.joined.load() > place.created.load()).then(|| self.responses.load(Relaxed))
+    /// The number of the target's responses, if it was added to `locality` after that was created.
+    pub(crate) fn responses_if_added(&self, locality: &Locality) -> Option<u32> {
+        (self.joined.load() > locality.created.load()).then(|| self.responses.load(Relaxed))
     }
 
     pub(crate) fn count_response(&self) {
         self.responses.store(self.responses.load(Relaxed).saturating_add(1), Relaxed);
     }
 
-    /// Whether the target recently joined an existing place.
-    pub(crate) fn is_new(&self, place: &Locality, now: Moment) -> bool {
-        self.responses_if_added(place).is_some_and(|count| is_young(&self.joined, count, now))
+    /// Whether the target recently joined an existing locality.
+    pub(crate) fn is_new(&self, locality: &Locality, now: Moment) -> bool {
+        self.responses_if_added(locality).is_some_and(|count| is_young(&self.joined, count, now))
     }
 
     /// Whether the target is new or may have just restarted, and so needs requests even if it is slow.
-    pub(crate) fn is_warming_up(&self, place: &Locality, now: Moment) -> bool {
+    pub(crate) fn is_warming_up(&self, locality: &Locality, now: Moment) -> bool {
         let has_restarted = self.restarted.load() > Moment::START;
-        self.is_new(place, now)
+        self.is_new(locality, now)
             || has_restarted && is_young(&self.restarted, self.slowness.samples(), now)
             || self.slowness.may_be_cold(now)
     }
 
-    /// Whether the target's times are left out of the estimate of its place, because it is new. If all
-    /// targets are new, only the first minute and the first response of each are left out.
-    pub(crate) fn is_cold(&self, place: &Locality, now: Moment) -> bool {
-        self.is_new(place, now)
+    /// Whether the target's times are left out of the estimate of its locality, because it is new.
+    /// If all targets are new, only the first minute and the first response of each are left out.
+    pub(crate) fn is_cold(&self, locality: &Locality, now: Moment) -> bool {
+        self.is_new(locality, now)
             && (self.joined.age_ms(now) < COLD_MS
                 || self.responses.load(Relaxed) == 0
-                || !place.has_only_new_targets.load(Relaxed))
+                || !locality.has_only_new_targets.load(Relaxed))
     }
 
     /// Forgets how slow the target was, because its process has probably been replaced.

@@ -46,7 +46,7 @@ pub(crate) struct PassiveHealth {
     /// Until when the target is probably still working on an abandoned late request. Any response
     /// resets this.
     pub(crate) occupied: SharedMoment,
-    /// When the target's last comparison with other targets began.
+    /// When the target's last comparison probe began.
     pub(crate) compared: SharedMoment,
     pub(crate) lost_comparison: SharedMoment,
     /// For one rule: the clients that have left during a hang, although their paths used to be fast.

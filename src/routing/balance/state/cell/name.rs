@@ -34,15 +34,15 @@ impl TargetCell {
         self.address.name.as_ref()
     }
 
-    /// Advances the round-robin counter for the replicas of this host name, and returns its former
-    /// value.
+    /// Advances the round-robin counter for the replicas of this host name, and returns its
+    /// previous value.
     pub(crate) fn next_turn(&self) -> usize {
         self.address.turn.fetch_add(1, Relaxed) as usize
     }
 
     /// Whether the target may receive requests, taking an ejection of its host `name` into account.
     #[inline]
-    pub(crate) fn standing_in(&self, name: Option<&TargetCell>, now: Moment) -> Availability {
+    pub(crate) fn availability_in(&self, name: Option<&TargetCell>, now: Moment) -> Availability {
         let has_failed = |name: &TargetCell| name.healths().any(|it| it.ejection.has_failures());
         if !name.is_some_and(has_failed) {
             return self.availability(now);
