@@ -1,5 +1,5 @@
 {{/*
-The tokens that the orchestrator issues, and the defaults that rely on their rights. Values that an
+The tokens that the orchestrator issues, and the defaults that rely on their permissions. Values that an
 earlier chart did not have may be missing, because `helm upgrade --reuse-values` adds no defaults.
 */}}
 
@@ -18,7 +18,7 @@ earlier chart did not have may be missing, because `helm upgrade --reuse-values`
 {{- toJson $parts -}}
 {{- end -}}
 
-{{/* Not empty if it issues both. Tokens from elsewhere may lack the rights for pools and for writes at nodes. */}}
+{{/* Not empty if it issues both. Tokens from elsewhere may lack the permissions for pools and for writes at nodes. */}}
 {{- define "tradewind.issuesBoth" -}}
 {{- if eq (include "tradewind.issuedParts" . | fromJsonArray | len) 2 }}true{{ end -}}
 {{- end -}}
