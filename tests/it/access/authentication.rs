@@ -143,12 +143,12 @@ fn basic_auth_rejects_user_removed_from_password_file() {
     write_auth_file(node.directory.path(), "staff", &changed);
     node.wait_for_status(&ben, 200);
     assert_eq!(node.get(&[("authorization", &anna)]).status, 401, "anna was removed");
-    node.wait_for_warning_about("line 1: a user is NAME:HASH");
+    node.wait_for_warning_about("line 1: a user entry must have the form NAME:HASH");
 
     node.remove_auth_file("staff");
     node.wait_for_status(&ben, 503);
     assert_eq!(node.get(&[]).status, 503);
-    node.wait_for_warning_about("a file cannot be used");
+    node.wait_for_warning_about("a required file cannot be used");
 }
 
 #[test]

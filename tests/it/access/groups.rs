@@ -104,7 +104,7 @@ fn group_nodes_are_forgotten_after_clean_shutdown() {
         (!known(&cluster).contains(&stops.name)).then_some(())
     });
     dies.process.kill();
-    check_says(&cluster, 0, &format!("notice: group edge has lost {}", dies.name));
+    check_says(&cluster, 0, &format!("notice: group edge has unexpectedly lost {}", dies.name));
     let group = &status(&cluster)["groups"][0];
     assert!(group["nodes"] == 1 && group["lost"] == 1 && group["region"] == "fra", "{group}");
 
@@ -129,7 +129,7 @@ fn check_fails_when_group_loses_all_nodes() {
     eventually(TIMEOUT, "its stream is ended", || (!cluster.live(&node.name)).then_some(()));
     cluster.stop_orchestrator();
     cluster.start_orchestrator();
-    check_says(&cluster, 3, "group edge has lost all its nodes");
+    check_says(&cluster, 3, "group edge has unexpectedly lost all its nodes");
 
     assert!(!cluster.run(&["forget", "--group", "other"]).status.success());
     cluster.ok(&["forget", "--group", "edge"]);
@@ -148,7 +148,11 @@ fn group_token_limits_which_rules_nodes_can_write() {
     let writer = start(&cluster, "b", &group_token(&cluster, &["--write", "shop-"]));
     for (node, id) in [(&reader, "shop-a"), (&writer, "blog")] {
         let refusal = write_at(&cluster, node.peer, id).body;
-        assert!(refusal.contains(&format!("{} may not write rule {id}", node.name)), "{refusal}");
+        assert!(
+            refusal
+                .contains(&format!("{} has no --write prefix that matches rule {id}", node.name)),
+            "{refusal}"
+        );
     }
     assert_eq!(write_at(&cluster, writer.peer, "shop-a").status, 200);
 
@@ -172,19 +176,19 @@ fn group_revocation_invalidates_tokens_and_disconnects_nodes() {
     let token = group_token(&cluster, &[]);
     let node = start(&cluster, "a", &token);
     let outside = group_token(&cluster, &["--from", "192.0.2.0/24"]);
-    assert!(refusal(&cluster, "b", &outside).contains("may not be used from 127.0.0.1"));
+    assert!(refusal(&cluster, "b", &outside).contains("is not allowed from 127.0.0.1"));
     let file = cluster.file("token", &token);
     let said = cluster.run(&["status", "--token-file", &file]).stderr;
     assert!(String::from_utf8_lossy(&said).contains("this is a join token"), "it reads nothing");
 
     let said = cluster.ok(&["revoke", "--group", "edge", "--tokens-only"]);
-    assert!(!said.contains("replace them at once"), "{said}");
+    assert!(!said.contains("replace them immediately"), "{said}");
     assert!(refusal(&cluster, "c", &token).contains("the token was revoked"));
-    check_says(&cluster, 0, "the token of group edge is revoked at");
+    check_says(&cluster, 0, &format!("the token of group edge on {} has been revoked", node.name));
     assert!(cluster.live(&node.name));
 
     let said = cluster.ok(&["revoke", "--group", "edge"]);
-    assert!(said.contains("1 running node") && said.contains("replace them at once"), "{said}");
+    assert!(said.contains("1 running node") && said.contains("replace them immediately"), "{said}");
     eventually(TIMEOUT, "it is cut off and forgotten", || known(&cluster).is_empty().then_some(()));
     assert_eq!(check(&cluster).0, Some(0));
     let next = start(&cluster, "d", &group_token(&cluster, &[]));
@@ -250,7 +254,7 @@ fn apply_does_not_wait_for_unresponsive_group_node() {
 
     let applied = cluster.ok(&["apply", "-f", &cluster.file("a.json", &rule("a")), "--wait"]);
     assert!(applied.contains("1/1") && !applied.contains(&silent.name), "{applied}");
-    check_says(&cluster, 0, &format!("group edge has lost {}", silent.name));
+    check_says(&cluster, 0, &format!("group edge has unexpectedly lost {}", silent.name));
 }
 
 #[test]
@@ -302,8 +306,8 @@ fn suggested_command_drains_already_revoked_group() {
     let output = cluster.ok(&command);
     eventually(TIMEOUT, "it is forgotten", || known(&cluster).is_empty().then_some(()));
 
-    let (_, advice) = output.split_once("repeat this with ").unwrap();
+    let (_, advice) = output.split_once("run this command again with ").unwrap();
     command.extend(advice.split([' ', ',']).take_while(|word| word.starts_with("--")));
-    assert!(cluster.ok(&command).contains("are drained when"));
+    assert!(cluster.ok(&command).contains("will be drained when"));
     eventually(TIMEOUT, "it is not ready", || (readiness() == 503).then_some(()));
 }

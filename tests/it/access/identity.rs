@@ -182,11 +182,11 @@ fn fleet_enforces_single_use_join_tokens_and_user_roles() {
         (output.status.success(), said(&output))
     };
     let (done, why) = apply(&own, &reader);
-    assert!(!done && why.contains("reader bob may not do this"), "{why}");
+    assert!(!done && why.contains("reader bob is not allowed to perform this action"), "{why}");
     let (done, why) = apply(&other, &writer);
     assert!(!done && why.contains("writer anna may not write rule b"), "{why}");
     let (done, why) = apply(&everywhere, &writer);
-    assert!(!done && why.contains("no rule without hosts"), "{why}");
+    assert!(!done && why.contains("rules without hosts"), "{why}");
     assert!(apply(&own, &writer).0);
     assert!(cluster.ok(&["rule", "history", "shop-a"]).contains("anna"), "the token says who");
     cluster.ok(&["revoke", "anna"]);

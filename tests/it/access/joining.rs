@@ -61,7 +61,7 @@ fn group_node_keeps_generated_name_until_disk_is_wiped() {
     std::fs::remove_file(&one.token_file).unwrap();
     one.restart();
     assert_eq!(one.member(), name);
-    one.logs("renews its certificate only with a valid token");
+    one.logs("needs a valid group token to renew");
 
     one.stop();
     std::fs::remove_dir_all(&one.data).unwrap();
@@ -81,9 +81,10 @@ fn node_exits_on_invalid_token_or_conflicting_flag() {
     };
     refuses(&cluster, &token, &["--id", "fra1"], "remove --id");
     refuses(&cluster, &token, &["--region", "iad"], "is for region fra");
-    // What is no join token ends a node with 1, as in earlier releases.
+    // A node exits with 1 if the value is not a join token, as in earlier releases.
     let reader = cluster.ok(&["token", "bob"]);
-    for (text, cause) in [(&token[..token.len() - 9], "no join token"), (&reader, "of reader bob")]
+    for (text, cause) in
+        [(&token[..token.len() - 9], "not a valid join token"), (&reader, "of reader bob")]
     {
         let mut node = Node::start(&cluster, "refused", text, &[]);
         node.ends_with(1, cause);
@@ -91,7 +92,7 @@ fn node_exits_on_invalid_token_or_conflicting_flag() {
     }
     refuses(&cluster, &expired, &[], "the token has expired");
     let elsewhere = group_token(&cluster, &["--from", "192.0.2.0/24"]);
-    refuses(&cluster, &elsewhere, &[], "may not be used from 127.0.0.1");
+    refuses(&cluster, &elsewhere, &[], "is not allowed from 127.0.0.1");
     Node::start(&cluster, "same-region", &token, &["--region", "fra"]).member();
 
     // Neither needs an orchestrator.
@@ -127,7 +128,7 @@ fn node_notifies_systemd_while_waiting_for_orchestrator() {
     command.env("NOTIFY_SOCKET", &socket);
     node.process = Some(Process::of(command));
     let waiting = receive();
-    assert!(waiting.starts_with("STATUS=no orchestrator has certified"), "{waiting}");
+    assert!(waiting.starts_with("STATUS=no orchestrator has issued a certificate"), "{waiting}");
     assert!(waiting.contains("\nEXTEND_TIMEOUT_USEC=") && !waiting.contains("READY"), "{waiting}");
     cluster.start_orchestrator();
     while !receive().starts_with("READY=1") {}
@@ -139,7 +140,7 @@ fn join_fails_over_when_orchestrator_is_unresponsive() {
     let mut cluster = Cluster::start();
     let tokens = [cluster.ok(&["join-token", "--id", "fra1"]), group_token(&cluster, &[])];
     cluster.stop_orchestrator();
-    // The kernel accepts its connections, and nobody answers.
+    // The kernel accepts connections to this listener, but they never get a response.
     let frozen = TcpListener::bind(cluster.grpc).unwrap();
 
     let [grpc, web] = [(); 2].map(|()| free_ports(1)[0].to_string());
@@ -237,7 +238,7 @@ fn node_keeps_serving_when_reloaded_token_is_rejected() {
     assert!(membership() == first && connected(&cluster) == [name.clone()]);
 
     node.replace_token(&group_token(&cluster, &[]));
-    node.logs("renewed the certificate of this node");
+    node.logs("renewed this node's certificate");
     assert!(membership() != first);
     assert_eq!(node.member(), name);
 }
@@ -251,9 +252,9 @@ fn revoked_node_rejoins_only_with_newer_token() {
     let names = [&running, &stopped].map(Node::member);
     stopped.stop();
     cluster.ok(&["revoke", "--group", "edge"]);
-    running.logs("an operator revoked the certificate of this node");
+    running.logs("an operator revoked this node's certificate");
     running.restart();
-    running.logs("an operator revoked the certificate of this node");
+    running.logs("an operator revoked this node's certificate");
     assert_eq!(running.status().unwrap()["node"], names[0]);
 
     let newer = group_token(&cluster, &[]);
@@ -273,7 +274,7 @@ fn node_switches_fleet_only_when_old_fleet_is_unreachable() {
     node.member();
     let new_token = || new.ok(&["join-token", "--id", "fra2"]);
     node.restart_with(&new_token());
-    node.logs("the token of --join is ignored");
+    node.logs("ignoring the --join token");
     assert_eq!(node.member(), "fra1");
 
     old.stop_orchestrator();
@@ -292,7 +293,7 @@ fn node_switches_fleet_only_when_old_fleet_is_unreachable() {
     new.stop_orchestrator();
     old.start_orchestrator();
     node.restart_with(&old_token);
-    node.logs("the token of --join is ignored");
+    node.logs("ignoring the --join token");
     assert_eq!(eventually(WAIT, "its status", || node.status())["node"], name);
 }
 

@@ -124,7 +124,7 @@ fn restarted_node_accepts_old_key_until_retired() {
     write(&cluster, "rule-1");
     node.serves("rule-1");
 
-    // A rule that is written during an outage has the signature of the former key's token.
+    // A rule that is written during an outage is signed with the previous key's token.
     cluster.stop_orchestrator();
     node.restart();
     node.serves("rule-1");

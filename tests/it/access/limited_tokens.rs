@@ -103,7 +103,7 @@ fn scoped_token_cannot_modify_other_hosts_or_rules() {
     let takes_mail = rule(&cluster, "shop-mail", "mx1.mail.example", "a");
     let replaces_bank = rule(&cluster, "bank", "eu.shop.example", "a");
     for place in [&[][..], &["--node", &node]] {
-        by_prefix.may_not(&[&["apply", "-f", &takes_mail], place].concat(), "hosts of mail");
+        by_prefix.may_not(&[&["apply", "-f", &takes_mail], place].concat(), "hosts of rule mail");
         by_host.may_not(&[&["apply", "-f", &replaces_bank], place].concat(), "port or host");
         by_host.may_not(&[&["rule", "delete", "bank"], place].concat(), "port or host");
         for shop in [&by_prefix, &by_host] {

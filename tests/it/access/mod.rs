@@ -1,4 +1,4 @@
-//! Who may do what: tokens, keys, control ports and authentication.
+//! Access control: tokens, keys, control ports and authentication.
 
 mod authentication;
 mod control_certificate;

@@ -213,7 +213,7 @@ fn every_endpoint_enforces_documented_permissions() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Who serves is not the question here.
+/// Skips server verification, because these tests only check the client's permissions.
 #[derive(Debug)]
 struct AcceptAnyCertificate;
 

@@ -62,7 +62,7 @@ fn removing_access_control_warns_even_without_orchestrator() {
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));
 
     fleet.orchestrator.take().unwrap().kill();
-    assert!(warnings(&["apply", "-f", &file]).contains("no orchestrator has checked"));
+    assert!(warnings(&["apply", "-f", &file]).contains("no orchestrator has verified"));
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));
 }
 

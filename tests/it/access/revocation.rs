@@ -53,7 +53,7 @@ fn revoking_scoped_operator_revokes_tokens_it_issued() {
     };
     status_is(&spare, 200);
     let said = cluster.ok(&["revoke", "lead"]);
-    assert!(said.contains("revoked too") && said.contains("spare"), "{said}");
+    assert!(said.contains("were also revoked") && said.contains("spare"), "{said}");
     status_is(&spare, 401);
     status_is(&namesake, 401);
     status_is(&bert, 200);
@@ -83,14 +83,14 @@ fn revoke_with_drain_keeps_node_unready_until_it_rejoins() {
     eventually(DEADLINE, "check knows why the node has no stream", || {
         let checked = cluster.run(&["check"]);
         let said = String::from_utf8_lossy(&checked.stdout).into_owned();
-        (checked.status.success() && said.contains("it was revoked")).then_some(())
+        (checked.status.success() && said.contains("the node was revoked")).then_some(())
     });
     cluster.ok(&["forget", "fra1"]);
     assert!(cluster.ok(&["revoke", "fra1", "--drain"]).contains("the certificate of node fra1"));
     wait_for_readiness(peer, DRAINED);
     let undrained = cluster.run(&["undrain", "fra1", "--node", &format!("http://{peer}")]);
     let said = String::from_utf8_lossy(&undrained.stderr);
-    assert!(!undrained.status.success() && said.contains("stays drained"), "{said}");
+    assert!(!undrained.status.success() && said.contains("cannot undrain"), "{said}");
 
     let membership = cluster.home.path().join("fra1/membership");
     eventually(DEADLINE, "the node has stored it", || {

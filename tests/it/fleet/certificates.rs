@@ -129,7 +129,7 @@ impl Node {
         let request = format!("GET /{path} HTTP/1.1\r\nhost: {name}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).map_err(|error| error.to_string())?;
         let mut answer = String::new();
-        // Nodes need not say goodbye.
+        // A node may close the connection without a TLS close_notify.
         let _ = stream.read_to_string(&mut answer);
         Ok(answer)
     }
@@ -183,7 +183,7 @@ fn every_node_solves_acme_challenges_and_serves_certificates() {
     let why = fleet.nodes[0].get(names[0], &authority.root, "hello").unwrap_err();
     assert!(why.contains("UnknownIssuer"), "the fleet has only its self-signed one: {why}");
     let added = fleet.ok(&["certificate", "add", names[0], names[1], names[2]]);
-    assert_eq!(added.lines().filter(|line| line.contains("a certificate until")).count(), 3);
+    assert_eq!(added.lines().filter(|line| line.contains("certificate valid until")).count(), 3);
     let mut asked = authority.state().asked.clone();
     asked.sort();
     asked.dedup();
@@ -254,7 +254,7 @@ fn check_reports_ca_outage_once_for_all_names() {
     assert!(!fleet.run(&["certificate", "add", "a.example.com", "b.example.com"]).status.success());
     let parts = ["for 2 names (a.example.com, b.example.com)", "authority cannot be used"];
     let problem = on_call.wait_for_problem("certificate_missing", &parts);
-    assert!(problem.next().starts_with("check that the CA of --acme is up"), "{problem:?}");
+    assert!(problem.next().starts_with("check that the CA set by --acme is up"), "{problem:?}");
 
     authority.state().is_down = false;
     on_call.run_next_step(&problem);
@@ -274,7 +274,7 @@ fn invalid_certificate_orders_fail_with_advice() {
     };
 
     let why = refused(&["certificate", "add", "10.0.0.1"]);
-    assert!(why.contains("certificates are ordered for names"), "{why}");
+    assert!(why.contains("can only be ordered for domain names"), "{why}");
     let why = refused(&["certificate", "add", "*.example.com"]);
     assert!(why.contains("next: start the orchestrator with --acme-dns-hook"), "{why}");
     let why = refused(&["certificate", "add", "shop.example.com", "--dns"]);
@@ -286,15 +286,15 @@ fn invalid_certificate_orders_fail_with_advice() {
 
     let data = fleet.home.path().join("alone").display().to_string();
     let why = refused(&["node", "--id", "x", "--listen-tls", "127.0.0.1:0", "--data", &data]);
-    assert!(why.contains("--listen-tls needs --certificate"), "{why}");
+    assert!(why.contains("--listen-tls requires --certificate"), "{why}");
 
     let why = refused(&["certificate", "renew", "shop.example.com"]);
-    assert!(why.contains("orders no certificates for shop.example.com"), "{why}");
+    assert!(why.contains("does not manage certificates for shop.example.com"), "{why}");
 
     // The name leads to something else.
     authority.state().nodes = free_ports(1);
     let why = refused(&["certificate", "add", "shop.example.com"]);
-    assert!(why.contains("the certificate authority says: wrong answer"), "{why}");
+    assert!(why.contains("the certificate authority returned an error: wrong answer"), "{why}");
     assert!(why.contains("tradewind certificate add shop.example.com --dns"), "{why}");
 
     let check = fleet.run(&["check"]);
@@ -504,7 +504,10 @@ fn acme_orders_certificates_for_rule_hosts_or_reports_failure() {
     restart(&mut fleet);
     assert!(listed(&fleet, "failure").contains("the external account is bound"));
     let check = String::from_utf8(fleet.run(&["check"]).stdout).unwrap();
-    assert!(check.contains("--acme-rules orders no certificate for shop.example.com"), "{check}");
+    assert!(
+        check.contains("--acme-rules did not order a certificate for shop.example.com"),
+        "{check}"
+    );
 
     authority.state().has_one_account = false;
     fleet.arguments.push("--acme-unchecked".to_owned());

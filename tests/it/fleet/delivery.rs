@@ -110,7 +110,7 @@ fn fleet_keeps_working_without_orchestrator() {
     let history = ok(&["rule", "history", "by-hand", "--orchestrator", &fleet.url()]);
     assert!(history.contains("adopted") && history.contains("n2"), "{history}");
     let conflicts = || ok(&["rule", "conflicts", "--orchestrator", &fleet.url()]);
-    assert_eq!(conflicts(), "no two rules match the same\n");
+    assert_eq!(conflicts(), "no conflicting rules found\n");
     let twin = fleet
         .rules_file("twin.yaml", &format!("{{\"id\":\"twin\",{}", &respond_rule("by-hand")[1..]));
     ok(&["apply", "-f", &twin, "--orchestrator", &fleet.url()]);

@@ -81,7 +81,7 @@ fn node_logs_why_orchestrator_connection_fails() {
             let mut stream = stream.unwrap();
             let _ = stream.read(&mut [0; 1024]);
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n");
-            // Closing with unread bytes would reset the connection, and the answer might be lost.
+            // Closing with unread bytes would reset the connection, and the response might be lost.
             let _ = stream.shutdown(Shutdown::Write);
             let _ = std::io::copy(&mut stream, &mut std::io::sink());
         }
@@ -93,9 +93,9 @@ fn node_logs_why_orchestrator_connection_fails() {
     let cases = [
         ("no-token", &grpc_url, &[][..], "requires a token"),
         ("wrong-token", &grpc_url, &["--token-file", &wrong], "rejected this node's token"),
-        ("http-port", &http_url, &with_token, "needs the orchestrator's gRPC port"),
-        ("web-server", &web_url, &with_token, "needs the orchestrator's gRPC port"),
-        ("closed", &closed_url, &with_token, "check that the orchestrator runs"),
+        ("http-port", &http_url, &with_token, "must point to the orchestrator's gRPC port"),
+        ("web-server", &web_url, &with_token, "must point to the orchestrator's gRPC port"),
+        ("closed", &closed_url, &with_token, "check that the orchestrator is running"),
     ];
 
     let nodes: Vec<(LoggedProcess, &str)> = cases

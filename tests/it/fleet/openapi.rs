@@ -35,7 +35,7 @@ impl Api {
         api
     }
 
-    /// The status, the media type and the body; of a stream only the head.
+    /// Returns the status, the media type and the body. For a stream, it reads only the head.
     fn send(&self, method: &str, path: &str, body: Option<(&str, &str)>) -> (u16, String, Vec<u8>) {
         let mut curl = isolated("curl");
         curl.args(["-sSN", "-D-", "--noproxy", "*", "-X", &method.to_uppercase()]);

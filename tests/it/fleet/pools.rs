@@ -1,4 +1,4 @@
-//! Pools in running fleets: traffic, commands, rights, and writes while no orchestrator runs.
+//! Pools in running fleets: traffic, commands, permissions, and writes while no orchestrator runs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -73,7 +73,7 @@ fn multi_region_service_fails_only_when_all_pools_are_empty() {
     assert!(explained.contains(&format!("sin-pool adds to pool prod/shop: {url}")), "{explained}");
     let effective = cluster.ok(&["rule", "get", "fra-shop", "--effective"]);
     assert!(effective.contains(&url) && effective.contains("sin-pool"), "{effective}");
-    assert_eq!(cluster.ok(&["rule", "conflicts"]), "no two rules match the same");
+    assert_eq!(cluster.ok(&["rule", "conflicts"]), "no conflicting rules found");
     let list: Value = serde_json::from_str(&cluster.ok(&["rule", "list", "-o", "json"])).unwrap();
     let revision = list[0]["revision"].to_string();
 
@@ -86,7 +86,7 @@ fn multi_region_service_fails_only_when_all_pools_are_empty() {
         let checked = cluster.run(&["check"]);
         let said = String::from_utf8_lossy(&checked.stderr).into_owned();
         assert_eq!(checked.status.code(), Some(3), "{said}");
-        assert!(said.contains("no target in pool prod/shop"), "{said}");
+        assert!(said.contains("no targets in pool prod/shop"), "{said}");
         said.contains("requests fail with 503").then_some(())
     });
 
@@ -168,8 +168,8 @@ fn scoped_token_can_use_only_granted_pools() {
             }
         }
         let grant = ["token", "ci", "--role", "writer", "--prefix", "shop-", "--pool"];
-        without.may_not(&[&grant[..], &["prod/shop"]].concat(), "cannot grant the pool");
-        with.may_not(&[&grant[..], &["*"]].concat(), "cannot grant the pool");
+        without.may_not(&[&grant[..], &["prod/shop"]].concat(), "cannot grant access to pool");
+        with.may_not(&[&grant[..], &["*"]].concat(), "cannot grant access to pool");
         with.may(&[&grant[..], &["prod/shop"]].concat());
     }
 }

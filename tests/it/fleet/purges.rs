@@ -114,7 +114,7 @@ fn each_purge_type_evicts_matching_responses_on_all_nodes() {
         let purged = origin.purged_by(&nodes, &urls, || {
             let said =
                 ok(&[&["purge", "--wait", "--orchestrator", &fleet.url()], arguments].concat());
-            assert_eq!(said.trim(), "issued 1 purge; applied at 2 nodes");
+            assert_eq!(said.trim(), "issued 1 purge; applied on 2 nodes");
         });
         assert_eq!(purged, expected, "{arguments:?}");
     }
@@ -183,7 +183,7 @@ fn frozen_node_applies_missed_purge_after_orchestrator_restart() {
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
         let said = ok(&["purge", "http://shop.example/a", "--wait", "--orchestrator", &url]);
-        assert!(said.contains("not reachable, and purged on return: 1 node (n1)"), "{said}");
+        assert!(said.contains("will be purged after reconnecting: 1 node (n1)"), "{said}");
 
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
@@ -209,7 +209,7 @@ fn purge_waits_for_nodes_to_reconnect_after_restart() {
         let early = run(&[&purge[..], &["--timeout=100ms"]].concat());
         assert_eq!(early.status.code(), Some(3), "{early:?}");
         fleet.nodes[0].process.as_ref().unwrap().signal("CONT");
-        assert_eq!(ok(&purge).trim(), "issued 1 purge; applied at 1 node");
+        assert_eq!(ok(&purge).trim(), "issued 1 purge; applied on 1 node");
     });
     assert_eq!(purged, ["shop.example/a"]);
 }
@@ -224,7 +224,7 @@ fn purge_without_orchestrator_spreads_and_is_recorded_later() {
     let purged = origin.purged_by(&nodes, &["shop.example/a", "shop.example/b"], || {
         let node = format!("http://{peer}");
         let said = ok(&["purge", "http://shop.example/a", "--wait", "--node", &node]);
-        assert!(said.contains("applied at 2 nodes") && said.contains("found 2 nodes"), "{said}");
+        assert!(said.contains("applied on 2 nodes") && said.contains("found 2 nodes"), "{said}");
     });
     assert_eq!(purged, ["shop.example/a"]);
     // From now on only the disk of the first node has the purge.
@@ -302,7 +302,7 @@ fn token_can_purge_only_its_hosts_and_rules() {
 
     for (file, is_limited) in [(&writer, true), (&purger, false)] {
         let said = cluster.run(&["purge", "http://shop.example/a", "--token-file", file]).stderr;
-        assert_eq!(String::from_utf8_lossy(&said).contains("the rules shop-* "), is_limited);
+        assert_eq!(String::from_utf8_lossy(&said).contains("rules matching shop-*"), is_limited);
     }
 
     assert!(cluster.ok(&["purge", "--list"]).contains("anna"));

@@ -135,9 +135,9 @@ fn certificate_upload_requires_operator_for_its_hosts() {
         cluster.run(&[&["certificate", "put", &both, "--token-file", &token], more].concat())
     };
     assert!(text(&put("operator", &[])).contains("for *.example.com only"));
-    assert!(text(&put("writer", &["--name", NAME])).contains("operators may"));
-    assert!(text(&put("operator", &["--name", "a.example.com"])).contains("and not for a.example"));
-    assert!(cluster.ok(&["certificate", "list"]).starts_with("no names"));
+    assert!(text(&put("writer", &["--name", NAME])).contains("an operator token is required"));
+    assert!(text(&put("operator", &["--name", "a.example.com"])).contains(", not for a.example"));
+    assert!(cluster.ok(&["certificate", "list"]).starts_with("no certificates"));
     assert!(put("operator", &["--name", NAME]).status.success());
 }
 
@@ -155,7 +155,7 @@ fn invalid_certificate_upload_is_rejected_with_reason() {
         (&[&issue(&cluster, "early", &[NAME], [2099, 2100], &key)], "not valid yet"),
         (&[&valid(&cluster, "nameless", &[])], "has no DNS name"),
         (&[&cluster.file("alone.pem", &pem)], "--key FILE"),
-        (&[&cluster.file("cut.pem", &pem[..200])], "may be cut off"),
+        (&[&cluster.file("cut.pem", &pem[..200])], "may be truncated"),
         (&[&good, "--key", &other_key], "does not match the private key"),
         (&[&other_key], "contains no certificate"),
     ];

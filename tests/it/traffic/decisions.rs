@@ -35,15 +35,15 @@ fn logs_explain_failed_request_and_report_ejection_once() {
     let log = node.process.log();
     let steps = lines_with(&log, "the-failed-one");
     let messages: Vec<_> = steps.iter().map(|line| &line["message"]).collect();
-    let attempt = ["sending a request", "a send has failed"];
+    let attempt = ["sending a request", "attempt failed"];
     let expected =
-        [&attempt[..], &["waiting before the next send"], &attempt, &["no further attempt"]];
+        [&attempt[..], &["waiting before the next attempt"], &attempt, &["no further attempt"]];
     assert_eq!(messages, expected.concat());
     assert_eq!(steps[0]["is_exploration"], false);
     let healthy_sends = lines_with(&log, r#""rule":"healthy""#);
     assert!(healthy_sends.iter().any(|send| send["latency_ms"].as_f64() > Some(0.0)), "{log}");
 
-    let [ejection] = &lines_with(&log, "is ejected")[..] else { panic!("{log}") };
+    let [ejection] = &lines_with(&log, "ejected a target")[..] else { panic!("{log}") };
     assert_eq!(ejection["rule"], "dead");
     assert_eq!(ejection["failures"], 5);
     assert_eq!(ejection["evidence"], "refuses connections");

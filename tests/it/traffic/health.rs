@@ -1,4 +1,4 @@
-//! Active health checks of a real node: who is asked, who is left alone, and who is told.
+//! Active health checks of a real node: which targets it probes or avoids, and what it reports.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -48,7 +48,7 @@ impl Target {
                 let status = if probed && !well.load(SeqCst) { "500 Ill" } else { "200 OK" };
                 let answer =
                     format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-                // Whoever asked may have left.
+                // The client may have closed the connection.
                 let _ = stream.write_all(answer.as_bytes());
             }
         });

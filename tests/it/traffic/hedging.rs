@@ -141,7 +141,7 @@ fn sticky_cookie(response: &HttpResponse) -> String {
 #[test]
 fn winning_hedge_sets_cookies_and_is_reported() {
     let hedged = HedgingNode::start(json!({ "balance": { "sticky": { "cookie": "server" } } }));
-    assert!(hedged.explain("GET").contains("at present after"));
+    assert!(hedged.explain("GET").contains("currently after"));
     let (client, first, copy) = hedged.race();
     copy.respond(200, "set-cookie: from=copy\r\n");
     let response = answer(client);
@@ -153,7 +153,7 @@ fn winning_hedge_sets_cookies_and_is_reported() {
         json!(["won", 2, copy.url()])
     );
 
-    // The loser has outlived its request, and is no failure.
+    // The losing attempt has outlived its request, and does not count as a failure.
     hedged.wait_for_metric("tradewind_requests_in_flight 0");
     first.respond(200, "set-cookie: from=first\r\n");
     hedged.wait_for_metric(&format!("{}\",outcome=\"success\"}} 26", first.url()));
@@ -167,7 +167,7 @@ fn winning_hedge_sets_cookies_and_is_reported() {
         let rule = fleet["rules"].as_array()?.iter().find(|rule| rule["id"] == "app")?;
         (rule["hedges"] == json!({ "won": 1, "lost": 0, "withheld": 0 })).then_some(())
     });
-    assert!(hedged.explain("POST").contains("sends no copy"));
+    assert!(hedged.explain("POST").contains("does not hedge"));
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn client_disconnect_cancels_both_hedged_attempts() {
 #[test]
 fn rule_can_disable_inherited_hedging() {
     let hedged = HedgingNode::start(json!({ "retry": { "hedge": false } }));
-    assert!(!hedged.explain("GET").contains("copy"));
+    assert!(!hedged.explain("GET").contains("hedge"));
 }
 
 #[test]
@@ -267,5 +267,5 @@ fn explain_reports_that_hedging_needs_second_target() {
     let rule = json!({ "id": "app", "data": { "targets": targets, "retry": { "hedge": true } } });
     let node = RulesNode::serving_with("n1", &rule.to_string(), &[], DEADLINE);
     let text = ok(&["explain", "http://a/", "--node", &format!("http://{}", node.peer)]);
-    assert!(text.contains("sends no copy, because no two targets"), "{text}");
+    assert!(text.contains("does not hedge, because no two targets"), "{text}");
 }

@@ -162,7 +162,7 @@ fn requests_survive_frozen_or_dead_parent_caches() {
 
     fra1.process.signal("STOP");
     assert_eq!(caches(&fra3.get(&path)), ["fra2", "fra3"]);
-    fra3.process.logs("a parent of the cache is unreachable");
+    fra3.process.logs("parent cache is unreachable");
     fra1.process.signal("CONT");
     fra3.path_over("fra1", "/thawed");
 

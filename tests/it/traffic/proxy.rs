@@ -98,7 +98,7 @@ impl Proxy {
         stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         stream.write_all(bytes.as_bytes()).unwrap();
         let mut all = Vec::new();
-        // A reset after the answer is an answer too.
+        // The response is still valid if a reset follows it.
         let _ = stream.read_to_end(&mut all);
         String::from_utf8_lossy(&all).into_owned()
     }

@@ -92,7 +92,7 @@ fn region_stays_drained_until_operator_undrains_it() {
     ok(&["healthcheck", "--node", &sin.peer]);
     let explained = cluster.ok(&["explain", "http://a/ready", "--node", "sin1"]);
     assert!(explained.starts_with("503") && explained.contains("`drained`"), "{explained}");
-    check_says(&cluster, "(power work): no requests arrive any more");
+    check_says(&cluster, "(power work): requests have stopped arriving");
     let status: Value = serde_json::from_str(&cluster.ok(&["status", "-o", "json"])).unwrap();
     let row = &status["drainedRegions"][0];
     assert_eq!((&row["region"], &row["message"]), (&json!("sin"), &json!("power work")));
@@ -139,7 +139,7 @@ fn region_drain_requires_operator_even_without_orchestrator() {
     });
 
     cluster.stop_orchestrator();
-    refused(&cluster, &["drain", "--region", "sin"], "add --node");
+    refused(&cluster, &["drain", "--region", "sin"], "instead with --node");
     writer_is_refused(&cluster, &["--node", &fra.peer]);
     let said =
         cluster.ok(&["drain", "--region", "sin", "--node", &fra.peer, "--token-file", &operator]);
@@ -171,9 +171,9 @@ fn node_is_unready_when_only_relay_is_down() {
     fra.wait_for("no_target");
     check_says(
         &cluster,
-        "region fra: rule ready answers 503 at fra1: rule shop has no usable target",
+        "region fra: rule ready returns 503 at fra1: rule shop has no usable target",
     );
-    fra.process.as_ref().unwrap().logs("the ready rule answers 503");
+    fra.process.as_ref().unwrap().logs("readiness rule is returning 503");
     sin.process = Some(Process::start(&sin.arguments));
     fra.wait_for("ready");
 }
@@ -205,12 +205,12 @@ fn readiness_rules_and_drains_skip_staged_rollout() {
     let drain = cluster.file("drain.json", &drain.to_string());
     for (file, word) in [(ready_file(&cluster, &[]), "ready"), (drain, "drained")] {
         let said = roll_out(&file);
-        assert!(!said.contains("begins"), "{said}");
+        assert!(!said.contains("started"), "{said}");
         sin.wait_for(word);
     }
     let shop = json!({ "id": "shop", "data": { "respond": { "status": 200 } } });
     let said = roll_out(&cluster.file("shop.json", &shop.to_string()));
-    assert!(said.contains("begins: shop"), "{said}");
+    assert!(said.contains("started: shop"), "{said}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A rule with very many regular expressions takes little memory, also after a restart, when the
+//! A rule with very many regular expressions takes little memory, even after a restart, when the
 //! rule comes from disk.
 
 use std::fmt::Write;

@@ -141,10 +141,10 @@ fn probes_detect_frozen_relay_and_its_recovery() {
     let (_cluster, relays, fra) = fleet();
     let [(used_name, used), (other_name, _)] = used_and_other(&fra, &relays);
     used.process().signal("STOP");
-    fra.logs("a relay is unreachable");
+    fra.logs("relay is unreachable");
     assert_eq!(fra.relay_of_request().unwrap(), other_name);
     used.process().signal("CONT");
-    fra.logs("a relay is reachable again");
+    fra.logs("relay is reachable again");
     fra.moves_to(used_name);
 }
 

@@ -220,7 +220,7 @@ fn excluded_region_never_receives_connections() {
 
     let explained = explain(nodes[0].peer, &[]);
     assert!(
-        explained.contains(&format!("{} is left out: balance.regions", iad.address)),
+        explained.contains(&format!("{} is excluded: balance.regions", iad.address)),
         "{explained}"
     );
 
@@ -307,7 +307,10 @@ fn assert_sessions_keep_their_targets(count: usize, requests: usize) {
     assert_eq!(browsers.iter().map(|one| one.port).collect::<BTreeSet<_>>().len(), 3);
     let explained =
         explain(fleet.nodes[1].peer, &["-H", &format!("cookie: {}", browsers[0].cookie)]);
-    assert!(explained.contains(&format!("{}, which the cookie", browsers[0].port)), "{explained}");
+    assert!(
+        explained.contains(&format!("{}, selected by the cookie", browsers[0].port)),
+        "{explained}"
+    );
 
     listed.reverse();
     apply(&fleet, &listed);

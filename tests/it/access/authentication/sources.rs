@@ -1,5 +1,5 @@
-//! Password files and keys are there when requests need them: at a start, in a hand-over, for a new
-//! rule and for a new key. `check` names those that are missing, and an auth service that is down.
+//! Password files and keys are loaded when requests need them: at startup, in a hot restart, for a
+//! new rule and for a new key. `check` reports missing ones, and an auth service that is down.
 
 use std::net::{SocketAddr, TcpListener};
 use std::process::Output;
@@ -139,7 +139,7 @@ fn check_reports_missing_or_unreachable_auth_service() {
     let on_call = on_call(&fleet, 0, "/wiki", "none");
     let missing =
         on_call.wait_for_problem("auth_unavailable", &["n1: rule wiki: ", "(sso: no such"]);
-    assert!(missing.next().contains("apply a rule with that id"), "{missing:?}");
+    assert!(missing.next().contains("apply a rule that has that id"), "{missing:?}");
     let targets = json!([{ "url": format!("http://{service}") }]);
     let sso = json!({ "id": "sso", "data": { "match": { "hosts": ["sso"] }, "targets": targets } });
     apply(&fleet, &sso);

@@ -7,7 +7,7 @@ use super::rotate_key;
 use crate::access::identity::Cluster;
 use crate::harness::eventually;
 
-const RETIRED: &str = "a retired cluster key has signed the token of group edge";
+const RETIRED: &str = "was signed by a retired cluster key";
 
 fn users_of_former_keys(cluster: &Cluster) -> Value {
     let keys: Value = serde_json::from_str(&cluster.ok(&["keys", "-o", "json"])).unwrap();
@@ -18,13 +18,15 @@ fn wait_for_check(cluster: &Cluster, code: i32, names_the_token: bool) {
     eventually(WAIT, "the verdict of check", || {
         let output = cluster.run(&["check"]);
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code() == Some(code) && said.contains(RETIRED) == names_the_token)
-            .then_some(())
+        let is_reported = said
+            .lines()
+            .any(|line| line.contains("the token of group edge") && line.contains(RETIRED));
+        (output.status.code() == Some(code) && is_reported == names_the_token).then_some(())
     });
 }
 
-/// A group with a lost node, and a running one that has renewed with the token of the former key. The
-/// orchestrator has not seen that token since it started.
+/// A group with a lost node, and a running one that has renewed with the previous key's token.
+/// The orchestrator has not seen that token since it started.
 fn after_a_rotation() -> (Cluster, Node) {
     let mut cluster = Cluster::start();
     let token = group_token(&cluster, &[]);
@@ -33,7 +35,7 @@ fn after_a_rotation() -> (Cluster, Node) {
     lost.stop();
     assert_eq!(users_of_former_keys(&cluster), json!([]));
     rotate_key(&mut cluster);
-    running.logs("renewed the certificate of this node");
+    running.logs("renewed this node's certificate");
     cluster.stop_orchestrator();
     cluster.start_orchestrator();
     eventually(WAIT, "only the group is listed", || {

@@ -65,7 +65,7 @@ fn provisional_node_serves_https_and_joins_without_downtime() {
         let request = "GET /shop HTTP/1.1\r\nhost: shop.example.com\r\nconnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).map_err(|error| error.to_string())?;
         let mut answer = String::new();
-        // Nodes need not say goodbye.
+        // A node may close the connection without a TLS close_notify.
         let _ = stream.read_to_string(&mut answer);
         if answer.ends_with("shop") { Ok(()) } else { Err(answer) }
     };
@@ -109,7 +109,8 @@ fn says_that_it_is_provisional(node: &Node) {
     );
     eventually(WAIT, "its health page names the seed", || {
         let health = http(node.peer, "GET", "/readyz?verbose", None)?.body;
-        (health.contains("provisional: ") && health.contains("follows the seed")).then_some(())
+        (health.contains("provisional: ") && health.contains("receiving updates from seed"))
+            .then_some(())
     });
 }
 
@@ -135,7 +136,7 @@ fn explain_reports_cache_bypass_on_provisional_node() {
     cluster.start_orchestrator();
     node.member();
     let text = explained();
-    assert!(text.contains("this node has no entry for the key"), "{text}");
+    assert!(text.contains("this node has no cache entry for this key"), "{text}");
 }
 
 #[test]
@@ -163,7 +164,9 @@ fn provisional_node_survives_seed_failure_and_restarts() {
 
     let followed = eventually(WAIT, "it names its seed", || {
         let why = node.status()?["notFollowing"].as_str()?.to_owned();
-        seeds.iter().position(|seed| why.ends_with(&format!("follows the seed {}", seed.url())))
+        seeds
+            .iter()
+            .position(|seed| why.ends_with(&format!("receiving updates from seed {}", seed.url())))
     });
     drop(seeds.remove(followed));
     write_rules(&seeds[0], &["after-death".to_owned()]);
@@ -207,9 +210,9 @@ fn join_token_is_not_sent_to_untrusted_seed() {
 
     first.provisional();
     for url in &urls[..2] {
-        second.is_unready(&format!("seed {url}: it has no certificate of this fleet"));
+        second.is_unready(&format!("seed {url}: the seed has no certificate from this fleet"));
     }
-    second.is_unready(&format!("seed {}: the server has no TLS", urls[2]));
+    second.is_unready(&format!("seed {}: the server does not use TLS", urls[2]));
 
     assert!(!second.data.exists() && !foreign.log().contains("provisionally"));
     assert_eq!(get(first.peer, &token, SEED_PATHS[3]).0, 503, "a provisional node is no seed");
@@ -256,7 +259,7 @@ fn group_token_grants_access_only_to_seed_endpoints() {
         }
     }
 
-    assert_eq!(seed.log().matches("wants to join provisionally").count(), 1, "once a minute");
+    assert_eq!(seed.log().matches("request to join provisionally").count(), 1, "once a minute");
 }
 
 #[test]
@@ -317,7 +320,7 @@ fn seed_accepts_token_issued_before_key_rotation() {
     rotate_key(&mut cluster);
     cluster.ok(&["apply", "-f", &cluster.file("rule.json", &rule("rotated"))]);
     seed.serves("rotated");
-    seed.logs("renewed the certificate of this node");
+    seed.logs("renewed this node's certificate");
 
     cluster.stop_orchestrator();
     let node = Node::start(&cluster, "new", &token, &["--seed", &seed.url()]);

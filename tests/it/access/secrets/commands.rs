@@ -75,7 +75,7 @@ const COMMANDS: &[&str] = &[
     "keys retire --yes",
 ];
 
-/// Commands that go on, each with a text that it has to show.
+/// Commands that keep running, each with a string that it must print.
 const STREAMS: [(&str, &str); 2] =
     [("rule watch", "watched.wiki.example"), ("tap --node NODE", "wiki.wiki.example")];
 
@@ -130,7 +130,7 @@ fn subcommands(command: &[&str]) -> Vec<String> {
     rows.filter(|(name, _)| is_name(name)).map(|(name, _)| name.to_owned()).collect()
 }
 
-/// Runs every command, whether or not the role may. Returns those that go on.
+/// Runs every command, even if the role is not allowed to. Returns those that keep running.
 pub fn run_all(fleet: &Planted, searcher: &Searcher) -> Vec<Running> {
     let cluster = &fleet.cluster;
     let token = cluster.file(searcher.name, searcher.token.as_deref().unwrap());

@@ -159,7 +159,7 @@ fn message(text: &str) -> Bytes {
     [&[0, 0, 0, 0, field.len().try_into().unwrap()], &field[..]].concat().into()
 }
 
-/// Asks every endpoint, whether or not the role may. Streams go on being read.
+/// Calls every endpoint, even if the role is not allowed to. Streams are read in the background.
 pub async fn ask_all(fleet: &Planted, searcher: &Searcher) {
     let cluster = &fleet.cluster;
     let membership = cluster.home.path().join("fra1/membership");

@@ -1,7 +1,8 @@
 //! Plants secrets in a fleet, and searches every command, endpoint and log for them with each role.
 //!
-//! Password hashes are for those who may write their rule. What clients send is for nobody. A new
-//! endpoint or command fails this test until `endpoints` or `commands` says how to ask it.
+//! Password hashes are only shown to callers that may write their rule. Secrets that clients send
+//! are never shown. A new endpoint or command fails this test until `endpoints` or `commands` says
+//! how to call it.
 
 mod commands;
 mod endpoints;
@@ -27,10 +28,10 @@ const ROLES: [(&str, &str, bool); 5] = [
     ("operator", "--role operator", true),
 ];
 
-/// Somebody who searches, and everything that they were shown.
+/// A caller that searches for secrets, and all the output that it received.
 struct Searcher {
     name: &'static str,
-    /// None for the node, which has a certificate, and for somebody without credentials.
+    /// None for the node, which has a certificate, and for a caller without credentials.
     token: Option<String>,
     sees_hashes: bool,
     outputs: Mutex<Vec<Arc<Output>>>,

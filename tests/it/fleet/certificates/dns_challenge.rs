@@ -162,7 +162,7 @@ fn certificate_can_switch_from_dns_to_http_challenge() {
     bind.move_clients(fleet.nodes[0].http);
     fleet.ok(&["certificate", "add", NAME, "--http"]);
     let renewed = fleet.ok(&["certificate", "renew", NAME]);
-    assert!(renewed.contains("a certificate until"), "{renewed}");
+    assert!(renewed.contains("certificate valid until"), "{renewed}");
     assert_eq!(bind.records_added(), added);
     assert_eq!(listed(&fleet)["challenge"], "http");
 }
