@@ -20,7 +20,7 @@ pub const DEADLINE: Duration = Duration::from_secs(60);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A process that ends with the test; of one that fails, the last words are shown.
+/// A process that ends with the test. If the test fails, the end of its log is printed.
 pub struct Process {
     child: Child,
     /// What it said on stderr.
@@ -71,7 +71,7 @@ impl Process {
         self.status_kib("VmRSS:")
     }
 
-    /// Its peak resident memory. A limit on address space (`ulimit -v`) is no substitute, because
+    /// Its peak resident memory. A limit on address space (`ulimit -v`) would not work, because
     /// glibc reserves 64 MiB for each thread and the number of threads varies.
     pub fn peak_resident_kib(&self) -> u64 {
         self.status_kib("VmHWM:")
@@ -96,7 +96,7 @@ impl Process {
         let pid = self.child.id().to_string();
         Command::new("kill").args(["-s", name, &pid]).status().expect("kill is there");
         if name == "STOP" && cfg!(target_os = "linux") {
-            // The other threads go on until one of them has been scheduled to take the signal.
+            // The other threads keep running until one of them is scheduled and takes the signal.
             eventually(DEADLINE, "all threads stop", || self.is_stopped().then_some(()));
         }
     }
@@ -184,8 +184,8 @@ pub fn skip(reason: &str) {
     std::io::stderr().write_all(format!("SKIPPED: {test}: {reason}\n").as_bytes()).unwrap();
 }
 
-/// Ports that nobody listens at. None is given twice, and none is one that the system gives to
-/// those who ask for any: between this and the listening other tests go on.
+/// Returns unused ports. Other tests keep running until the caller binds them, so no port is
+/// returned twice, and all are outside the system's ephemeral range.
 pub fn free_ports(count: usize) -> Vec<SocketAddr> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     // Another run of the tests begins elsewhere. `demo` and `bench` choose ports below this range.
@@ -243,7 +243,7 @@ impl Drop for Running {
     }
 }
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct HttpResponse {
     pub status: u16,
@@ -258,7 +258,7 @@ impl HttpResponse {
     }
 }
 
-/// One exchange on a connection of its own; none when nobody is there.
+/// Sends one request on a new connection. Returns `None` if no server responds.
 pub fn http(at: SocketAddr, method: &str, path: &str, body: Option<&str>) -> Option<HttpResponse> {
     http_with(at, method, path, &[], body)
 }
@@ -381,7 +381,7 @@ impl RulesNode {
         self.process.id()
     }
 
-    /// The same once its rules are in force.
+    /// Starts a node and waits until its rules are active.
     pub fn serving(id: &str, rules: &str, most: Duration) -> RulesNode {
         RulesNode::serving_with(id, rules, &[], most)
     }
@@ -439,7 +439,7 @@ impl NodeProcess {
 }
 
 impl Fleet {
-    /// Everything up, one rule in force everywhere.
+    /// Starts all processes and waits until one rule is active on every node.
     pub fn start(count: usize) -> Fleet {
         let mut fleet = Fleet::prepare(count, None);
         fleet.start_orchestrator();

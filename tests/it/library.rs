@@ -54,7 +54,7 @@ fn exported(module: &str) -> Vec<String> {
 
 #[test]
 fn crate_exports_exactly_released_api() {
-    // A former name of `model::overrides`.
+    // An old name of `model::overrides`.
     let mut released = BTreeSet::from(["model::manual::*".to_owned()]);
     for line in include_str!("../data/released/paths.txt").lines() {
         let (module, names) = line.split_once(' ').unwrap();

@@ -144,7 +144,7 @@ fn oversized_digest_is_rejected_with_bounded_memory() {
     let before = node.process.as_ref().unwrap().resident_kib();
     let post_all = |may_time_out: bool| {
         for (body, status, code) in &expectations {
-            // A server that refuses a body early may close before the answer is read.
+            // A server that refuses a body early may close the connection before the response is read.
             let Some(answer) = http(node.peer, "POST", path, Some(body)) else { continue };
             let timed_out = may_time_out && answer.status == 408;
             let (status, code) = if timed_out { (408, "too_slow") } else { (*status, *code) };

@@ -279,7 +279,7 @@ fn site_benchmark_rejects_misconfigured_proxy() {
         assert!(lines[2].contains("bytes of bodies per page view"), "{said}");
     }
     for (text, replacement, reason) in [
-        ("[gzip]", "[zstd]", "the coding is zstd instead of gzip"),
+        ("[gzip]", "[zstd]", "expected content encoding gzip, got zstd"),
         ("security: true", "remove: [server]", "strict-transport-security is missing"),
         ("1000000/s", "1/day", "429"),
     ] {
@@ -327,7 +327,7 @@ fn rule_rollback_restores_earlier_version() {
 
     let unknown = run(&["rule", "rollback", "one", "--to", "99", "--orchestrator", &url]);
     let said = String::from_utf8_lossy(&unknown.stderr).into_owned();
-    assert!(unknown.status.code() == Some(1) && said.contains("known: v5"), "{said}");
+    assert!(unknown.status.code() == Some(1) && said.contains("available versions: v5"), "{said}");
 }
 
 #[test]
@@ -356,7 +356,10 @@ fn cli_rejects_https_url_without_connecting() {
     for words in [["status", "--node", &url], ["status", "--orchestrator", &url]] {
         let output = run(&words);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.code() == Some(2) && said.contains("https is not"), "{said}");
+        assert!(
+            output.status.code() == Some(2) && said.contains("HTTPS requires a token"),
+            "{said}"
+        );
     }
     listener.set_nonblocking(true).unwrap();
     assert!(listener.accept().is_err(), "nothing connects");
@@ -399,7 +402,11 @@ fn stricter_validation_only_warns_for_unchanged_rule() {
     };
     let output = apply(api);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("warning: api: it is unchanged"), "{said}");
+    assert!(
+        output.status.success()
+            && said.contains("warning: api: accepted because the rule is unchanged"),
+        "{said}"
+    );
     assert_eq!(apply(&api.replace("one", "two")).status.code(), Some(78));
 }
 
@@ -410,5 +417,5 @@ fn prune_at_node_warns_that_nothing_is_deleted() {
     let node = format!("http://{}", fleet.nodes[0].peer);
     let output = run(&["apply", "-f", &file, "--prune", "--node", &node]);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("--prune deletes nothing"), "{said}");
+    assert!(output.status.success() && said.contains("--prune is ignored"), "{said}");
 }

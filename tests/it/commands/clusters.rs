@@ -111,7 +111,7 @@ fn cli_explains_wrong_port_or_missing_url_scheme() {
         ("--orchestrator", format!("http://{}", fleet.http), "gRPC port"),
         ("--orchestrator", format!("http://{}", node.peer), "gRPC port"),
         ("--orchestrator", fleet.grpc.to_string(), "neither a URL such as http://"),
-        ("--node", node.peer.to_string(), "not a URL such as http://HOST:7500"),
+        ("--node", node.peer.to_string(), "expected a URL such as http://HOST:7500"),
         ("--node", format!("http://{}", fleet.http), "peer port"),
         ("--node", format!("http://{}", node.traffic), "peer port"),
         ("--node", fleet.url(), "peer port"),
@@ -139,7 +139,7 @@ fn node_responds_to_cli_while_orchestrator_is_down() {
             assert!(output.status.success(), "{said}");
             let expected = match command {
                 "status" => "n2",
-                _ => "this node and its neighbours only",
+                _ => "only this node and its neighbours",
             };
             said.contains(expected).then_some(())
         });
@@ -161,9 +161,11 @@ data: { match: { hosts: [old.example] }, maintenance: { status: 410 } }
     let peer = format!("http://{}", node.peer);
     let explain = |url: &str| ok(&["explain", url, "--node", &peer]);
     let found = explain("store.example.com/docs");
-    assert!(found.contains("rule docs") && found.contains("not api: "), "{found}");
+    assert!(found.contains("rule docs v1 handles"), "{found}");
+    assert!(found.contains("rule api does not match: "), "{found}");
     let none = explain("store.example.com/");
-    assert!(none.contains("not api: ") && none.contains("not docs: "), "{none}");
+    assert!(none.contains("rule api does not match: "), "{none}");
+    assert!(none.contains("rule docs does not match: "), "{none}");
     let closed = explain("old.example/");
     assert!(closed.contains("410") && !closed.contains("in maintenance"), "{closed}");
 }
@@ -252,7 +254,7 @@ fn login_with_shared_token_works_for_orchestrator_and_nodes() {
 
     for words in [["status", "--orchestrator", &url], ["latency", "--node", &node]] {
         let refused = all(&anna.run(&words));
-        assert!(refused.contains("next: give a token: `tradewind login TOKEN`"), "{refused}");
+        assert!(refused.contains("next: run `tradewind login TOKEN`"), "{refused}");
     }
     for wrong in ["another token of enough length", "tw1-cut-off-but-long-enough", "short"] {
         assert!(!anna.run(&["login", wrong, "--orchestrator", &url]).status.success());
@@ -274,7 +276,7 @@ fn commands_read_rules_from_multiple_paths() {
     let (notes, url) = (fleet.rules_file("notes.yaml", "# none yet\n"), fleet.url());
     assert_eq!(anna.ok(&["validate", &a, &b, &notes, &a]).trim(), "2 rules are valid");
     let twice = all(&anna.run(&["validate", &a, &fleet.rules_file("c.json", &rule("a"))]));
-    assert!(twice.contains("c.json: the rule a is in"), "{twice}");
+    assert!(twice.contains("c.json: rule a is also defined in"), "{twice}");
     assert_eq!(anna.run(&["validate"]).status.code(), Some(2));
     let with_variable = |words: &[&str]| {
         all(&anna.command(words).env("TRADEWIND_FILE", &a).output().unwrap()).trim().to_owned()

@@ -1,4 +1,4 @@
-//! Who changed which rule and why, as users say it and read it again.
+//! Rule history records the author and reason of each change; rename, prune and rollback.
 
 use serde_json::Value;
 
@@ -258,7 +258,7 @@ fn rollback_reverts_commit_or_restores_revision() {
     let (code, said) = rollback(&[&second, "--yes"]);
     assert!(code == Some(1) && said.contains("have changed again"), "{said}");
     let (code, said) = rollback(&["--to", "99", "--yes"]);
-    assert!(code == Some(1) && said.contains("the newest revision is"), "{said}");
+    assert!(code == Some(1) && said.contains("the latest revision is"), "{said}");
 
     assert_eq!(rollback(&["--to", &second, "--prefix", "o", "--yes"]).0, Some(0));
     assert_eq!(bodies(), "one=2 two=1");

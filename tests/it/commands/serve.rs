@@ -170,7 +170,9 @@ fn serve_reloads_rules_file_and_allows_only_its_targets() {
 
     machine.file("rules.yaml", "id: [");
     let check = || all(&machine.user.run(&["check"]));
-    eventually(WAIT, "it is a problem", || check().contains("cannot be loaded").then_some(()));
+    eventually(WAIT, "it is a problem", || {
+        check().contains("failed to load the --rules file").then_some(())
+    });
     assert_eq!(machine.status("/a"), 200);
     machine.file("rules.yaml", &forwarding("b", &other.application));
     eventually(WAIT, "the new rule is in force", || (machine.status("/b") == 200).then_some(()));
@@ -211,7 +213,7 @@ fn single_server_can_grow_into_fleet() {
     let status = machine.user.ok(&["status"]);
     assert!(status.contains(" fra ") && status.contains(" iad "), "{status}");
 
-    // The two servers of the first machine go on as processes of their own.
+    // The two servers of the first machine continue as separate processes.
     assert_eq!(first.terminate(), Some(0));
     let mut orchestrator = machine.user.command(&["orchestrator", "--data", "data"]);
     orchestrator.args(["--advertise", grpc, "--grpc-listen", grpc, "--http-listen", http_listen]);
@@ -249,7 +251,7 @@ fn serve_enforces_access_rules_across_restarts() {
         let process = machine.serve(flags);
         assert_eq!(machine.status("/"), 403);
         assert_eq!(http(machine.http, "POST", "/", None).unwrap().status, 200);
-        process.logs("stays in force");
+        process.logs("is still active");
         assert_eq!(process.terminate(), Some(0));
     }
 

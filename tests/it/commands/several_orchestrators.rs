@@ -22,8 +22,8 @@ fn orchestrator(directory: &Path, ports: &[SocketAddr]) -> (Process, String) {
     (process, url)
 }
 
-/// Passes everything on to `to`, except the answer to a request that contains `word`: it breaks that
-/// connection and takes no more.
+/// Forwards all traffic to `to`, but drops the response to a request that contains `word`. It then
+/// closes that connection and stops accepting new ones.
 fn start_lossy_proxy(to: SocketAddr, word: &'static str) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, lost) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
@@ -46,7 +46,7 @@ fn start_lossy_proxy(to: SocketAddr, word: &'static str) -> (String, Arc<AtomicB
             });
             std::thread::spawn(move || {
                 let [client, server] = ends;
-                // The answer to a write has a body; acknowledgements of HTTP/2 are shorter.
+                // The response to a write has a body; HTTP/2 acknowledgements are shorter.
                 relay(server, client, |bytes| {
                     let loses = answering.load(SeqCst) && bytes.len() > 40;
                     lost.fetch_or(loses, SeqCst);
@@ -86,7 +86,10 @@ fn cli_uses_first_reachable_orchestrator() {
     let none = run(&["status", "--orchestrator", &format!("{gone},{gone}")]);
     let text = String::from_utf8_lossy(&none.stderr).into_owned();
     assert_eq!(none.status.code(), Some(1));
-    assert!(text.contains("no orchestrator can be reached") && text.contains(&gone), "{text}");
+    assert!(
+        text.contains("failed to connect to any orchestrator") && text.contains(&gone),
+        "{text}"
+    );
 }
 
 #[test]

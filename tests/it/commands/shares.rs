@@ -1,5 +1,5 @@
-//! What `explain` says of shares: who gets which part of the requests, and what a set without an
-//! available target leaves to others.
+//! `explain` shows each target's share of the requests, including the traffic that moves away from
+//! a set without an available target.
 
 use std::net::TcpListener;
 

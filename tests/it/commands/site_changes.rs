@@ -68,17 +68,20 @@ fn diff_and_apply_list_rules_affected_by_site() {
         ),
         (
             &["shop.example"],
-            "site office affects shop.example and 1 of 2 rules (shop); until now every",
+            "site office affects shop.example and 1 of 2 rules (shop); previously every",
         ),
-        (&["shop.exmaple"], "site office affects shop.exmaple and no rule; until now shop.example"),
+        (
+            &["shop.exmaple"],
+            "site office affects shop.exmaple and no rules; previously shop.example",
+        ),
     ] {
         for command in [&["diff"][..], &["apply", "--dry-run"], &["apply"]] {
             let (_, text) = rules.with_file(command, &[site(hosts)]);
             assert!(text.contains(said), "{command:?}: {text}");
-            let is_warned = text.contains("warning: office: this site affects no rule");
+            let is_warned = text.contains("warning: office: this site does not affect any rule");
             assert_eq!(is_warned, hosts == ["shop.exmaple"], "{command:?}: {text}");
         }
-        assert!(!rules.apply(&[site(hosts)]).contains("affects"), "it is unchanged");
+        assert!(!rules.apply(&[site(hosts)]).contains("affect"), "it is unchanged");
     }
 
     let together = [site(&["wiki.example"]), rule("wiki", &["wiki.example"])];
@@ -151,7 +154,7 @@ fn removing_host_from_site_warns_only_if_still_served() {
     let (both, one) = (&["a.example", "b.example"], &["a.example"]);
     rules.apply(&[site(both), rule("shop", both)]);
     let (_, alone) = rules.with_file(&["apply", "--dry-run"], &[site(one)]);
-    assert!(alone.contains("removes access control from requests of b.example"), "{alone}");
+    assert!(alone.contains("removes access control from requests for b.example"), "{alone}");
     let with_fallback = [site(one), rule("shop", one), rule("fallback", &[])];
     assert!(rules.with_file(&["apply", "--dry-run"], &with_fallback).1.contains("removes"));
     let together = rules.apply(&[site(one), rule("shop", one)]);
@@ -169,7 +172,7 @@ fn shadowing_protected_rule_is_reported_as_error() {
 
     let (code, text) = rules.with_file(&["apply"], &[protected(rule("new", hosts))]);
     assert_eq!(code, 3, "{text}");
-    assert!(text.contains("new: rule old takes its requests without access control"), "{text}");
+    assert!(text.contains("new: rule old handles its requests without access control"), "{text}");
     let (code, text) = rules.run(&["check"]);
     assert_eq!(code, 3, "{text}");
     assert!(
@@ -203,7 +206,7 @@ fn non_interactive_rollback_deletes_recreated_rule() {
     assert_eq!(code, 0, "{text}");
     assert_ne!(rules.run(&["get", "shop"]).0, 0);
     let (code, text) = rules.run(&["rule", "rollback", "shop", "--to", "1"]);
-    assert!(code == 0 && !text.contains("affects"), "{text}");
+    assert!(code == 0 && !text.contains("affect"), "{text}");
 }
 
 #[test]

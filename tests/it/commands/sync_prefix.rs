@@ -68,7 +68,7 @@ fn sync_refuses_prefix_in_use_without_take_over() {
     orchestrator.write_rule("a-manual");
     let before = orchestrator.versions("");
     let daemon = MockDocker::start(&["web"]);
-    assert_refused(orchestrator.sync(&daemon, "a-", &[]), "they would be deleted: a-manual");
+    assert_refused(orchestrator.sync(&daemon, "a-", &[]), "would be deleted, such as a-manual");
     assert_refused(orchestrator.sync(&daemon, "", &["--take-over"]), "--prefix");
     assert_eq!(orchestrator.versions(""), before);
 
@@ -85,9 +85,12 @@ fn sync_never_deletes_rules_of_another_source() {
     let before = orchestrator.versions("");
 
     let other = MockDocker::start(&["api"]);
-    assert_refused(orchestrator.sync(&other, "team-a-", &[]), "another source");
-    assert_refused(orchestrator.sync(&other, "team-a-", &["--replica"]), "another source");
-    assert_refused(orchestrator.sync(&other, "team-", &[]), "they would be deleted");
+    assert_refused(orchestrator.sync(&other, "team-a-", &[]), "belong to a source other than");
+    assert_refused(
+        orchestrator.sync(&other, "team-a-", &["--replica"]),
+        "belong to a source other than",
+    );
+    assert_refused(orchestrator.sync(&other, "team-", &[]), "would be deleted");
     assert_eq!(orchestrator.versions(""), before);
 }
 
@@ -104,7 +107,7 @@ fn sync_exits_when_its_prefix_is_taken_over() {
     let before = orchestrator.versions("");
 
     former.set_containers(&["blog"]);
-    assert_refused(former_sync, "another source");
+    assert_refused(former_sync, "belong to a source other than");
     assert_eq!(orchestrator.versions(""), before);
 }
 

@@ -40,7 +40,7 @@ fn targets_command_includes_idle_rules_and_pools() {
         assert_eq!(with(&["--rule", "r449"])[0]["url"], "http://127.0.1.1:1449");
         assert_eq!(with(&["--state", "down"]), Vec::<Value>::new());
         let unknown = run(&[&["targets", "--rule", "shpo"], &server[..]].concat());
-        assert!(!unknown.status.success() && all_text(&unknown).contains("there is no rule shpo"));
+        assert!(!unknown.status.success() && all_text(&unknown).contains("rule shpo not found"));
     };
     check(["--orchestrator", &url]);
     check(["--node", &peer]);
@@ -79,5 +79,7 @@ fn dead_target_is_listed_first_with_reason() {
 
     let status = ok(&["status", "n2", "--orchestrator", &url]);
     assert!(status.contains(" n2 ") && !status.contains(" n1 "), "{status}");
-    assert!(all_text(&run(&["status", "n3", "--orchestrator", &url])).contains("no node n3"));
+    assert!(
+        all_text(&run(&["status", "n3", "--orchestrator", &url])).contains("node n3 not found")
+    );
 }

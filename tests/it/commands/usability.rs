@@ -49,7 +49,7 @@ fn failed_write_during_outage_suggests_node_flag() {
     let fleet = Fleet::prepare(0, None);
     for write in [format!("apply {}", two_rules(&fleet, "one")), "rule delete a".to_owned()] {
         let line = format!("{write} --orchestrator http://{}", free_ports(1)[0]);
-        assert_has(&typed(&line, 1), "add --node");
+        assert_has(&typed(&line, 1), "write to any node with --node");
     }
 }
 
@@ -91,7 +91,7 @@ fn cli_accepts_shorthands_and_suggests_corrections() {
     let status = fleet.nodes[0].status().unwrap();
     let node = status["node"].as_str().unwrap();
     assert_has(&at_fleet(&format!("latency {node} -o json"), 0), "targets");
-    assert_has(&at_fleet("latency nobody", 1), "no node nobody");
+    assert_has(&at_fleet("latency nobody", 1), "unknown node nobody");
     let summary = at_fleet(&format!("status --node {node}"), 0);
     assert!(summary.lines().count() <= 8 && summary.contains(&fleet.url()), "{summary}");
     assert_has(&at_fleet(&format!("status --node {node} -o json"), 0), "fingerprint");

@@ -233,7 +233,7 @@ fn dashboard_rolls_back_commit_atomically() {
     let first = commit(&["a", "c"], "good");
     let second = commit(&["a", "b"], "bad");
 
-    assert!(anna.post(&first, 409).body.contains("a has changed again"));
+    assert!(anna.post(&first, 409).body.contains("rule a has changed since"));
     team.post(&second, 403);
     anna.post(&second, 200);
     assert!(["a", "c"].iter().all(|id| cluster.ok(&["get", id]).contains("good")));

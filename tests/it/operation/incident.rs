@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::harness::eventually;
 
-/// Failed requests stay in the figures for ten seconds after their cause has ended.
+/// Failed requests stay in the stats for ten seconds after their cause has ended.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One entry of `check -o json`.

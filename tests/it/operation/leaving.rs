@@ -1,4 +1,4 @@
-//! A node leaves, or another process takes its place, and nobody's request fails.
+//! No request fails when a node shuts down or another process replaces it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -340,7 +340,7 @@ fn hot_restart_is_aborted_when_rules_fail_to_load() {
     let arguments = node.arguments(1);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
 
-    for (text, cause) in [(Some("id: ["), "not YAML"), (None, "No such file")] {
+    for (text, cause) in [(Some("id: ["), "invalid YAML"), (None, "No such file")] {
         match text {
             Some(text) => std::fs::write(&file, text).unwrap(),
             None => std::fs::remove_file(&file).unwrap(),
@@ -368,7 +368,7 @@ fn invalid_hot_restart_socket_path_fails_at_startup() {
     let output = run(&words.map(String::as_str).collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(78), "{said}");
-    assert!(said.contains("cannot listen on the socket of --hot-restart"), "{said}");
+    assert!(said.contains("failed to listen on the --hot-restart socket"), "{said}");
     assert!(!node.directory.path().join("data").exists(), "nothing was begun: {said}");
 }
 
@@ -387,7 +387,7 @@ fn node_starts_despite_stale_hot_restart_socket() {
 fn socket_activation_serves_queued_connections() {
     let node = StandaloneNode::new();
     let held = TcpListener::bind(node.traffic).unwrap();
-    // Nobody accepts yet; the connection waits.
+    // No process is accepting yet, so the connection waits in the backlog.
     let mut early = TcpStream::connect(node.traffic).unwrap();
     early.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
     let mut command = isolated("sh");
@@ -500,7 +500,7 @@ fn second_sigterm_flushes_access_log_and_exits_immediately() {
     }
 }
 
-/// Requests on one connection until an answer says that it closes. None may fail.
+/// Sends requests on one connection until a response has `Connection: close`. None may fail.
 fn until_closed(node: &StandaloneNode, served: &AtomicU64) {
     let mut stream = TcpStream::connect(node.traffic).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -539,7 +539,7 @@ fn hot_restart_refuses_binary_that_cannot_enforce_protection() {
     let mut earlier_release = UnixStream::connect(node.socket()).unwrap();
     earlier_release.write_all(b"tradewind hand-over 1\n").unwrap();
     assert_eq!(earlier_release.read(&mut [0]).unwrap(), 0, "it gets no socket");
-    running.logs("cannot enforce the protection of rule one");
+    running.logs("cannot enforce the protection in rule one");
     assert!(node.is_serving());
     let _same_release = node.start(1);
     assert_eq!(running.ended(DEADLINE), Some(0));

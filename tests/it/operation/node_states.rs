@@ -42,7 +42,7 @@ fn status_distinguishes_shutdown_from_crash_and_hang() {
     becomes(&fleet, 0, "gone");
     let (code, text) = check(&fleet);
     assert_eq!(code, Some(3), "{text}");
-    assert!(text.contains("n1: its stream ended"), "{text}");
+    assert!(text.contains("n1: it disconnected"), "{text}");
     assert!(text.contains("tradewind forget n1"), "{text}");
 
     fleet.nodes[0].start();

@@ -16,7 +16,7 @@ const RARE: [&str; 11] = [
     // No connection is passed through here. The tests of passthrough read it.
     "tradewind_mirrored_requests_total",
     "tradewind_passed_connections",
-    // A peer or an orchestrator sends something that is not believed.
+    // A peer or an orchestrator sends data that fails verification.
     "tradewind_verification_failures_total",
     // There are no certificates, no tokens, no groups and no etcd here.
     "tradewind_own_certificate_expiry_timestamp_seconds",

@@ -1,4 +1,4 @@
-//! The journal, silences and `--notify` of a real orchestrator, and a deployment that is no error.
+//! The journal, silences and `--notify` of a real orchestrator, and planned restarts of targets.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -29,10 +29,10 @@ fn webhook_retries_error_and_silence_survives_restart() {
     let file = fleet.rules_file("rules.json", &json!([rule("shop"), rule("blog")]).to_string());
     command(&format!("apply -f {file}"), 0);
     command("silence add --rule blog -m moving", 0);
-    assert!(command("silence add --rule bolg -m moving", 1).contains("there is no rule bolg"));
+    assert!(command("silence add --rule bolg -m moving", 1).contains("rule bolg not found"));
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(export(&receiver, 404).contains("\"test\":true")));
-        assert!(command("notify test", 1).contains("it responded 404"));
+        assert!(command("notify test", 1).contains("responded with 404"));
     });
 
     export(&receiver, 500);
@@ -40,7 +40,7 @@ fn webhook_retries_error_and_silence_survives_restart() {
     assert!(posted.starts_with("POST /hooks/hush?key=hush "), "{posted}");
     assert!(posted.contains("\"id\":\"no_targets:shop\"") && !posted.contains("blog"), "{posted}");
     let orchestrator = fleet.orchestrator.take().unwrap();
-    orchestrator.logs("it responded 500");
+    orchestrator.logs("responded with 500");
     assert!(orchestrator.log().contains("no_targets:shop") && !orchestrator.log().contains("hush"));
 
     command("rule delete shop", 0);

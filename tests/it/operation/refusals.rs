@@ -205,7 +205,7 @@ fn check_suggests_trusted_proxies_when_clients_share_rate_limit() {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         (output.status.code() == Some(3) && said.contains("--trusted-proxies")).then_some(said)
     });
-    assert!(said.contains("the rate limit of shop refuses most clients"), "{said}");
+    assert!(said.contains("the rate limit of shop is throttling most clients"), "{said}");
 
     let flag = said.split('`').find(|part| part.starts_with("--trusted-proxies")).unwrap();
     shop.fleet.nodes[0].kill();

@@ -1,4 +1,4 @@
-//! A node starts with what it has: names without an address hold nobody up.
+//! Node startup: unresolved target names do not delay other rules.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -199,7 +199,7 @@ fn node_is_unready_until_rules_file_loads() {
     let node = RulesNode::start("broken", "id: [", &["--traffic-threads", "1"]);
     let ready = || http(node.peer, "GET", "/readyz", None);
     let answer = eventually(DEADLINE, "the reason is known", || {
-        ready().filter(|answer| answer.body.contains("rules: document: syntax: not YAML"))
+        ready().filter(|answer| answer.body.contains("rules: document: syntax: invalid YAML"))
     });
     assert_eq!(answer.status, 503, "{answer:?}");
     // An empty rule set counts as loaded.

@@ -60,7 +60,7 @@ fn otlp_export_honours_environment_retries_and_counts_drops() {
 
     get(&node, "/page");
     export(&collector, 401);
-    node.process.logs("it responded 401");
+    node.process.logs("the collector returned 401");
     eventually(TIMEOUT, "one lost span", || metrics(&node).find("spans_dropped_total 1\n"));
     assert!(!node.process.log().contains("secret"));
 }

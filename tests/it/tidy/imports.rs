@@ -92,7 +92,7 @@ impl Modules {
     }
 
     /// Every item of another module that a module names. A folder's `mod.rs` may re-export what is
-    /// inside: that is no import.
+    /// inside, which does not count as an import.
     pub(crate) fn imports(&self, from: &ItemPath) -> Vec<Import> {
         let reexports: BTreeSet<&Vec<String>> =
             self.0[from].uses.iter().filter(|one| one.is_public).map(|one| &one.path).collect();

@@ -49,7 +49,7 @@ fn string(text: &str) -> usize {
     text.len()
 }
 
-/// `'x'` and `'\n'` are literals; of `'static` only the mark is skipped.
+/// `'x'` and `'\n'` are literals; in `'static`, only the quote is skipped.
 fn character(text: &str) -> usize {
     let mut marks = text.char_indices().skip(1);
     match (marks.next(), marks.next()) {

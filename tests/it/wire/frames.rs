@@ -104,7 +104,7 @@ impl Frame<'_> {
         self.kind == RESET || (matches!(self.kind, DATA | HEADERS) && self.flags & END_STREAM != 0)
     }
 
-    /// The error of a frame that ends a stream or the connection.
+    /// The error code of a frame that resets a stream or closes the connection.
     pub fn error(&self) -> Option<u32> {
         let at = match self.kind {
             RESET => 0,

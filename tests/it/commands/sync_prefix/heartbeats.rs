@@ -26,9 +26,9 @@ fn check_reports_dead_sync_until_restarted_or_dismissed() {
     assert!(orchestrator.metrics().contains("tradewind_sync_up{prefix=\"a-\",kind=\"docker\"} 1"));
 
     sync.kill();
-    let parts = ["`sync docker` for the Docker daemon of mock has stopped", "the rules a-*"];
+    let parts = ["`sync docker` for the Docker daemon on mock has stopped", "the rules a-*"];
     let problem = on_call.wait_for_problem("sync_silent", &parts);
-    assert!(problem.next().starts_with("start `sync docker` again"), "{problem:?}");
+    assert!(problem.next().starts_with("restart `sync docker`"), "{problem:?}");
     assert!(orchestrator.wait_for_source("silent")["lastHeardAt"].is_u64());
     assert!(orchestrator.metrics().contains("tradewind_sync_up{prefix=\"a-\",kind=\"docker\"} 0"));
     let sync = orchestrator.sync(&daemon, "a-", &SHORT_TIMEOUT);
@@ -53,14 +53,14 @@ fn check_reports_why_sync_cannot_read_source() {
     let _sync = orchestrator.sync(&daemon, "a-", &flags);
     orchestrator.wait_for_source("live");
     daemon.set_listing(500, json!({ "message": "no space left on device" }));
-    let parts = ["the Docker daemon cannot be read", "no space left on device"];
+    let parts = ["failed to query the Docker daemon", "no space left on device"];
     let problem = on_call.wait_for_problem("sync_failing", &parts);
-    assert!(problem.next().contains("check that the daemon runs"), "{problem:?}");
+    assert!(problem.next().contains("check that the daemon is running"), "{problem:?}");
     daemon.set_containers(&["web"]);
     on_call.wait_until_healthy();
 
     std::fs::write(&file, "http: { secret-hash: [").unwrap();
-    let problem = on_call.wait_for_problem("sync_failing", &["Traefik's files have an error"]);
+    let problem = on_call.wait_for_problem("sync_failing", &["configuration files are invalid"]);
     assert!(!problem.text.contains("secret-hash"), "{problem:?}");
     std::fs::write(&file, "").unwrap();
     on_call.wait_until_healthy();
@@ -81,7 +81,9 @@ fn short_sync_run_or_rolling_update_raises_no_alert() {
     orchestrator.wait_for_rules("a-", &REGISTERED);
     let versions = orchestrator.versions("");
     let second = orchestrator.sync(&daemon, "a-", &flags);
-    eventually(TIMEOUT, "the replica runs", || second.log().contains("follow").then_some(()));
+    eventually(TIMEOUT, "the replica runs", || {
+        second.log().contains("syncing rules").then_some(())
+    });
     assert_eq!(first.terminate(), Some(0));
     let heard = || orchestrator.wait_for_source("live")["lastHeardAt"].as_u64().unwrap();
     let replaced = heard();

@@ -24,7 +24,7 @@ fn sync_removes_route_moved_to_unknown_port() {
     orchestrator.0.all_equal(TIMEOUT);
     daemon.set_listing(200, json!([private("admin"), container("web")]));
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
-    sync.logs("which none of its nodes has");
+    sync.logs("which none of its nodes listens on");
 }
 
 #[test]

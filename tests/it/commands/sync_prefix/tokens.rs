@@ -30,7 +30,7 @@ fn sync_continues_despite_unauthorised_host_or_pool() {
     assert!(rule("a-secret").unwrap().contains("403"));
     assert!(rule("a-foreign").is_none() && rule("a-pool.secret").is_none());
     eventually(TIMEOUT, "the log names the host", || {
-        sync.log().contains("it is left out; host x.other.org").then_some(())
+        sync.log().contains("the rule is skipped; host x.other.org").then_some(())
     });
 
     daemon.set_listing(200, json!([container("new"), foreign]));
@@ -79,7 +79,7 @@ fn sync_waits_for_orchestrator_and_reloads_token() {
 
     cluster.file("token", &Cluster::start().ok(&["token", "foreign", "--role", "writer"]));
     publish("api");
-    wait_for_log("the previous token stays in use");
+    wait_for_log("keeping the previous token");
 
     cluster.file("token", &cluster.ok(&["token", "second", "--role", "writer"]));
     cluster.ok(&["revoke", "first"]);

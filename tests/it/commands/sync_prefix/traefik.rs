@@ -85,7 +85,7 @@ fn sync_reloads_traefik_files_unless_invalid() {
     });
     write_static("");
     eventually(TIMEOUT, "the empty file is rejected", || {
-        sync.log().contains("previous files remain in use").then_some(())
+        sync.log().contains("keeping the previous configuration").then_some(())
     });
     daemon.set_listing(200, json!([not_enabled("db")]));
     orchestrator.wait_for_rules("a-", &expected[..2]);
@@ -126,7 +126,7 @@ fn sync_identifies_podman_by_storage_directory() {
         orchestrator.wait_for_rules("podman-", &[name, "sync.owner"]);
         assert_eq!(sync.terminate(), Some(0));
     }
-    assert_refused(start("api", "/home/anna/containers"), "another source");
+    assert_refused(start("api", "/home/anna/containers"), "belong to a source other than");
 }
 
 /// Traefik's container, as the daemon lists and inspects it. Its labels define a middleware.

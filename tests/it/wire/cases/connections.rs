@@ -4,7 +4,7 @@ use crate::wire::case::{Case, Play, Step, must, ok, say, should};
 use crate::wire::seen::{Seen, demand, passed, same};
 
 pub fn cases() -> Vec<Case> {
-    let mut cases = lasting();
+    let mut cases = persistence();
     cases.extend(of_old_versions());
     cases.extend(in_order());
     cases.extend(in_pieces());
@@ -19,7 +19,7 @@ fn bodies(seen: &Seen) -> Result<Vec<String>, String> {
     Ok(answers.iter().map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect())
 }
 
-fn lasting() -> Vec<Case> {
+fn persistence() -> Vec<Case> {
     vec![
         should("connection-lasts", "RFC 9112 9.3").get("").answers(1).get("").answers(2).check(
             |seen| {

@@ -336,7 +336,7 @@ fn leaves() -> Case {
         })
 }
 
-/// Violations that end the connection, before a valid response.
+/// Violations that close the connection, before a valid response.
 fn broken_frames() -> Vec<Case> {
     let answer = [head(0, &[OK]), data(END_STREAM, b"hello")].concat();
     let mut cases: Vec<Case> = [

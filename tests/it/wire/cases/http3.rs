@@ -29,7 +29,7 @@ fn has_equivalent(case: &Case) -> bool {
         })
 }
 
-/// Whether these are whole requests that say nothing about their connection.
+/// Whether these are complete requests without connection-specific headers.
 fn are_plain_requests(mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         match message::request(bytes) {

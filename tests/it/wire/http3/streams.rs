@@ -54,7 +54,7 @@ struct Upload {
     back: Back,
     control: Option<SendStream>,
     streams: HashMap<u32, (SendStream, AbortHandle)>,
-    /// A head without its end: its stream, whether it ends the stream, and its fields.
+    /// An incomplete header block: its stream id, its `END_STREAM` flag, and its fields.
     head: Option<(u32, bool, Vec<u8>)>,
 }
 
@@ -170,8 +170,8 @@ fn first_frame(bytes: &[u8]) -> Option<(u8, &[u8], usize)> {
     Some((*kind, rest.get(width..width + length)?, 1 + width + length))
 }
 
-/// The block of a head as QPACK writes it, without numbers (RFC 9204, section 4.5.6). What is no such block
-/// remains as it is.
+/// Encodes a header block as QPACK literals, without indexes (RFC 9204, section 4.5.6). Input that
+/// is not a valid block is returned unchanged.
 fn section(block: &[u8]) -> Vec<u8> {
     let mut section = vec![0, 0];
     match literals(block) {

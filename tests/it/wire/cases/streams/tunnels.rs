@@ -57,7 +57,7 @@ fn listening() -> [Play; 3] {
     [Play::Agree, say("there"), Play::Listen]
 }
 
-/// The client ends the tunnel with this frame, which is not a regular end.
+/// The client aborts the tunnel with this frame instead of closing it cleanly.
 fn given_up(name: &'static str, rfc: &'static str, frame: Vec<u8>) -> Case {
     tunnel(name, rfc).send(frame).then(Step::Left).plays(listening()).check(is_reset)
 }
