@@ -95,7 +95,10 @@ data:
 
     // This request is rejected before rules are matched.
     let refused = explained("shop.example", "/a/%2e%2e/b", &[]);
-    assert!(refused["why"].as_str().is_some_and(|why| why.ends_with(": 400")), "{refused}");
+    assert!(
+        refused["why"].as_str().is_some_and(|why| why.starts_with("rejected with status 400")),
+        "{refused}"
+    );
 
     let headless = run(&["explain", "http://shop.example/", "--node", &peer, "-H", "x-beta"]);
     let said = String::from_utf8_lossy(&headless.stderr).into_owned();

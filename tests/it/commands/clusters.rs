@@ -161,7 +161,7 @@ data: { match: { hosts: [old.example] }, maintenance: { status: 410 } }
     let peer = format!("http://{}", node.peer);
     let explain = |url: &str| ok(&["explain", url, "--node", &peer]);
     let found = explain("store.example.com/docs");
-    assert!(found.contains("rule docs v1 handles"), "{found}");
+    assert!(found.contains("of the rule `docs`"), "{found}");
     assert!(found.contains("rule api does not match: "), "{found}");
     let none = explain("store.example.com/");
     assert!(none.contains("rule api does not match: "), "{none}");

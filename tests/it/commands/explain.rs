@@ -135,7 +135,8 @@ fn orchestrator_explains_which_rule_matches_request() {
 
     let (_, found) = explain("url=http://shop.example.com/a/%252e%252e/b");
     assert!(
-        found["rule"].is_null() && found["why"].as_str().unwrap().ends_with(": 400"),
+        found["rule"].is_null()
+            && found["why"].as_str().unwrap().starts_with("rejected with status 400"),
         "{found}"
     );
     assert_eq!(found["regions"], json!([]));
