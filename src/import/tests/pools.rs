@@ -233,7 +233,7 @@ fn invalid_endpoint_address_is_omitted_from_pool() {
     shop[1]["endpoints"][0]["addresses"] = json!(["not an address"]);
     let import = synced(pooled(), &[], &[shop]);
     let [pool] = &import.rules[..] else { panic!("{import:?}") };
-    assert!(pool.notes[0].what.contains("1 of its 2 endpoints"), "{:?}", pool.notes);
+    assert!(pool.notes[0].what.contains("1 of the pool's 2 endpoints"), "{:?}", pool.notes);
     assert_eq!(rules(&import)["pool.default.shop.80"]["targets"][0]["url"], "http://10.1.0.2:8080");
 }
 

@@ -150,9 +150,9 @@ mod tests {
         let cut = format!("{ONE}{}", &TWO[..30]);
         let lost = format!("{ONE}{}{ONE}", &TWO[..33]);
         for (text, cause) in [
-            (cut, "CERTIFICATE block at line 4 has no END line"),
-            (lost, "CERTIFICATE block at line 4 has no END line"),
-            (TWO.replace("BAUG", "BA*G"), "CERTIFICATE block at line 1 is not valid base64"),
+            (cut, "the CERTIFICATE block at line 4 has no END line"),
+            (lost, "the CERTIFICATE block at line 4 has no END line"),
+            (TWO.replace("BAUG", "BA*G"), "the CERTIFICATE block at line 1 is not valid base64"),
             ("0\u{82}".to_string(), ""),
         ] {
             let read = Pem::read(text.as_bytes()).map_err(|error| error.to_string());

@@ -250,6 +250,6 @@ fn option_docs_show_env_var_and_default() {
     );
     assert_eq!(
         row(Arg::new("a").help("How long [default: same as --timeout]")),
-        "* `--wait <all|N>` (default: that of `--timeout`): How long.\n"
+        "* `--wait <all|N>` (default: same as `--timeout`): How long.\n"
     );
 }

@@ -104,7 +104,7 @@ fn file_can_contain_multiple_rules() {
 fn errors_in_multi_rule_file_include_rule_index() {
     let good = "{ id: a, data: { respond: {} } }";
     let bad = "{ id: b, data: { respond: { body: 1 } } }";
-    let wanted = "/1/data/respond/body: wrong_type: expected text, found the number 1 \
+    let wanted = "/1/data/respond/body: wrong_type: expected a string, found the number 1 \
                   (put it in quotes)";
     assert_eq!(problems(&format!("- {good}\n- {bad}\n")), wanted);
     assert_eq!(problems(&format!("{good}\n---\n{bad}\n")), wanted);
@@ -194,7 +194,7 @@ fn malformed_document_error_includes_location() {
         ),
         (
             "id:\u{a0}a\ndata: {}\n",
-            "document: syntax: line 1 has a no-break space: put a space in its place",
+            "document: syntax: line 1 contains a non-breaking space; replace it with a regular space",
         ),
         ("just text", "document: wrong_type: expected a mapping, found the string \"just text\""),
         (

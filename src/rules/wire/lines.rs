@@ -193,7 +193,10 @@ mod tests {
         for text in ["id:\u{a0}a\ndata: {}\n", "id: a\ndata:\n  respond:\n    \u{a0}body: x\n"] {
             let problems = rules_from_yaml_or_json(text).unwrap_err();
             let said = problems_of_file("f", text, &problems).join("\n");
-            assert!(said.contains("no-break space") && !said.contains("invalid YAML"), "{said}");
+            assert!(
+                said.contains("non-breaking space") && !said.contains("invalid YAML"),
+                "{said}"
+            );
         }
     }
 }

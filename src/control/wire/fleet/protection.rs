@@ -346,7 +346,7 @@ mod tests {
         );
         assert_eq!(shop["sites"], json!(["office", "all"]));
         let expected = json!([
-            { "kind": "access", "from": "shop", "text": "allows only requests with a certain header x-key" },
+            { "kind": "access", "from": "shop", "text": "allows only requests with a specific x-key header" },
             { "kind": "basicAuth", "from": "office", "text": "password for /admin" },
             { "kind": "rateLimit", "from": "all", "text": "100/min per client" },
         ]);

@@ -461,7 +461,7 @@ mod tests {
 
         assert!(matches!(say(1).await, Ok(Some(FromOrchestrator::Welcome(_)))));
         let refused = say(2).await.err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(refused.contains("its certificate has another name"), "{refused}");
+        assert!(refused.contains("name does not match its certificate"), "{refused}");
 
         let plain = FollowStream::open(Connector::new(None), &url, hello(1)).await.err();
         let plain = plain.map(|error| error.to_string()).unwrap_or_default();

@@ -397,9 +397,10 @@ fn mapped_tcp_listener_serves_one_route_without_exposing_others() {
         assert_eq!(state(status.pointer(pointer).unwrap(), "Accepted"), expected, "{status}");
     }
 
-    assert!(rules(&cluster, &choices).contains("takes the whole port"));
+    assert!(rules(&cluster, &choices).contains("port in exclusively"));
     cluster.unreadable.insert("TCPRoute");
-    assert!(rules(&cluster, &choices).contains("TCPRoute objects: the account may not list"));
+    let unreadable = "TCPRoute objects: the service account is not allowed to list";
+    assert!(rules(&cluster, &choices).contains(unreadable));
     assert!(!outcome(&cluster, &mapping("internal", 80), "").import.input.is_incomplete);
 }
 

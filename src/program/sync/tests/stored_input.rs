@@ -309,7 +309,8 @@ fn lost_config_map_falls_back_to_stored_copy() {
     assert_eq!(sim.rules, before);
     let (_, note) = import.all_notes().find(|(_, note)| note.is_fault).unwrap();
     assert!(
-        note.what.contains("applies: block-cidrs, global-auth-snippet, global-auth-url, hsts"),
+        note.what.contains("using its stored copy")
+            && note.what.contains("(block-cidrs, global-auth-snippet, global-auth-url, hsts"),
         "{note:?}"
     );
     let stored = json!(import.input.stored).to_string();
@@ -369,9 +370,10 @@ fn unreadable_reference_grants_allow_only_existing_backends() {
         let spec = json!({ "parentRefs": [{ "name": "web" }], "rules": [rule] });
         sim.cluster.put(object("HTTPRoute", "team", "web", json!({ "spec": spec })));
         let import = sim.update();
-        let mut notes =
-            import.all_notes().filter_map(|(_, note)| note.what.split_once("allows the Service "));
-        notes.next().map(|(_, service)| service.to_owned())
+        import.all_notes().find_map(|(_, note)| {
+            let (_, rest) = note.what.split_once("reference to Service ")?;
+            rest.split_once(" is not permitted").map(|(service, _)| service.to_owned())
+        })
     };
 
     assert_eq!(refused(&mut sim, &["default"]), None);

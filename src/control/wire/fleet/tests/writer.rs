@@ -213,7 +213,7 @@ fn failing_rule_marks_fleet_unhealthy() {
     let shown = document(&traffic, 1, at(60));
     assert_eq!(shown["healthy"], false);
     let problem = &shown["problems"][0];
-    let text = "shop: 90 % of the requests fail with 502; http://10.0.0.1:8080 refuses connections";
+    let text = "shop: 90 % of requests fail with 502; http://10.0.0.1:8080 refuses connections";
     assert_eq!((&problem["text"], &problem["rule"]), (&text.into(), &"shop".into()));
     assert_eq!(problem["since"], 1_800_000_000_000u64 - 10_000);
     assert!(problem["next"].as_str().unwrap().contains("tradewind rule history shop"));

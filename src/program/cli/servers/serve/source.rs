@@ -266,7 +266,7 @@ mod tests {
             (&["a.example"], &["ftp://files"], false, "--to: "),
             (&["a.example"], &[":70000"], false, "--to: "),
             (&[], &[":1"], true, "add --from"),
-            (&["localhost"], &[":1"], true, "--from localhost is no public name"),
+            (&["localhost"], &[":1"], true, "--from localhost is not a public domain name"),
             (&["*.a.example"], &[":1"], true, "needs --acme-dns-hook"),
         ] {
             let why = source(from, to, has_acme).err().unwrap();
