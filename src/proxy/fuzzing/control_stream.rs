@@ -30,7 +30,7 @@ thread_local! {
     static ENDPOINTS: QuicEndpoints = QuicEndpoints::new().expect("the loopback has two free UDP ports");
 }
 
-/// Sends `bytes` as a stream and ends the stream. Returns whether the bytes were valid. Ending a
+/// Sends `bytes` as a stream and closes it. Returns whether the bytes were valid. Closing a
 /// control or QPACK stream is itself an error, which is ignored here.
 ///
 /// # Panics

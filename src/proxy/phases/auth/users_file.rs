@@ -58,7 +58,10 @@ mod tests {
         let (users, faults) = read(&lines.join(&b'\n'));
         let names: Vec<&str> = users.iter().map(|user| user.name.as_str()).collect();
         assert_eq!(names, ["anna", "ben"]);
-        assert_eq!(faults, ["line 4: a user is NAME:HASH", "line 5: invalid UTF-8"]);
+        assert_eq!(
+            faults,
+            ["line 4: a user entry must have the form NAME:HASH", "line 5: invalid UTF-8"]
+        );
     }
 
     #[test]

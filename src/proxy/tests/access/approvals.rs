@@ -122,8 +122,8 @@ fn approval_without_listed_credentials_covers_only_identical_requests() {
 #[test]
 fn incomplete_remember_by_setting_is_rejected() {
     for (remember_by, problem) in [
-        (json!({ "cookies": ["a"], "identityHeader": "b" }), "no effect without remember"),
-        (json!({ "cookies": [], "identityHeader": "b" }), "needs cookies or headers"),
+        (json!({ "cookies": ["a"], "identityHeader": "b" }), "no effect without `remember`"),
+        (json!({ "cookies": [], "identityHeader": "b" }), "`cookies` or `headers` is required"),
         (json!({ "cookies": ["a"] }), "in which the auth service returns the user"),
     ] {
         let filter = forward_auth(json!({ "rememberBy": remember_by }));

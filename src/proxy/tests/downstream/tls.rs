@@ -458,14 +458,14 @@ fn prefers_valid_certificate_with_latest_expiry() {
     let [long, wildcard] = ["long", "wildcard"].map(at);
     let year_2001 = "expired on Mon, 01 Jan 2001 00:00:00 GMT";
     let expected = [
-        format!("{} {year_2001}; clients get {long}", at("expired")),
-        format!("{} is not used; clients get {long}", at("short")),
+        format!("{} {year_2001}; serving {long} instead", at("expired")),
+        format!("{} is not used; serving {long} instead", at("short")),
         format!(
-            "{} is not valid before Tue, 01 Jan 2097 00:00:00 GMT; clients get {long}",
+            "{} is not valid before Tue, 01 Jan 2097 00:00:00 GMT; serving {long} instead",
             at("future")
         ),
-        format!("{} {year_2001}; clients get {wildcard}", at("hidden")),
-        format!("{} {year_2001}, and clients still get it", at("alone")),
+        format!("{} {year_2001}; serving {wildcard} instead", at("hidden")),
+        format!("{} {year_2001}, but is still being served", at("alone")),
     ];
     assert_eq!(warnings, expected.join("\n"));
 }

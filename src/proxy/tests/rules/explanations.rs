@@ -308,8 +308,8 @@ fn explain_attributes_each_step_to_rule_or_site() {
 
     let expected = [
         "match shop: version 1 handles the request",
-        "access wide: allows the request: it matches nothing in `deny`",
-        "access all: allows the request: it matches nothing in `deny`",
+        "access wide: allows the request: it does not match any `deny` condition",
+        "access all: allows the request: it does not match any `deny` condition",
         "basicAuth office: requires a valid password, which `explain` does not verify",
         "rewrite shop: the target receives /X-USER",
         "limits shop: limits concurrency to 5 requests per node",
@@ -353,8 +353,10 @@ fn explain_mentions_path_interpretation_only_when_relevant() {
         "shop",
         json!({ "filters": [{ "access": { "allow": below("/public") } }] }),
     )]);
-    assert!(harness.summary("/public/..;/admin").contains("read the path as `/admin`"));
-    assert!(harness.summary("/admin").contains("nothing in `allow` (/public): `access`"));
+    assert!(harness.summary("/public/..;/admin").contains("interpret the path as `/admin`"));
+    assert!(
+        harness.summary("/admin").contains("not match any `allow` condition (/public): `access`")
+    );
 }
 
 #[test]
@@ -384,11 +386,7 @@ fn explain_adds_note_about_forwarding_headers() {
         [("x-forwarded-for: 10.1.1.1", true), ("forwarded: for=10.1.1.1", true), ("x-a: 1", false)]
     {
         let notes = harness.explain(TestRequest { headers, ..PLAIN }, None).trace.notes;
-        assert_eq!(
-            notes.iter().any(|note| note.contains("trusted proxies")),
-            is_noted,
-            "{headers}"
-        );
+        assert_eq!(notes.iter().any(|note| note.contains("trusted proxy")), is_noted, "{headers}");
     }
 }
 

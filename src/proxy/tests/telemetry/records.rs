@@ -127,7 +127,7 @@ fn truncated_response_is_recorded_once() {
     let origin = Origin::start(half);
     let proxy = proxy(&origin);
     proxy.raw(&request("a"));
-    assert_eq!(ended(&proxy, "broke off", 200, 1, Truncated).sent, 2);
+    assert_eq!(ended(&proxy, "truncated", 200, 1, Truncated).sent, 2);
 }
 
 #[test]
