@@ -73,7 +73,7 @@ enum Fault {
     BadCertificate,
     /// A load balancer sends what the nodes cannot read.
     Malformed,
-    /// Visitors get no connection to the first node.
+    /// Clients cannot connect to the first node.
     ClosedPort,
 }
 
@@ -96,7 +96,7 @@ enum Place {
 enum Event {
     /// Night falls: the traffic drops to a tenth within an hour.
     Lull,
-    /// The visitors of the shop stay away for a quarter of an hour.
+    /// The shop's clients send no requests for a quarter of an hour.
     Stop,
     /// All clients go to one node.
     Move,
@@ -144,14 +144,14 @@ struct FaultSimulation {
     /// With the share of the requests that it hits.
     fault: Option<(Fault, f64)>,
     place: Place,
-    /// Whether the fault has hit the request that is being counted, and the node of its visitor.
+    /// Whether the fault has hit the request that is being counted, and the node of its client.
     is_hit: bool,
     entrance: Option<usize>,
     /// The seconds of the commits of each rule.
     commits: [Vec<u64>; 4],
     rules: Rules,
     traffic: FleetTraffic,
-    /// The visitors whom the fault has hit.
+    /// The clients affected by the fault.
     victims: u64,
     /// The second in which the first node has died.
     node_died: Option<u64>,
@@ -169,7 +169,7 @@ pub fn arrivals(rng: &mut ChaCha8Rng, mean: f64) -> usize {
 }
 
 impl Node {
-    /// Counts a visitor who does not reach any rule, if the fault is of that kind.
+    /// Counts a client that does not reach any rule, if the fault is of that kind.
     fn suffers(&mut self, fault: Fault) -> bool {
         match fault {
             Fault::Shedding => self.shed += 1,
@@ -249,14 +249,14 @@ impl FaultSimulation {
 
         for _ in 0..arrivals(&mut self.rng, BUSIEST_OTHER_RATE * tide * (others + 1.0).ln()) {
             let rank = (others + 1.0).powf(self.rng.random()) as usize;
-            if !self.loses_visitor() {
+            if !self.loses_client() {
                 self.request(RULES.len() + rank - 1, None);
             }
         }
     }
 
-    /// Whether a fault of the first node keeps a visitor of another rule from that rule.
-    fn loses_visitor(&mut self) -> bool {
+    /// Whether a fault of the first node prevents a client of another rule from reaching that rule.
+    fn loses_client(&mut self) -> bool {
         let Some((fault, share)) = self.fault else { return false };
         self.rng.random_bool(share) && self.nodes[0].suffers(fault)
     }
@@ -451,7 +451,7 @@ impl FaultSimulation {
         self.rng.random_range(0x2000_0000..0x6000_0000)
     }
 
-    /// A request of a visitor, which goes to a pod that works.
+    /// A client request, which goes to a pod that works.
     fn request(&mut self, rule: usize, symptom: Option<Symptom>) {
         let noise = self.noise.into_iter().find(|(_, share)| self.rng.random_bool(*share));
         let has_bad_pod = rule < RULES.len()

@@ -43,7 +43,7 @@ fn error_spike_is_confirmed_only_when_successes_drop() {
     assert_eq!(
         after(Norm::Usual, &[(300, 50, 1), (300, 0, 1)]),
         None,
-        "only the visitors have left"
+        "only the clients have left"
     );
 }
 

@@ -106,7 +106,7 @@ fn region_without_relay_is_reported_once() {
 fn unreachable_relay_report_lists_affected_nodes() {
     let mut followers = fleet(&[("fra1", "none"), ("iad1", "none"), ("sin1", RELAY)]);
     let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
-    let parts = ["shop: iad1 cannot reach", "responds (sin1 at 10.2.0.5:7600)", "firewalls"];
+    let parts = ["shop: iad1 cannot reach", "is responding (sin1 at 10.2.0.5:7600)", "firewalls"];
     assert_one(&lines(&traffic, &followers), &parts);
 
     let after = |millis| {
@@ -114,7 +114,7 @@ fn unreachable_relay_report_lists_affected_nodes() {
         vec![relay_problems(&traffic, Some(&regions(&followers)), now)[0].line()]
     };
     assert_one(&after(2_999), &["although sin1 is running", "these nodes to 10.2.0.5:7600"]);
-    assert_one(&after(3_000), &["check that the relays of sin run"]);
+    assert_one(&after(3_000), &["check that the relays in sin are running"]);
 
     assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
     assert!(warnings(&[written("shop", "sin", &["fra"])], &followers, &traffic).is_empty());
@@ -171,7 +171,7 @@ fn reports_node_that_lacks_certificate_for_relays() {
     let (region, relay_address) = ("fra".to_owned(), "none".to_owned());
     followers.hello(Hello { region, relay_address, ..hello("fra2") }, NOW);
     let traffic = reports(&[("fra2", RelayFault::NoCertificate, &[])]);
-    let parts = ["shop: fra2 cannot reach", "without a certificate", "--join TOKEN"];
+    let parts = ["shop: fra2 cannot reach", "without a fleet certificate", "--join TOKEN"];
     assert_one(&lines(&traffic, &followers), &parts);
     assert_one(&warnings(&[written("shop", "sin", &[])], &followers, &traffic), &parts);
 }

@@ -61,7 +61,7 @@ fn sync_source_is_reported_after_heartbeat_timeout() {
     assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
     assert_eq!(
         lines(&sources, &registered(), 160),
-        ["`sync docker` for the Docker daemon of web1 has stopped or lost its connection, so \
+        ["`sync docker` for the Docker daemon on web1 has stopped or lost its connection, so \
             the rules a-* are not being updated: no heartbeat for 60 s; next: restart `sync \
             docker`, or if it is still running, check its log to see why it cannot reach an \
             orchestrator; if it was retired on purpose: tradewind rule delete a-sync.heartbeat"]

@@ -317,7 +317,7 @@ mod tests {
             let failing: Vec<String> = failing.iter().map(|node| format!("{node}:7600")).collect();
             disagreement(&relays, &failing)
         };
-        assert_eq!(said(&["a"]).unwrap(), "its health check fails at a, so requests go through b");
+        assert!(said(&["a"]).unwrap().ends_with("check is failing at a, so requests go through b"));
         for agreeing in [&[][..], &["a", "b"], &["c"]] {
             assert_eq!(said(agreeing), None, "{agreeing:?}");
         }

@@ -171,6 +171,6 @@ mod tests {
         let other = r#"{"type":"urn:ietf:params:acme:error:caa","detail":"a","subproblems":[
             {"type":"x","detail":"b"}]}"#;
         let said = AcmeFailure::at_authority(&problem(other), Some(Duration::from_secs(90)));
-        assert_eq!((said.why.ends_with("says: a; b"), said.retry), (true, AcmeRetry::Later));
+        assert_eq!((said.why.ends_with("error: a; b"), said.retry), (true, AcmeRetry::Later));
     }
 }

@@ -250,7 +250,7 @@ mod tests {
             ("localhost", "not a public domain name"),
             ("shop", "not a public domain name"),
             ("*.shop", "not a public domain name"),
-            ("a.*.example.com", "a wildcard is a leading"),
+            ("a.*.example.com", "only allowed as a leading"),
             ("shop.example.com:443", "did you mean"),
             ("https://shop.example.com/", "shop.example.com"),
         ] {

@@ -313,7 +313,7 @@ mod tests {
                 rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()], |_| true).await;
             let why = done.err().map(|failed| failed.why).unwrap_or_default();
             assert_eq!(why.is_empty(), origin == "https://shop.example.com", "{why}");
-            assert!(why.is_empty() || why.contains("it answered 301"), "{why}");
+            assert!(why.is_empty() || why.contains("it returned status 301"), "{why}");
         }
     }
 }

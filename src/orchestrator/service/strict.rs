@@ -168,6 +168,6 @@ mod tests {
         let memory = BodyMemory::new(1, limits::RULE_TEXT_BYTES);
         let refused = check(request, "ApplyRulesRequest", &memory).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
-        assert!(refused.message().contains("send it in parts"), "{refused}");
+        assert!(refused.message().contains("split it into smaller requests"), "{refused}");
     }
 }

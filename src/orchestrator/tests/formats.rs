@@ -144,7 +144,7 @@ async fn legacy_nodes_block_only_protection_and_cache_rules() {
     let elsewhere = &format!("nodes: {{ regions: [nowhere] }}, {locked}");
     let writes = [
         (locked, Some("rule a protects its hosts and cannot be activated on n0,")),
-        ("site: {}, filters: [{ rateLimit: { rate: 9/day } }]", Some("at 2 nodes (n0, n1),")),
+        ("site: {}, filters: [{ rateLimit: { rate: 9/day } }]", Some("on 2 nodes (n0, n1),")),
         ("site: {}, limits: { maxInFlight: 9 }", Some("site a protects its hosts")),
         ("TARGETS, filters: [{ cache: {} }]", Some("rule a has a cache filter")),
         ("TARGETS, filters: [{ cache: {} }], nodes: { regions: [nowhere] }", None),

@@ -90,7 +90,7 @@ async fn protection_unsupported_by_old_node_requires_force() {
     drop(Node::join(&orchestrator, "old", None).await);
     let _old = Node::join_with_format(&orchestrator, "old", 0).await;
     let open = &problems_by_kind(&orchestrator)["host_open"];
-    assert!(open.starts_with("wiki.example is open at old:"), "{open}");
+    assert!(open.starts_with("wiki.example is unprotected on old:"), "{open}");
 
     let write =
         json!({ "shop-app": app("a.example", "a"), "shop-site": site("a.example", "staff") });
@@ -174,8 +174,8 @@ async fn warns_about_removed_or_unused_protection() {
     let mut elsewhere = site("*.example", "staff");
     elsewhere["nodes"] = json!({ "regions": ["ue"] });
     let warnings = apply(&orchestrator, json!({ "all": elsewhere })).await.unwrap();
-    assert!(warnings.contains("removes authentication from requests of *.example"), "{warnings}");
-    assert!(warnings.contains("applies at no node"), "{warnings}");
+    assert!(warnings.contains("removes authentication from requests for *.example"), "{warnings}");
+    assert!(warnings.contains("does not apply on any node"), "{warnings}");
     assert!(problems_by_kind(&orchestrator)["protection_unused"].starts_with("site all:"));
 }
 
@@ -330,7 +330,7 @@ async fn rule_rolls_out_together_with_its_protecting_site() {
     let warnings = client.control_rollout(abort).await.unwrap().into_inner().warnings;
     assert_eq!(
         warnings,
-        ["shop-site: this change removes authentication from requests of a.example"]
+        ["shop-site: this change removes authentication from requests for a.example"]
     );
 }
 
