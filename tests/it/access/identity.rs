@@ -159,7 +159,7 @@ fn fleet_enforces_single_use_join_tokens_and_user_roles() {
     let (mut again, _) = cluster.node("other", &token);
     assert_eq!(again.ended(wait), Some(78));
     let taken = cluster.run(&["join-token", "--id", "fra1"]);
-    assert!(said(&taken).contains("there is a node fra1 already"), "{}", said(&taken));
+    assert!(said(&taken).contains("node fra1 already exists"), "{}", said(&taken));
     let elsewhere = Cluster::start();
     let foreign = elsewhere.ok(&["token", "eve", "--role", "operator"]);
     let foreign = cluster.file("foreign", &foreign);

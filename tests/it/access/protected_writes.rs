@@ -56,7 +56,8 @@ fn removing_access_control_warns_even_without_orchestrator() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).unwrap()
     };
-    let removed = "warning: office: this change removes access control from requests of every host";
+    let removed =
+        "warning: office: this change removes access control from requests for every host";
 
     assert!(!warnings(&["apply", "-f", &file]).contains("warning: office"));
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));

@@ -242,7 +242,7 @@ fn certificate_renewal_does_not_interrupt_handshakes() {
 
     // A revoked node had its key.
     let revoked = fleet.ok(&["revoke", "n0"]);
-    assert!(revoked.contains("replacing 1 certificate of the fleet"), "{revoked}");
+    assert!(revoked.contains("replacing 1 certificate in the fleet"), "{revoked}");
 }
 
 #[test]

@@ -224,7 +224,10 @@ fn purge_without_orchestrator_spreads_and_is_recorded_later() {
     let purged = origin.purged_by(&nodes, &["shop.example/a", "shop.example/b"], || {
         let node = format!("http://{peer}");
         let said = ok(&["purge", "http://shop.example/a", "--wait", "--node", &node]);
-        assert!(said.contains("applied on 2 nodes") && said.contains("found 2 nodes"), "{said}");
+        assert!(
+            said.contains("applied on 2 nodes") && said.contains("discovered 2 nodes"),
+            "{said}"
+        );
     });
     assert_eq!(purged, ["shop.example/a"]);
     // From now on only the disk of the first node has the purge.
@@ -283,7 +286,8 @@ fn token_can_purge_only_its_hosts_and_rules() {
     ] {
         let output = cluster.run(&[arguments, &["--token-file", file.as_str()]].concat());
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(" may "), "{arguments:?}: {said}");
+        let is_denied = said.contains(" may ") || said.contains(" is not allowed to ");
+        assert!(!output.status.success() && is_denied, "{arguments:?}: {said}");
     }
 
     let at_node = format!("http://{peer}");

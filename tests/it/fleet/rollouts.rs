@@ -153,7 +153,9 @@ fn status(fleet: &Fleet) -> Value {
 #[test]
 #[ignore = "slow"]
 fn bad_rollout_is_reverted_after_first_node() {
-    for (delay, fails, why) in [(5, 10, "requests failed at 1 node"), (60, 0, "the median of")] {
+    for (delay, fails, why) in
+        [(5, 10, "requests failed at 1 node"), (60, 0, "the median latency of")]
+    {
         // Right after a revert, the first node has no latencies of the old targets to compare with.
         let (fleet, _old, _load) = fleet(3);
         let new = Target::start(Duration::from_millis(delay), fails);

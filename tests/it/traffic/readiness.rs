@@ -124,15 +124,15 @@ fn region_drain_requires_operator_even_without_orchestrator() {
         cluster.file(id, &json!({ "id": id, "data": { "drain": { "region": "sin" } } }).to_string())
     });
     refused(&cluster, &["apply", "-f", &disguised], "only in the rule with the id");
-    let writer_is_refused = |cluster: &Cluster, place: &[&str]| {
+    let writer_is_refused = |cluster: &Cluster, place: &[&str], refusal: &str| {
         let commands =
             [["drain", "--region", "sin"], ["apply", "-f", &by_hand], ["rule", "delete", DRAIN]];
         for command in commands {
             let arguments = [&command[..], place, &["--token-file", &writer]].concat();
-            refused(cluster, &arguments, "may not write rule tradewind.drain.sin");
+            refused(cluster, &arguments, &format!("{refusal} write rule {DRAIN}"));
         }
     };
-    writer_is_refused(&cluster, &[]);
+    writer_is_refused(&cluster, &[], "may not");
     eventually(TIMEOUT, "the nodes are neighbours", || {
         let status = cluster.ok(&["status", "--node", &fra.peer, "-o", "json"]);
         (serde_json::from_str::<Value>(&status).unwrap()["neighbours"] == 1).then_some(())
@@ -140,7 +140,7 @@ fn region_drain_requires_operator_even_without_orchestrator() {
 
     cluster.stop_orchestrator();
     refused(&cluster, &["drain", "--region", "sin"], "instead with --node");
-    writer_is_refused(&cluster, &["--node", &fra.peer]);
+    writer_is_refused(&cluster, &["--node", &fra.peer], "is not allowed to");
     let said =
         cluster.ok(&["drain", "--region", "sin", "--node", &fra.peer, "--token-file", &operator]);
     assert!(said.contains(&format!("undrain --region sin --node {}", fra.peer)), "{said}");

@@ -95,7 +95,7 @@ const OTHERS: &[&str] = &[
     "join-token",
     "login",
     "logout",
-    "cluster",
+    "fleet",
     "keys rotate",
     "password",
     "healthcheck",
