@@ -1227,14 +1227,14 @@ components:
       - latencyMs
       type: object
     Addresses:
-      description: Where a node is reached.
+      description: A node's addresses.
       properties:
         peer:
           type:
           - string
           - "null"
         ports:
-          description: Its named ports, as `--port` has them.
+          description: Its named ports, in the format of `--port`.
           items:
             type: string
           type: array
@@ -1247,7 +1247,7 @@ components:
       - peer
       type: object
     Arrival:
-      description: How the newest revision has reached a node.
+      description: How the latest revision reached a node.
       properties:
         afterMs:
           type:
@@ -1300,7 +1300,7 @@ components:
       description: Bytes as base64.
       type: string
     Cache:
-      description: What the caches of all nodes hold and answer.
+      description: Cache size and request stats across all nodes.
       properties:
         bytes:
           minimum: 0
@@ -1370,7 +1370,7 @@ components:
       - requestsPerSecond
       type: object
     CertificateEntry:
-      description: The certificate of one name.
+      description: The certificate for one name.
       properties:
         expiresAt:
           minimum: 0
@@ -1403,7 +1403,7 @@ components:
       - state
       type: object
     Change:
-      description: A commit, and how far it has come among the connected nodes.
+      description: A commit, and how far it has propagated to the connected nodes.
       properties:
         afterMs:
           type:
@@ -1515,9 +1515,9 @@ components:
           anyOf:
           - $ref: "#/components/schemas/HeadBeacon"
           - type: "null"
-          description: Replaces `beacon` if that has the fields and the key of `head`.
+          description: Replaces `beacon` if the beacon has the same fields and key as `head`.
         live:
-          description: Whether the sender's stream brings it every change in time.
+          description: Whether the sender's stream delivers every change in time.
           type:
           - boolean
           - "null"
@@ -1542,7 +1542,7 @@ components:
         sightings:
           description: Nodes whose own reports may not reach the orchestrator.
           items:
-            $ref: "#/components/schemas/Sighting"
+            $ref: "#/components/schemas/IndirectReport"
           type:
           - array
           - "null"
@@ -1576,9 +1576,9 @@ components:
           anyOf:
           - $ref: "#/components/schemas/HeadBeacon"
           - type: "null"
-          description: Replaces `beacon` if that has the fields and the key of `head`.
+          description: Replaces `beacon` if the beacon has the same fields and key as `head`.
         live:
-          description: Whether the sender's stream brings it every change in time.
+          description: Whether the sender's stream delivers every change in time.
           type:
           - boolean
           - "null"
@@ -1588,7 +1588,7 @@ components:
           additionalProperties:
             minimum: 0
             type: integer
-          description: The versions that the sender lacks.
+          description: The versions that the sender is missing.
           type: object
         orchestrator:
           type: string
@@ -1601,17 +1601,17 @@ components:
           - string
           - "null"
         same:
-          description: Replaces `head`, `overrides` and `purges` if they are those of the digest.
+          description: Replaces `head`, `overrides` and `purges` if they match the digest.
           type: boolean
         sightings:
           description: Nodes whose own reports may not reach the orchestrator.
           items:
-            $ref: "#/components/schemas/Sighting"
+            $ref: "#/components/schemas/IndirectReport"
           type:
           - array
           - "null"
         want:
-          description: The rules that the receiver lacks.
+          description: The rules that the receiver is missing.
           items:
             type: string
           type: array
@@ -1635,7 +1635,7 @@ components:
       type: object
     Drained:
       additionalProperties: true
-      description: The drain of a region.
+      description: Details of a region drain.
       properties:
         author:
           type: string
@@ -1923,7 +1923,7 @@ components:
       - notes
       type: object
     Figures:
-      description: The recent requests of the fleet, a region or a rule.
+      description: Recent request stats for the fleet, a region or a rule.
       properties:
         abandonedShare:
           type:
@@ -1934,7 +1934,7 @@ components:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         p50Ms:
           type:
@@ -1949,7 +1949,7 @@ components:
           - number
           - "null"
         rejectedShare:
-          description: Only for a rule.
+          description: Present only for rules.
           type:
           - number
           - "null"
@@ -1958,11 +1958,13 @@ components:
           - number
           - "null"
         trafficUnknown:
-          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          description: >-
+            True if none of the nodes reports its traffic, in which case zero values are
+            not meaningful.
           type: boolean
       type: object
     FilterEntry:
-      description: A filter, and the rule or site that has it.
+      description: A filter, and the rule or site that defines it.
       properties:
         from:
           type: string
@@ -1976,9 +1978,7 @@ components:
       - text
       type: object
     Fleet:
-      description: >-
-        The whole document. Only an orchestrator writes `rollouts` and the fields after
-        it.
+      description: The fleet document. Only orchestrators set `rollouts` and the fields after it.
       properties:
         ageMs:
           minimum: 0
@@ -2123,7 +2123,7 @@ components:
         traffic:
           $ref: "#/components/schemas/Figures"
         trafficTone:
-          description: "`good`, `idle` if hardly any request is served, or `warn` if rules refuse most of them."
+          description: "`good`, `idle` if there is almost no traffic, or `warn` if rules refuse most requests."
           type:
           - string
           - "null"
@@ -2162,7 +2162,7 @@ components:
       - purges
       type: object
     FleetList:
-      description: The response to a selection.
+      description: The result of a list query.
       properties:
         at:
           minimum: 0
@@ -2175,7 +2175,7 @@ components:
           anyOf:
           - $ref: "#/components/schemas/History"
           - type: "null"
-          description: Only with `period`.
+          description: Present only if `period` is set.
         nodes:
           items:
             $ref: "#/components/schemas/NodeEntry"
@@ -2185,7 +2185,7 @@ components:
             $ref: "#/components/schemas/RuleEntry"
           type: array
         targets:
-          description: In a list of rules, those of the matching rules alone.
+          description: In a list of rules, only the targets of the matching rules.
           items:
             $ref: "#/components/schemas/TargetEntry"
           type: array
@@ -2207,7 +2207,7 @@ components:
         failedShare:
           type: number
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         latencyMs:
           type:
@@ -2234,7 +2234,7 @@ components:
       - failedShare
       type: object
     GroupRow:
-      description: One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
+      description: A node group; `GroupStatus` in `fleet.proto` describes the fields.
       properties:
         attention:
           minimum: 0
@@ -2273,9 +2273,9 @@ components:
       - signature
       type: object
     History:
-      description: >-
-        The last hour of the fleet, or a period of a rule or a node, with `null` for
-        each step without reports.
+      description: |-
+        Time series for the fleet's last hour, or for a period of a rule or node. Steps without reports
+        are `null`.
       properties:
         byOutcome:
           additionalProperties:
@@ -2284,7 +2284,7 @@ components:
               - number
               - "null"
             type: array
-          description: "For a rule or a node: the requests a second with each outcome."
+          description: "For a rule or a node: requests per second for each outcome."
           type:
           - object
           - "null"
@@ -2351,7 +2351,9 @@ components:
           minimum: 0
           type: integer
         unusableTargets:
-          description: "For a rule or a node: the most targets of one rule that were down or ejected at one node."
+          description: |-
+            For a rule or a node: the largest number of one rule's targets that were down or ejected on
+            one node.
           items:
             minimum: 0
             type:
@@ -2370,6 +2372,37 @@ components:
       - hitShare
       - nodes
       type: object
+    IndirectReport:
+      properties:
+        ageMs:
+          minimum: 0
+          type: integer
+        epoch:
+          minimum: 0
+          type: integer
+        hasAlarm:
+          type: boolean
+        node:
+          type: string
+        rejected:
+          items:
+            $ref: "#/components/schemas/Rejected"
+          type:
+          - array
+          - "null"
+        revision:
+          minimum: 0
+          type: integer
+        summaries:
+          items:
+            $ref: "#/components/schemas/SignedSummary"
+          type: array
+      required:
+      - node
+      - ageMs
+      - epoch
+      - revision
+      type: object
     KnownOrchestrator:
       properties:
         connectMs:
@@ -2383,7 +2416,7 @@ components:
       - connectMs
       type: object
     Label:
-      description: A remark on a rule. Its `kind` decides which other fields it has.
+      description: A note about a rule. Its `kind` determines which other fields are set.
       properties:
         actual:
           type:
@@ -2426,11 +2459,11 @@ components:
           readOnly: true
           type: array
         ageMs:
-          description: The time since the last sample. Readers discount the figures by it.
+          description: The time since the last sample. Readers give older measurements less weight.
           minimum: 0
           type: integer
         confidence:
-          description: From 0 to 1.
+          description: The confidence in the estimate, from 0 to 1.
           type:
           - number
           - "null"
@@ -2440,18 +2473,18 @@ components:
           - number
           - "null"
         handicap:
-          description: What is wrong with the target. Peers do not read it.
+          description: Why the target is penalised. Peers do not read it.
           readOnly: true
           type:
           - string
           - "null"
         latencyMs:
-          description: The expected time of a response.
+          description: The expected response time.
           type:
           - number
           - "null"
         netMs:
-          description: The part of that which is the network round trip.
+          description: The network round-trip part of the response time.
           type:
           - number
           - "null"
@@ -2459,10 +2492,10 @@ components:
           minimum: 0
           type: integer
         source:
-          description: Such as `measured`, `peer` or `default`.
+          description: The source of the estimate, such as `measured`, `peer` or `default`.
           type: string
         svcMs:
-          description: The part which the target itself takes.
+          description: The target's processing part of the response time.
           type:
           - number
           - "null"
@@ -2504,7 +2537,9 @@ components:
             items:
               $ref: "#/components/schemas/PlaceEntry"
             type: array
-          description: By rule, for up to 100 that have chosen between several places lately.
+          description: >-
+            Localities by rule, for up to 100 rules that recently chose between several
+            localities.
           readOnly: true
           type:
           - object
@@ -2512,13 +2547,13 @@ components:
         targets:
           additionalProperties:
             $ref: "#/components/schemas/Latency"
-          description: By the URL of the target.
+          description: Latencies by target URL.
           type: object
       required:
       - targets
       type: object
     LedgerPosition:
-      description: The position of the rules that a document describes.
+      description: The ledger position of the rules that the document describes.
       properties:
         epoch:
           minimum: 0
@@ -2531,9 +2566,7 @@ components:
       - revision
       type: object
     Links:
-      description: >-
-        The neighbours, the targets and the process of a node, as it reported them at
-        the time `at`.
+      description: A node's neighbours, targets and process stats, as reported at the time `at`.
       properties:
         at:
           minimum: 0
@@ -2559,7 +2592,7 @@ components:
       - moreTargets
       type: object
     Mark:
-      description: The name of one override.
+      description: The identifier of one override.
       properties:
         id:
           type: string
@@ -2580,9 +2613,9 @@ components:
     Neighbour:
       properties:
         address:
-          description: >-
-            The peer port, as other nodes name it. It begins with `http://` even if the
-            port needs TLS.
+          description: |-
+            The peer port address that other nodes use. It starts with `http://` even if the port
+            requires TLS.
           type: string
         kind:
           description: "`near`, `far`, `inbound` or `fixed`."
@@ -2590,14 +2623,14 @@ components:
           - string
           - "null"
         node:
-          description: Its name, once it has answered.
+          description: The neighbour's name, once it has responded.
           type:
           - string
           - "null"
         region:
           type: string
         rttMs:
-          description: The smoothed round trip, once it is measured.
+          description: The smoothed round-trip time, once it has been measured.
           type:
           - number
           - "null"
@@ -2609,7 +2642,7 @@ components:
           - "null"
         url:
           description: >-
-            The URL for people and programs. It begins with `https://` in a fleet with
+            The URL for users and tools. It starts with `https://` in a fleet with
             certificates.
           type:
           - string
@@ -2651,13 +2684,15 @@ components:
           anyOf:
           - $ref: "#/components/schemas/Addresses"
           - type: "null"
-          description: Only if this node alone was asked for.
+          description: Present only when a single node is requested.
         arrival:
           anyOf:
           - $ref: "#/components/schemas/Arrival"
           - type: "null"
         condition:
-          description: "`fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`."
+          description: |-
+            `fed` if the node gets updates from neighbours instead of its stream, `lost` for a missing
+            group node, and otherwise the same as `state`.
           type: string
         confirmed:
           type:
@@ -2672,7 +2707,7 @@ components:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         fedBy:
           type:
@@ -2695,11 +2730,11 @@ components:
           anyOf:
           - $ref: "#/components/schemas/Links"
           - type: "null"
-          description: Only if this node alone was asked for.
+          description: Present only when a single node is requested.
         name:
           type: string
         neighbours:
-          description: Only in small regions, whose nodes the dashboard draws one by one.
+          description: Present only in small regions, where the dashboard draws each node.
           items:
             type: string
           type:
@@ -2750,13 +2785,13 @@ components:
           - $ref: "#/components/schemas/LedgerPosition"
           - type: "null"
           default: null
-          description: What the node has stored.
+          description: The position of the rules that the node has stored.
         active:
           anyOf:
           - $ref: "#/components/schemas/LedgerPosition"
           - type: "null"
           default: null
-          description: What it serves with.
+          description: The position of the rules that the node is serving.
         alarm:
           type: string
         behindMs:
@@ -2783,7 +2818,7 @@ components:
         draining:
           type: boolean
         feed:
-          description: The stream is `live`, `lagging` or `lost`.
+          description: "The state of the stream: `live`, `lagging` or `lost`."
           type: string
         fingerprint:
           type:
@@ -2794,7 +2829,7 @@ components:
           - $ref: "#/components/schemas/LedgerPosition"
           - type: "null"
           default: null
-          description: A newer position that it has heard of.
+          description: A newer position that is known to exist.
         neighbours:
           minimum: 0
           type: integer
@@ -2819,7 +2854,7 @@ components:
           minimum: 0
           type: integer
         path:
-          description: How the last revision has arrived.
+          description: How the last revision arrived.
           type: string
         provisional:
           type: boolean
@@ -2851,7 +2886,7 @@ components:
         unresolved:
           additionalProperties:
             type: string
-          description: Why the names of seeds or neighbours have no address.
+          description: Why the host names of seeds or neighbours could not be resolved.
           type: object
         version:
           type: string
@@ -2914,7 +2949,7 @@ components:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         node:
           type:
@@ -2935,7 +2970,7 @@ components:
         region:
           type: string
         rejectedShare:
-          description: Only for a rule.
+          description: Present only for rules.
           type:
           - number
           - "null"
@@ -2944,7 +2979,9 @@ components:
           - number
           - "null"
         trafficUnknown:
-          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          description: >-
+            True if none of the nodes reports its traffic, in which case zero values are
+            not meaningful.
           type: boolean
       required:
       - region
@@ -3023,7 +3060,7 @@ components:
       - text
       type: object
     PoolEntry:
-      description: The targets that a rule adds to a pool, or has from it.
+      description: The targets that a rule adds to a pool, or gets from it.
       properties:
         name:
           type: string
@@ -3076,7 +3113,7 @@ components:
       type: object
     Problem:
       additionalProperties: true
-      description: A problem document, to be written, or read from a response.
+      description: An error response in the problem document format (RFC 9457).
       properties:
         code:
           type: string
@@ -3104,7 +3141,7 @@ components:
       description: Something that needs attention.
       properties:
         affected:
-          description: The requests a second that go wrong because of it.
+          description: The number of affected requests per second.
           type: number
         causes:
           items:
@@ -3129,15 +3166,15 @@ components:
           - integer
           - "null"
         host:
-          description: The host, if only its requests go wrong.
+          description: The host, if only its requests are affected.
           type:
           - string
           - "null"
         id:
-          description: "`KIND:SUBJECT`, which stays the same while it lasts."
+          description: "`KIND:SUBJECT`, which stays the same while the problem is open."
           type: string
         includes:
-          description: The ids of earlier problems with the same cause, which it includes.
+          description: The ids of earlier problems with the same cause that were merged into this one.
           items:
             type: string
           type: array
@@ -3163,7 +3200,9 @@ components:
           - string
           - "null"
         path:
-          description: Such as `POST /checkout`, if only these requests go wrong.
+          description: >-
+            The affected requests, such as `POST /checkout`, if the problem is limited to
+            them.
           type:
           - string
           - "null"
@@ -3172,7 +3211,7 @@ components:
             type: string
           type: array
         recurrences:
-          description: How often it has come back since `firstSeen`.
+          description: How often it has recurred since `firstSeen`.
           minimum: 0
           type: integer
         region:
@@ -3180,7 +3219,9 @@ components:
           - string
           - "null"
         resolution:
-          description: "Why it has ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it goes on without harm."
+          description: |-
+            Why the problem ended: `recovered`, `no_traffic`, `no_failures`, or `no_error` if it
+            persists but is harmless.
           type:
           - string
           - "null"
@@ -3200,9 +3241,9 @@ components:
         severity:
           type: string
         share:
-          description: >-
-            The share of its rules' requests that go wrong, at `node` or in `region` if it
-            has one.
+          description: |-
+            The share of its rules' requests that are affected, on `node` or in `region` if either is
+            set.
           type:
           - number
           - "null"
@@ -3216,7 +3257,7 @@ components:
           - integer
           - "null"
         subject:
-          description: Whom it concerns, unless `title` names that.
+          description: What is affected, unless `title` already says so.
           type:
           - string
           - "null"
@@ -3232,12 +3273,12 @@ components:
           - string
           - "null"
         urgency:
-          description: "`high` wakes somebody, `low` can wait, and `muted` is never posted."
+          description: "`high` pages the on-call engineer, `low` can wait, and `muted` is never posted."
           type:
           - string
           - "null"
         what:
-          description: The beginning of `text`. The places, the evidence and the causes are the rest.
+          description: The first part of `text`, without the fault locations, evidence and causes.
           type:
           - string
           - "null"
@@ -3251,21 +3292,23 @@ components:
       - recurrences
       type: object
     ProblemError:
-      description: One of several things that are wrong.
+      description: A single error within a problem document.
       properties:
         code:
-          description: A stable word for it.
+          description: A stable, machine-readable error code.
           type: string
         detail:
-          description: A sentence for people.
+          description: A human-readable description.
           type: string
         hint:
-          description: What may help.
+          description: A suggested fix.
           type:
           - string
           - "null"
         pointer:
-          description: "Where it is: a JSON pointer into what was sent; empty for the whole."
+          description: >-
+            A JSON pointer to the error in the request body. Empty if it applies to the
+            whole body.
           type: string
       required:
       - pointer
@@ -3273,10 +3316,10 @@ components:
       - detail
       type: object
     ProcessEntry:
-      description: The process of a node.
+      description: Stats of a node's process.
       properties:
         connections:
-          description: The open connections of clients.
+          description: The number of open client connections.
           minimum: 0
           type: integer
         memoryBytes:
@@ -3342,8 +3385,8 @@ components:
     PurgeRequest:
       additionalProperties: false
       description: >-
-        A request as it was written. `PurgeRequest` in `purge.proto` describes the
-        fields.
+        A purge request, before validation. `PurgeRequest` in `purge.proto` describes
+        the fields.
       properties:
         all:
           type: boolean
@@ -3374,7 +3417,7 @@ components:
           type: boolean
       type: object
     RedirectEntry:
-      description: Where a redirect leads.
+      description: The destination of a redirect.
       properties:
         status:
           maximum: 65535
@@ -3387,7 +3430,7 @@ components:
       - to
       type: object
     Refusal:
-      description: A cause of refusals, with the rule or site that decided.
+      description: A reason for refusing requests, with the rule or site responsible.
       properties:
         cause:
           type: string
@@ -3402,7 +3445,7 @@ components:
       - requestsPerSecond
       type: object
     RegionEntry:
-      description: The nodes of one region together.
+      description: A summary of the nodes in one region.
       properties:
         abandonedShare:
           type:
@@ -3430,7 +3473,7 @@ components:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         links:
           additionalProperties:
@@ -3460,7 +3503,7 @@ components:
           - number
           - "null"
         rejectedShare:
-          description: Only for a rule.
+          description: Present only for rules.
           type:
           - number
           - "null"
@@ -3469,7 +3512,9 @@ components:
           - number
           - "null"
         trafficUnknown:
-          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          description: >-
+            True if none of the nodes reports its traffic, in which case zero values are
+            not meaningful.
           type: boolean
       required:
       - name
@@ -3485,7 +3530,7 @@ components:
         failedShare:
           type: number
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         from:
           type: string
@@ -3513,7 +3558,7 @@ components:
       - targets
       type: object
     RegionTargets:
-      description: The targets in one region together.
+      description: A summary of the targets in one region.
       properties:
         region:
           type: string
@@ -3523,7 +3568,7 @@ components:
           additionalProperties:
             minimum: 0
             type: integer
-          description: How many have each `state`.
+          description: The number of targets in each `state`.
           type: object
       required:
       - region
@@ -3549,7 +3594,7 @@ components:
         address:
           type: string
         detourTo:
-          description: The regions that the node reaches through this relay at present.
+          description: The regions that the node currently reaches through this relay.
           items:
             type: string
           type: array
@@ -3563,7 +3608,7 @@ components:
       - address
       type: object
     RelayEntry:
-      description: A node that forwards requests of other regions.
+      description: A node that forwards requests for other regions.
       properties:
         address:
           type: string
@@ -3617,7 +3662,7 @@ components:
       - unusedAt
       type: object
     RolloutEntry:
-      description: A rollout under way.
+      description: A rollout in progress.
       properties:
         author:
           type: string
@@ -3672,10 +3717,10 @@ components:
       type: object
     RuleAbort:
       additionalProperties: false
-      description: Requests that fail on purpose.
+      description: "Fault injection: deliberately fails some requests."
       properties:
         percent:
-          description: Their share of all requests.
+          description: The percentage of requests to fail.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
       required:
@@ -3688,29 +3733,33 @@ components:
         - allow
       - required:
         - deny
-      description: "Which requests are let in: none that `deny` matches, and where there is an `allow`, only those that it matches."
+      description: >-
+        Which requests are allowed. A request must not match `deny`, and must match
+        `allow` if that is set.
       properties:
         allow:
-          description: Only requests that match one of these alternatives are let in; none means all.
+          description: >-
+            Only requests that match one of these alternatives are allowed. Defaults to all
+            requests.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
           type: array
         close:
           description: >-
-            Closes the connection without a response; over HTTP/2 and HTTP/3 only the
-            stream.
+            Closes the connection without a response. With HTTP/2 and HTTP/3, only the
+            stream is closed.
           type: boolean
         deny:
           description: >-
-            Requests that match one of these alternatives are refused, also if `allow`
-            matches them.
+            Requests that match one of these alternatives are refused, even if they match
+            `allow`.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
           type: array
         status:
-          description: The status of a refusal, from 400 to 599; absent means 403.
+          description: The status for refused requests, from 400 to 599. Defaults to 403.
           maximum: 599
           minimum: 400
           type: integer
@@ -3721,13 +3770,13 @@ components:
       properties:
         "off":
           description: >-
-            Leaves them out. Without it, they are logged even if a site has turned the log
-            off.
+            If true, requests are not logged. Otherwise they are logged even if a site has
+            turned the log off.
           type: boolean
       type: object
     RuleActiveHealth:
       additionalProperties: false
-      description: Probes sent to every target. Exactly one of path, grpc and tcp.
+      description: Health checks sent to every target. Set exactly one of path, grpc and tcp.
       oneOf:
       - required:
         - path
@@ -3737,32 +3786,32 @@ components:
         - tcp
       properties:
         expect:
-          description: The text that the answer to a check with tcp has to contain.
+          description: The string that the response to a tcp check must contain.
           type: string
         grpc:
           allOf:
           - $ref: "#/components/schemas/RuleGrpcHealth"
-          description: grpc.health.v1 has to say that it is serving.
+          description: A grpc.health.v1 check, which must return SERVING.
         headers:
           additionalProperties:
             type: string
           description: >-
-            Headers for a check with path or grpc. Their values are hidden from those who
-            may not write the rule.
+            Headers for a path or grpc check. Their values are hidden from users without
+            write access to the rule.
           type: object
         host:
-          description: The Host that is asked for; absent means what requests of the rule have.
+          description: The Host header to send. Defaults to the one used for the rule's requests.
           type: string
         interval:
           description: The time between two checks; "10s" by default.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         path:
-          description: A GET that has to be answered with one of the statuses.
+          description: The path for a GET request, which must return one of the statuses.
           pattern: ^/
           type: string
         port:
-          description: The port that is checked; absent means that of the target.
+          description: The port to check. Defaults to the target's port.
           maximum: 65535
           minimum: 1
           type: integer
@@ -3772,23 +3821,21 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\"; absent means that the check uses TLS if the target does."
+          description: "\"http\" or \"https\". By default, the check uses TLS if the target does."
           type: string
         selectsRole:
           description: >-
-            The check selects the targets with a role, such as the primary of a database. A
-            target with another answer gets no traffic, and is no problem as long as one
-            target passes.
+            Uses the check to select targets by role, such as a database primary. A target
+            with a different response receives no traffic, and is not reported as a problem
+            as long as one target passes.
           type: boolean
         send:
           description: >-
-            The text that a check with tcp sends. It is hidden from those who may not write
-            the rule.
+            The string that a tcp check sends. It is hidden from users without write access
+            to the rule.
           type: string
         statuses:
-          description: >-
-            The statuses that pass a check with path, or their classes; absent means 2xx
-            and 3xx.
+          description: The statuses or status classes that pass a path check. Defaults to 2xx and 3xx.
           items:
             maximum: 599
             minimum: 200
@@ -3800,27 +3847,29 @@ components:
           type: array
         tcp:
           const: true
-          description: A connection has to be accepted; can only be true.
+          description: Checks that the target accepts a connection; can only be true.
           type: boolean
         timeout:
-          description: The time limit of one check, at most the interval; "2s" by default.
+          description: The timeout for one check, at most the interval; "2s" by default.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
     RuleAlternative:
       additionalProperties: false
-      description: "One way to match: all conditions that are given must hold."
+      description: One way to match a request. All conditions that are set must match.
       properties:
         clientAddress:
           description: >-
-            Networks and single addresses; the address of the client is in one of them. An
-            empty list is refused.
+            Networks or single addresses, one of which must contain the client address. The
+            list must not be empty.
           items:
             type: string
           minItems: 1
           type: array
         headerText:
-          description: Conditions on the text of headers. Any value of a repeated header is enough.
+          description: >-
+            Conditions on header values. A repeated header matches if any of its values
+            does.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
@@ -3829,19 +3878,19 @@ components:
           additionalProperties:
             type: string
           description: >-
-            Header names, in any case, with their exact values. The first value of a
-            repeated header is compared.
+            Header names (case-insensitive) and their exact values. For a repeated header,
+            the first value is compared.
           type: object
         hostRegex:
           description: A regular expression for the whole host, without its port.
           type: string
         methods:
-          description: Methods in upper case; none means any. GET does not include HEAD.
+          description: Methods in upper case. Defaults to any method. GET does not include HEAD.
           items:
             type: string
           type: array
         not:
-          description: Alternatives of which none may match.
+          description: Alternatives that must not match.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleCondition"
@@ -3849,12 +3898,12 @@ components:
         path:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
-          description: A condition on the path; absent means any path.
+          description: A condition on the path. Defaults to any path.
         peerAddress:
           description: >-
-            Networks and single addresses; the address of the connection is in one of them.
-            Behind a CDN it is the CDN's, and with the PROXY protocol it is the address in
-            that header.
+            Networks or single addresses, one of which must contain the connection's source
+            address. Behind a CDN, that is the CDN's address; with the PROXY protocol, it is
+            the address in the PROXY header.
           items:
             type: string
           minItems: 1
@@ -3866,8 +3915,8 @@ components:
           type: object
         queryText:
           description: >-
-            Conditions on the decoded text of query parameters. Any value of a repeated
-            parameter is enough.
+            Conditions on decoded query parameter values. A repeated parameter matches if
+            any of its values does.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
@@ -3878,7 +3927,7 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\": how the client reached the fleet; absent means either."
+          description: "The scheme that the client used: \"http\" or \"https\". Defaults to either."
           type: string
       type: object
     RuleBalance:
@@ -3886,12 +3935,15 @@ components:
       description: How a target is chosen.
       properties:
         boundedLoad:
-          description: "With the policy \"hash\": a target that has eight open requests, and a quarter more than its share, passes further ones on. For caches and shards, but not for sessions."
+          description: >-
+            With the "hash" policy, sends requests to another target once a target has
+            eight requests in flight and 25% more than its share. Suitable for caches and shards,
+            but not for sessions.
           type: boolean
         hash:
           allOf:
           - $ref: "#/components/schemas/RuleHashKey"
-          description: The key of the policy "hash", which requires it.
+          description: The hash key. Required for the "hash" policy.
         policy:
           description: "\"latency\" (default), \"least_requests\", \"round_robin\", \"first\" or \"hash\"."
           enum:
@@ -3903,24 +3955,24 @@ components:
           type: string
         regions:
           description: >-
-            The regions whose targets a node uses. The first entry for the node's region
-            applies; absent means that all regions are alike.
+            The regions whose targets a node uses. The first entry that matches the node's
+            region applies. By default, all regions are treated equally.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleRegionPreference"
           type: array
         spillBelow:
           description: >-
-            If less than this share of a level's weight is available, the next level is
-            used beside it; absent means only when no target is left.
+            If less than this share of a level's weight is available, traffic also spills
+            over to the next level. By default, that only happens when no target is left.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
         sticky:
           allOf:
           - $ref: "#/components/schemas/RuleSticky"
           description: >-
-            Keeps each visitor on one target, with a cookie that the proxy sets. Not with
-            the policy "hash".
+            Keeps each client on one target, using a cookie that the proxy sets. Cannot be
+            combined with the "hash" policy.
       type: object
     RuleBasicAuth:
       additionalProperties: false
@@ -3929,116 +3981,116 @@ components:
         - users
       - required:
         - usersFile
-      description: Basic authentication (RFC 7617); it needs users, usersFile or both.
+      description: Basic authentication (RFC 7617). Requires users, usersFile or both.
       properties:
         forward:
-          description: Whether the target gets `Authorization`, too.
+          description: Whether to forward the `Authorization` header to the target.
           type: boolean
         realm:
-          description: Shown by browsers; absent means "Restricted".
+          description: The realm that browsers show. Defaults to "Restricted".
           type: string
         userHeader:
-          description: The header in which the target receives the name of the user.
+          description: The header in which the target receives the user name.
           type: string
         users:
-          description: "Lines of htpasswd: a name, a colon and a hash of bcrypt, apr1 or SHA crypt. `tradewind password NAME` makes one. A token that may not write the rule reads \"…\" in place of the hash."
+          description: "Entries in htpasswd format: a name, a colon and a bcrypt, apr1 or SHA crypt hash. Generate one with `tradewind password NAME`. Tokens without write access to the rule see \"…\" instead of the hash."
           items:
             type: string
           type: array
         usersFile:
-          description: A file with lines of htpasswd in the directory `logins` of each node's --data.
+          description: An htpasswd file in the `logins` directory under each node's --data.
           type: string
       type: object
     RuleBuffering:
       additionalProperties: false
       description: >-
-        How much of messages is received before it is needed, so that slow clients do
-        not occupy targets.
+        How much of a request or response to buffer, so that slow clients do not tie up
+        targets.
       properties:
         request:
           description: >-
-            Request bodies up to this size are received before a target is chosen; absent
-            means "64KiB" where the length is known.
+            Request bodies up to this size are buffered before a target is chosen. Defaults
+            to "64KiB" for bodies of known length.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
         response:
-          description: So much of a response is received ahead of its client; absent means nothing.
+          description: >-
+            How much of a response to buffer ahead of the client. By default, responses are
+            not buffered.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
       type: object
     RuleCache:
       additionalProperties: false
-      description: A shared cache of responses (RFC 9111).
+      description: A shared response cache (RFC 9111).
       properties:
         errorTtl:
-          description: >-
-            The longest time for which errors other than 404 and 410 are kept; absent means
-            "5s".
+          description: The maximum time to cache errors other than 404 and 410. Defaults to "5s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         ignoreQuery:
           description: >-
-            Query parameters that are removed from the key and from the request to the
+            Query parameters to remove from the cache key and from the request to the
             target. A name may end with "*".
           items:
             type: string
           type: array
         "off":
-          description: Turns off the cache of a site for these requests.
+          description: Turns off a site's cache for these requests.
           type: boolean
         parent:
-          description: "Where a miss goes: \"auto\" (default) to a node near the target, \"none\" to the target, or the name of a region to a node of that region."
+          description: "Where to send a cache miss: \"auto\" (default) for a node near the target, \"none\" for the target itself, or a region name for a node in that region."
           type: string
         purgeFrom:
           description: >-
-            The networks of the clients whose PURGE requests purge the caches of all nodes.
-            Other clients get 403; absent means that PURGE is forwarded to the target.
+            The client networks whose PURGE requests purge the caches of all nodes. Other
+            clients get a 403. By default, PURGE is forwarded to the target.
           items:
             type: string
           type: array
         sessionCookies:
           description: >-
-            The cookies that make a response personal; "*" in a name stands for any text. A
-            request with one of them bypasses the cache, and other cacheable requests lose
-            their cookies. [none] means that no cookie matters; absent means that all cookies
-            are forwarded and count as credentials.
+            The cookies that personalise a response; "*" in a name is a wildcard. A request
+            with one of them bypasses the cache, and cookies are stripped from other
+            cacheable requests. Use [none] if no cookie affects responses. By default, all cookies
+            are forwarded and treated as credentials.
           items:
             type: string
           minItems: 1
           type: array
         staleIfError:
           description: >-
-            How long a stale response is used while all targets fail, unless it has
-            stale-if-error; absent means "1h".
+            How long to serve a stale response while all targets are failing, unless the
+            response has stale-if-error. Defaults to "1h".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         staleWhileRevalidate:
           description: >-
-            How long a stale response is used while it is revalidated, unless it has
-            stale-while-revalidate.
+            How long to serve a stale response while revalidating it, unless the response
+            has stale-while-revalidate.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         ttl:
           description: >-
-            The lifetime of responses with the status 200, 301 or 308 that state none. It
-            applies only to requests without credentials; absent means that such responses are
-            not stored.
+            The lifetime of 200, 301 and 308 responses that do not specify their own. Only
+            applies to requests without credentials. By default, such responses are not
+            cached.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
     RuleClientCertificate:
       additionalProperties: false
-      description: Requires a client certificate (mutual TLS), at match.hosts or at named ports.
+      description: Requires a client certificate (mutual TLS) for match.hosts or on named ports.
       properties:
         ca:
           description: >-
-            The certificates of up to 64 CAs in PEM form, one of which must have issued the
-            client's.
+            Up to 64 PEM-encoded CA certificates. One of these CAs must have issued the
+            client certificate.
           type: string
         commonNames:
           description: >-
-            The common name in the certificate's subject must be one of these; none means
-            any.
+            The common name in the certificate's subject must be one of these. Defaults to
+            any name.
           items:
             type: string
           minItems: 1
@@ -4046,20 +4098,22 @@ components:
         copyFields:
           additionalProperties:
             type: string
-          description: "Fields of the certificate that the target gets, and the headers for them: name, subject, issuer, pem and verified."
+          description: >-
+            Certificate fields to forward to the target, mapped to header names. The fields
+            are name, subject, issuer, pem and verified.
           type: object
         names:
           description: >-
-            A DNS name, a URI or the common name of the certificate must be one of these;
-            none means any.
+            The certificate must have one of these as a DNS name, a URI or its common name.
+            Defaults to any name.
           items:
             type: string
           minItems: 1
           type: array
         optional:
           description: >-
-            Whether a client without a certificate passes. One with a bad certificate never
-            does.
+            Whether to allow clients without a certificate. Clients with an invalid
+            certificate are always refused.
           type: boolean
         revokedFingerprints:
           description: Client certificates with these SHA-256 fingerprints are refused.
@@ -4070,7 +4124,7 @@ components:
         revokedSerials:
           description: >-
             Client certificates with these hexadecimal serial numbers are refused,
-            whichever CA has issued them.
+            regardless of the issuing CA.
           items:
             pattern: ^[0-9A-Fa-f:]+$
             type: string
@@ -4088,7 +4142,9 @@ components:
       description: Compresses responses for clients that accept it.
       properties:
         codings:
-          description: "\"zstd\", \"br\" and \"gzip\"; none means all three. If the client has no preference, the first one is used."
+          description: >-
+            Any of "zstd", "br" and "gzip". Defaults to all three. If the client has no
+            preference, the first one is used.
           items:
             enum:
             - zstd
@@ -4097,14 +4153,12 @@ components:
             type: string
           type: array
         minSize:
-          description: >-
-            Smaller responses are not compressed, if their length is known; absent means
-            "1KiB".
+          description: Responses known to be smaller than this are not compressed. Defaults to "1KiB".
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
         types:
           description: >-
-            Media types such as "text/css" or "text/*"; none means text, JSON, XML,
+            Media types such as "text/css" or "text/*". Defaults to text, JSON, XML,
             JavaScript, SVG, fonts and WebAssembly.
           items:
             type: string
@@ -4112,16 +4166,20 @@ components:
       type: object
     RuleCondition:
       additionalProperties: false
-      description: "An alternative inside `not`: the same without another `not`."
+      description: >-
+        An alternative inside `not`. It has the same fields, except that `not` cannot
+        be nested.
       properties:
         clientAddress:
-          description: Networks and single addresses; the address of the client is in one of them.
+          description: Networks or single addresses, one of which must contain the client address.
           items:
             type: string
           minItems: 1
           type: array
         headerText:
-          description: Conditions on the text of headers. Any value of a repeated header is enough.
+          description: >-
+            Conditions on header values. A repeated header matches if any of its values
+            does.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
@@ -4130,26 +4188,26 @@ components:
           additionalProperties:
             type: string
           description: >-
-            Header names, in any case, with their exact values. The first value of a
-            repeated header is compared.
+            Header names (case-insensitive) and their exact values. For a repeated header,
+            the first value is compared.
           type: object
         hostRegex:
           description: A regular expression for the whole host, without its port.
           type: string
         methods:
-          description: Methods in upper case; none means any. GET does not include HEAD.
+          description: Methods in upper case. Defaults to any method. GET does not include HEAD.
           items:
             type: string
           type: array
         path:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
-          description: A condition on the path; absent means any path.
+          description: A condition on the path. Defaults to any path.
         peerAddress:
           description: >-
-            Networks and single addresses; the address of the connection is in one of them.
-            Behind a CDN it is the CDN's, and with the PROXY protocol it is the address in
-            that header.
+            Networks or single addresses, one of which must contain the connection's source
+            address. Behind a CDN, that is the CDN's address; with the PROXY protocol, it is
+            the address in the PROXY header.
           items:
             type: string
           minItems: 1
@@ -4161,8 +4219,8 @@ components:
           type: object
         queryText:
           description: >-
-            Conditions on the decoded text of query parameters. Any value of a repeated
-            parameter is enough.
+            Conditions on decoded query parameter values. A repeated parameter matches if
+            any of its values does.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
@@ -4173,51 +4231,53 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\": how the client reached the fleet; absent means either."
+          description: "The scheme that the client used: \"http\" or \"https\". Defaults to either."
           type: string
       type: object
     RuleConnections:
       additionalProperties: false
-      description: The connections of a rule to its targets.
+      description: Settings for a rule's connections to its targets.
       properties:
         closeWithTarget:
           description: >-
-            Ends TCP, passthrough and WebSocket connections when their target fails its
-            health check or leaves the rule, and when the rule is deleted.
+            Closes TCP, passthrough and WebSocket connections when their target fails its
+            health check or is removed from the rule, or when the rule is deleted.
           type: boolean
         reuse:
           description: >-
-            With false, each request gets a new connection. That suits servers that handle
+            If false, each request uses a new connection. Useful for servers that handle
             one connection at a time.
           type: boolean
       type: object
     RuleCors:
       additionalProperties: false
-      description: Cross-origin resource sharing, as the Fetch standard has it.
+      description: Cross-origin resource sharing (CORS), as defined by the Fetch standard.
       properties:
         credentials:
           description: >-
-            Lets browsers send cookies and `Authorization`, too. Not together with the
+            Lets browsers send cookies and `Authorization`. Cannot be combined with the
             origin "*".
           type: boolean
         exposedHeaders:
           description: >-
-            Headers of responses that pages may read besides the usual ones; none means
-            those that the target exposes.
+            Response headers that pages may read in addition to the standard ones. Defaults
+            to those that the target exposes.
           items:
             type: string
           type: array
         headers:
-          description: Request headers that a preflight allows; none means those that it asks for.
+          description: >-
+            The request headers that a preflight response allows. Defaults to the requested
+            headers.
           items:
             type: string
           type: array
         maxAge:
-          description: How long browsers may keep the response to a preflight.
+          description: How long browsers may cache a preflight response.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         methods:
-          description: Methods that a preflight allows; none means the one that it asks for.
+          description: The methods that a preflight response allows. Defaults to the requested method.
           items:
             type: string
           type: array
@@ -4249,14 +4309,14 @@ components:
     RuleDrain:
       additionalProperties: false
       description: >-
-        The drain of a region. The id of the rule is "tradewind.drain." followed by the
+        Drains a region. The rule's id must be "tradewind.drain." followed by the
         region.
       properties:
         message:
           description: The reason, which `tradewind status` and the dashboard show.
           type: string
         region:
-          description: The region, as its nodes have it in --region.
+          description: The region, matching the --region of its nodes.
           type: string
       required:
       - region
@@ -4274,18 +4334,18 @@ components:
           anyOf:
           - $ref: "#/components/schemas/PassedConnections"
           - type: "null"
-          description: Only while connections are passed through.
+          description: Present only while connections are being passed through.
         failedShare:
           type:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         filters:
-          description: >-
-            All filters in the order in which requests pass them, if this rule alone was
-            asked for.
+          description: |-
+            All filters in the order in which they are applied. Present only when a single rule is
+            requested.
           items:
             $ref: "#/components/schemas/FilterEntry"
           type:
@@ -4294,17 +4354,19 @@ components:
         hedges:
           properties:
             lost:
-              description: Late requests whose hedged copy was sent, but not used. Covers the last minute.
+              description: >-
+                Late requests whose hedged copy was sent, but not used. Counted over the last
+                minute.
               minimum: 0
               type: integer
             withheld:
-              description: Late requests for which no hedged copy was sent. Covers the last minute.
+              description: Late requests for which no hedged copy was sent. Counted over the last minute.
               minimum: 0
               type: integer
             won:
               description: >-
-                Late requests whose client got the response to the hedged copy. Covers the last
-                minute.
+                Late requests whose client got the response to the hedged copy. Counted over
+                the last minute.
               minimum: 0
               type: integer
           required:
@@ -4327,7 +4389,7 @@ components:
             $ref: "#/components/schemas/Label"
           type: array
         origins:
-          description: Its regions and its worst nodes, if this rule alone was asked for.
+          description: Its regions and its worst nodes. Present only when a single rule is requested.
           items:
             $ref: "#/components/schemas/Origin"
           type: array
@@ -4340,7 +4402,7 @@ components:
           - number
           - "null"
         passes:
-          description: "`tls` or `tcp` if the rule passes connections through. Its figures then count connections."
+          description: "`tls` or `tcp` if the rule passes connections through. Its stats then count connections."
           type:
           - string
           - "null"
@@ -4352,7 +4414,7 @@ components:
           anyOf:
           - $ref: "#/components/schemas/PoolEntry"
           - type: "null"
-          description: The pool that the rule adds to.
+          description: The pool that the rule adds targets to.
         pools:
           description: The pools that the rule uses.
           items:
@@ -4377,7 +4439,7 @@ components:
           - number
           - "null"
         rejectedShare:
-          description: Only for a rule.
+          description: Present only for rules.
           type:
           - number
           - "null"
@@ -4387,12 +4449,12 @@ components:
           - "null"
         retries:
           description: >-
-            Attempts that followed a failed attempt of the same request. Covers the last
-            minute.
+            Attempts that followed a failed attempt of the same request. Counted over the
+            last minute.
           minimum: 0
           type: integer
         rulesAffected:
-          description: Only for a site.
+          description: The number of rules that the site affects. Present only for sites.
           minimum: 0
           type:
           - integer
@@ -4411,10 +4473,14 @@ components:
           - $ref: "#/components/schemas/Tls"
           - type: "null"
         trafficUnknown:
-          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          description: >-
+            True if none of the nodes reports its traffic, in which case zero values are
+            not meaningful.
           type: boolean
         traits:
-          description: What its bad requests have in common, if this rule alone was asked for.
+          description: >-
+            What its unsuccessful requests have in common. Present only when a single rule
+            is requested.
           items:
             $ref: "#/components/schemas/Trait"
           type: array
@@ -4434,7 +4500,7 @@ components:
       type: object
     RuleErrorPage:
       additionalProperties: false
-      description: A page for some statuses.
+      description: An error page for one or more statuses.
       oneOf:
       - required:
         - html
@@ -4442,15 +4508,17 @@ components:
         - file
       properties:
         file:
-          description: "In place of html: a file with the page. Its path begins at the folder of the rules."
+          description: >-
+            A file that contains the page, used instead of html. The path is relative to
+            the directory of the rules file.
           type: string
         html:
           description: >-
-            The page. {status}, {reason}, {detail} and {requestId} are filled in; any other
-            brace stands for itself. It may be empty.
+            The HTML of the page, which may be empty. {status}, {reason}, {detail} and
+            {requestId} are substituted; all other braces are literal.
           type: string
         replaceTargets:
-          description: Also replaces the errors that targets respond with.
+          description: Also replaces error responses from targets.
           type: boolean
         statuses:
           description: Statuses from 400 to 599, "4xx" or "5xx".
@@ -4474,10 +4542,10 @@ components:
       type: object
     RuleErrors:
       additionalProperties: false
-      description: Own pages in place of errors.
+      description: Custom error pages.
       properties:
         pages:
-          description: The first page that names the status is used.
+          description: The first page that matches the status is used.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleErrorPage"
@@ -4488,7 +4556,7 @@ components:
       type: object
     RuleFilter:
       additionalProperties: false
-      description: "One filter: exactly one field besides `when`."
+      description: One filter. Set exactly one field, plus an optional `when`.
       oneOf:
       - required:
         - access
@@ -4542,21 +4610,21 @@ components:
         access:
           allOf:
           - $ref: "#/components/schemas/RuleAccess"
-          description: Allows or denies requests, for example by the address of the client.
+          description: Allows or denies requests, for example by client address.
         accessLog:
           allOf:
           - $ref: "#/components/schemas/RuleAccessLog"
-          description: Keeps requests out of the access log.
+          description: Excludes requests from the access log.
         basicAuth:
           allOf:
           - $ref: "#/components/schemas/RuleBasicAuth"
-          description: "Basic authentication: asks for a name and a password."
+          description: "Basic authentication: requires a user name and password."
         cache:
           allOf:
           - $ref: "#/components/schemas/RuleCache"
           description: >-
-            Stores responses that may be shared, and answers later requests with them; {}
-            is enough.
+            Caches shareable responses and serves later requests from the cache. Use {} for
+            the defaults.
         clientCertificate:
           allOf:
           - $ref: "#/components/schemas/RuleClientCertificate"
@@ -4570,19 +4638,19 @@ components:
         compression:
           allOf:
           - $ref: "#/components/schemas/RuleCompression"
-          description: Compresses responses for clients that accept it; {} is enough.
+          description: Compresses responses for clients that accept it. Use {} for the defaults.
         cors:
           allOf:
           - $ref: "#/components/schemas/RuleCors"
-          description: "Cross-origin resource sharing: lets pages of other origins use the responses."
+          description: "Cross-origin resource sharing (CORS): lets pages from other origins use the responses."
         errors:
           allOf:
           - $ref: "#/components/schemas/RuleErrors"
-          description: Shows your own pages in place of errors.
+          description: Replaces error responses with custom pages.
         forwardAuth:
           allOf:
           - $ref: "#/components/schemas/RuleForwardAuth"
-          description: "Forward authentication: an auth service decides about each request."
+          description: "Forward authentication: an auth service allows or denies each request."
         groupHeaders:
           allOf:
           - $ref: "#/components/schemas/RuleGroupHeaders"
@@ -4594,9 +4662,7 @@ components:
         mirror:
           allOf:
           - $ref: "#/components/schemas/RuleMirror"
-          description: >-
-            Also sends a copy of requests to the targets of another rule, and drops the
-            response.
+          description: Mirrors requests to the targets of another rule, and discards their responses.
         passthrough:
           allOf:
           - $ref: "#/components/schemas/RulePassthrough"
@@ -4606,12 +4672,12 @@ components:
         rateLimit:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimit"
-          description: Limits the rate of requests of each client. Further requests get a 429.
+          description: Limits each client's request rate. Excess requests get a 429.
         redirect:
           allOf:
           - $ref: "#/components/schemas/RuleRedirect"
           description: >-
-            Redirects clients before the rule responds; ignored if it leads to the
+            Redirects clients before the rule responds. Ignored if the result is the
             requested URL.
         requestHeaders:
           allOf:
@@ -4628,15 +4694,15 @@ components:
         targetTls:
           allOf:
           - $ref: "#/components/schemas/RuleTargetTls"
-          description: Which certificates the https:// targets of this rule may have.
+          description: Which certificates to trust for this rule's https:// targets.
         tcp:
           allOf:
           - $ref: "#/components/schemas/RuleTcp"
-          description: Forwards TCP connections to the targets, whatever protocol they speak.
+          description: Forwards TCP connections to the targets, regardless of protocol.
         when:
           description: >-
-            The filter applies to requests that match one of these alternatives; absent
-            means to all.
+            Applies the filter only to requests that match one of these alternatives.
+            Defaults to all requests.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
@@ -4648,10 +4714,10 @@ components:
       description: A header name and one value.
       properties:
         name:
-          description: The name of the header, in any case.
+          description: The name of the header (case-insensitive).
           type: string
         value:
-          description: Fixed text.
+          description: A literal value.
           type: string
       required:
       - name
@@ -4659,20 +4725,20 @@ components:
       type: object
     RuleForwardAuth:
       additionalProperties: false
-      description: An auth service decides about each request.
+      description: An auth service allows or denies each request.
       properties:
         copyCookies:
           description: >-
-            The cookies that the client receives if the auth service sets them while it
-            approves a request; absent means all.
+            The cookies to pass to the client if the auth service sets them when it
+            approves a request. Defaults to all cookies.
           items:
             type: string
           minItems: 1
           type: array
         copyHeaders:
           description: >-
-            Headers that the target receives from the auth service's response, if its
-            status is from 200 to 299. Those of the client with these names are removed.
+            Headers to copy from the auth service's 2xx response to the request for the
+            target. Client headers with these names are removed.
           items:
             type: string
           type: array
@@ -4682,26 +4748,26 @@ components:
           type: string
         remember:
           description: >-
-            How long an approval is reused for requests with the same method, URL, client
-            address and headers, at most "5m"; absent means that each request is checked.
+            How long an approval is cached for requests with the same method, URL, client
+            address and headers, at most "5m". By default, every request is checked.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         rememberBy:
           allOf:
           - $ref: "#/components/schemas/RuleRememberBy"
           description: >-
-            Reuses an approval for all paths of the host if the credentials are the same;
-            it needs `remember`. Only for an auth service that gives a user either all paths
-            or none.
+            Reuses an approval for all paths of the host if the credentials are the same.
+            Requires `remember`. Only use this if the auth service grants a user either all
+            paths or none.
         rule:
           description: The id of the rule whose targets are the auth service.
           pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
           type: string
         signInUrl:
           description: >-
-            The page to which a client is redirected if the auth service answers 401. It
-            can contain {scheme} and {host}, and in its query {url} for the requested URL and
-            {uri} for its path and query.
+            The page to redirect the client to if the auth service responds with 401. The
+            URL can contain {scheme} and {host}. Its query can contain {url} for the requested
+            URL, and {uri} for the requested path and query.
           pattern: ^(/|(https?|\{scheme\})://)
           type: string
       required:
@@ -4710,7 +4776,7 @@ components:
       type: object
     RuleGroupHeaders:
       additionalProperties: false
-      description: Edits of request headers for some of a rule's targets.
+      description: Request header edits for some of a rule's targets.
       oneOf:
       - required:
         - group
@@ -4718,7 +4784,7 @@ components:
         - pool
       properties:
         add:
-          description: Headers that are added to the values of their name.
+          description: Headers to add, keeping any existing values.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleHeader"
@@ -4727,16 +4793,16 @@ components:
           description: The `group` of these targets.
           type: string
         pool:
-          description: "In place of group: the pool that they come from."
+          description: The pool that these targets come from. Use instead of group.
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
         remove:
-          description: Names of headers whose values are all removed.
+          description: The names of headers to remove.
           items:
             type: string
           type: array
         set:
-          description: Headers that replace all values of their name.
+          description: Headers to set, replacing any existing values.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleHeader"
@@ -4744,15 +4810,15 @@ components:
       type: object
     RuleGrpcHealth:
       additionalProperties: false
-      description: Whose health is asked for.
+      description: The gRPC service to check.
       properties:
         service:
-          description: A full service name; absent means the server as a whole.
+          description: A full service name. Defaults to the server as a whole.
           type: string
       type: object
     RuleHashKey:
       additionalProperties: false
-      description: What the hash policy hashes; exactly one field.
+      description: The key for the hash policy; set exactly one field.
       oneOf:
       - required:
         - header
@@ -4763,7 +4829,7 @@ components:
       properties:
         clientIp:
           const: true
-          description: The address of the client; can only be true.
+          description: The client address; can only be true.
           type: boolean
         cookie:
           description: The value of this cookie. The proxy does not set it.
@@ -4782,37 +4848,40 @@ components:
         - template
       properties:
         name:
-          description: The name of the header, in any case.
+          description: The name of the header (case-insensitive).
           type: string
         template:
-          description: "In filters, in place of value: text with {clientAddress}, {host}, {scheme}, {method}, {path}, {query}, {header.NAME} or {query.NAME}, which stand for what the client sent, or with captured parts; {{ is a brace."
+          description: >-
+            A template to use instead of value, only in filters. It can contain captured
+            groups, and the request's {clientAddress}, {host}, {scheme}, {method}, {path},
+            {query}, {header.NAME} or {query.NAME}. Use {{ for a literal brace.
           type: string
         value:
-          description: Fixed text.
+          description: A literal value.
           type: string
       required:
       - name
       type: object
     RuleHeaderEdits:
       additionalProperties: false
-      description: "Edits of headers: removed first, then set, then added."
+      description: Header edits, applied in the order remove, set, add.
       properties:
         add:
-          description: Headers that are added to the values of their name.
+          description: Headers to add, keeping any existing values.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleHeader"
           type: array
         remove:
-          description: Names of headers whose values are all removed.
+          description: The names of headers to remove.
           items:
             type: string
           type: array
         security:
-          description: "Only for responses: adds Strict-Transport-Security, X-Content-Type-Options, X-Frame-Options and Referrer-Policy, unless the response has them."
+          description: "Only for responses: adds Strict-Transport-Security, X-Content-Type-Options, X-Frame-Options and Referrer-Policy, unless the response already has them."
           type: boolean
         set:
-          description: Headers that replace all values of their name.
+          description: Headers to set, replacing any existing values.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleHeader"
@@ -4820,28 +4889,26 @@ components:
       type: object
     RuleHealth:
       additionalProperties: false
-      description: How targets are judged.
+      description: How the health of targets is determined.
       properties:
         active:
           allOf:
           - $ref: "#/components/schemas/RuleActiveHealth"
           description: >-
-            Health checks of every target, apart from traffic; absent means none. Exactly
-            one of path, grpc and tcp.
+            Active health checks for every target; disabled by default. Set exactly one of
+            path, grpc and tcp.
         outlier:
           allOf:
           - $ref: "#/components/schemas/RuleOutlier"
-          description: The ejection of targets whose responses to clients fail. It is on by default.
+          description: Ejects targets that fail client requests. Enabled by default.
         standby:
           allOf:
           - $ref: "#/components/schemas/RuleActiveHealth"
-          description: The health check of the targets with a priority above 0, in place of active.
+          description: The health check to use instead of active for targets with a priority above 0.
       type: object
     RuleJwt:
       additionalProperties: false
-      description: >-
-        Requests need a signed token (RFC 7519); it needs exactly one of keysUrl and
-        keysFile.
+      description: Requires a signed token (RFC 7519). Set exactly one of keysUrl and keysFile.
       oneOf:
       - required:
         - keysUrl
@@ -4849,7 +4916,7 @@ components:
         - keysFile
       properties:
         audience:
-          description: The claim aud must have one of these values; none means any.
+          description: Accepted values of the aud claim. Defaults to any audience.
           items:
             type: string
           type: array
@@ -4857,48 +4924,48 @@ components:
           additionalProperties:
             type: string
           description: >-
-            Other claims that the token must have. A name with dots also finds a nested
-            claim, such as realm_access.roles. Of scope and scp, the token must have each of the
-            given words.
+            Other claims that the token must have. A name with dots also matches a nested
+            claim, such as realm_access.roles. For scope and scp, the token must contain every
+            listed word.
           type: object
         copyClaims:
           additionalProperties:
             type: string
-          description: Claims that the target gets, and the headers for them.
+          description: Claims to forward to the target, mapped to header names.
           type: object
         issuer:
-          description: The value that the claim iss must have; absent means any.
+          description: The required value of the iss claim. Defaults to any issuer.
           type: string
         issuers:
-          description: >-
-            Several values of which the claim iss must have one, in place of issuer or in
-            addition to it.
+          description: Accepted values of the iss claim, instead of or in addition to issuer.
           items:
             type: string
           type: array
         keysFile:
           description: >-
-            A file with the keys of the issuer in the directory `logins` of each node's
+            A file with the issuer's keys, in the `logins` directory under each node's
             --data.
           type: string
         keysUrl:
-          description: The URL of the keys of the issuer (JWKS, RFC 7517).
+          description: The URL of the issuer's keys (JWKS, RFC 7517).
           type: string
         tokenCookie:
           description: >-
-            The cookie with the token. If tokenHeader is given too, a token in that header
-            takes precedence.
+            The cookie that contains the token. If tokenHeader is also set, a token in that
+            header takes precedence.
           type: string
         tokenHeader:
-          description: "The header with the token. Without this and tokenCookie, it is `Authorization: Bearer`."
+          description: "The header that contains the token. If neither this nor tokenCookie is set, `Authorization: Bearer` is used."
           type: string
       type: object
     RuleLimits:
       additionalProperties: false
-      description: What is refused before it costs anything.
+      description: Limits that refuse requests before they consume resources.
       properties:
         maxInFlight:
-          description: Concurrent requests of this rule at each node. Further ones get a 503.
+          description: >-
+            The maximum number of concurrent requests for this rule on each node. Excess
+            requests get a 503.
           maximum: 4294967295
           minimum: 1
           type: integer
@@ -4909,24 +4976,26 @@ components:
       type: object
     RuleMatch:
       additionalProperties: false
-      description: Which requests a rule takes.
+      description: Which requests a rule handles.
       properties:
         any:
-          description: Alternatives, of which one has to match; none means every request.
+          description: Alternatives, at least one of which must match. Defaults to all requests.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
           type: array
         hosts:
-          description: "\"shop.example.com\" or \"*.shop.example.com\" (one or more labels); none means any host."
+          description: >-
+            Hosts such as "shop.example.com" or "*.shop.example.com" (one or more labels).
+            Defaults to any host.
           items:
             type: string
           type: array
         ports:
           description: >-
-            The names of ports that nodes open with --port; "default" stands for --listen
-            and --listen-tls. Without it, a rule applies at "default", and a site or
-            maintenance at every port.
+            The names of ports that nodes open with --port; "default" means --listen and
+            --listen-tls. If omitted, a rule applies to "default", and a site or maintenance
+            rule applies to every port.
           items:
             pattern: ^[a-z][-a-z0-9]{0,62}$
             type: string
@@ -4934,21 +5003,21 @@ components:
       type: object
     RuleMirror:
       additionalProperties: false
-      description: Where copies of requests are sent.
+      description: Mirrors requests to another rule's targets.
       properties:
         maxBody:
-          description: A request with a larger body is not copied; absent means 1MiB.
+          description: Requests with a larger body are not mirrored. Defaults to 1MiB.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
         omitBody:
-          description: Sends the copies without a body.
+          description: Sends mirrored requests without a body.
           type: boolean
         percent:
-          description: The share of the requests that is copied; absent means 100%.
+          description: The percentage of requests to mirror. Defaults to 100%.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
         rule:
-          description: The id of the rule whose targets get them.
+          description: The id of the rule whose targets receive the mirrored requests.
           pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
           type: string
       required:
@@ -4956,7 +5025,7 @@ components:
       type: object
     RuleNodeSelector:
       additionalProperties: false
-      description: Where a rule is in force; empty means everywhere.
+      description: The nodes on which a rule is active; empty means all nodes.
       properties:
         labels:
           additionalProperties:
@@ -4971,15 +5040,15 @@ components:
       type: object
     RuleOutlier:
       additionalProperties: false
-      description: Verdicts from the answers to real requests.
+      description: Outlier detection, based on the responses to real requests.
       properties:
         consecutive:
-          description: Failures in a row that eject a target; 5 by default.
+          description: The number of consecutive failures that eject a target; 5 by default.
           maximum: 1000
           minimum: 1
           type: integer
         ejectFor:
-          description: The longest ejection; "30s" by default.
+          description: The maximum ejection time; "30s" by default.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         maxEjected:
@@ -4991,19 +5060,17 @@ components:
       type: object
     RulePassthrough:
       additionalProperties: false
-      description: >-
-        TLS passthrough by server name (SNI). The rule needs match.hosts and https://
-        targets.
+      description: TLS passthrough by server name (SNI). Requires match.hosts and https:// targets.
       properties:
         proxyProtocol:
           description: >-
-            Begins each connection to a target with a header of the PROXY protocol, version
-            2.
+            Sends a PROXY protocol version 2 header at the start of each connection to a
+            target.
           type: boolean
         startTls:
           description: >-
-            The protocol with which clients may ask for TLS before their handshake; can
-            only be "postgres".
+            The protocol that clients may use to request TLS before the handshake. Only
+            "postgres" is supported.
           enum:
           - postgres
           type: string
@@ -5011,11 +5078,10 @@ components:
     RulePathMatch:
       additionalProperties: false
       description: >-
-        A condition on the path; exactly one field. It is held against the path without
-        its query, with nothing percent-encoded that need not be, and without "."
-        segments; targets get the path as it was sent. A request with a ".." segment is
-        refused, however that is spelt ("%2e%2e", "..%2F"), and so is one with "." beside an
-        encoded slash.
+        A condition on the path; set exactly one field. Before matching, the query,
+        unnecessary percent-encoding and "." segments are removed; targets receive the
+        original path. A request is refused if its path has a ".." segment in any encoding
+        ("%2e%2e", "..%2F"), or a "." next to an encoded slash.
       oneOf:
       - required:
         - prefix
@@ -5025,17 +5091,15 @@ components:
         - regex
       properties:
         exact:
-          description: The whole path; "/login/" is another one than "/login".
+          description: Matches the whole path; "/login/" and "/login" are different paths.
           pattern: ^/
           type: string
         prefix:
-          description: "Whole segments: \"/api\" takes \"/api\" and \"/api/x\", not \"/apix\"."
+          description: "Matches whole segments: \"/api\" matches \"/api\" and \"/api/x\", but not \"/apix\"."
           pattern: ^/
           type: string
         regex:
-          description: >-
-            A regular expression for the whole path, without look-around and
-            back-references.
+          description: A regular expression for the whole path, without look-around or back-references.
           type: string
       type: object
     RulePool:
@@ -5044,8 +5108,8 @@ components:
       properties:
         name:
           description: >-
-            The name by which rules use the pool. Any number of rules may add targets to
-            one name.
+            The name that rules use to refer to the pool. Any number of rules may add
+            targets to the same pool.
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
       required:
@@ -5053,28 +5117,32 @@ components:
       type: object
     RuleRateLimit:
       additionalProperties: false
-      description: How many requests of a client are let in.
+      description: Limits each client's request rate.
       properties:
         burst:
-          description: How many requests may come at once; absent means the number in the rate.
+          description: How many requests are allowed in a burst. Defaults to the count in the rate.
           maximum: 1000000
           minimum: 1
           type: integer
         dryRun:
-          description: "Refuses nothing: `tradewind top` and the dashboard show what would be refused."
+          description: >-
+            Does not refuse any requests; `tradewind top` and the dashboard show what would
+            be refused.
           type: boolean
         key:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimitKey"
           description: >-
-            Whose requests are counted together; absent means those of one client address,
-            for IPv6 of one /64.
+            The key by which requests are counted. Defaults to the client address, or its
+            /64 for IPv6.
         rate:
-          description: "Requests of one client over a longer time: \"10/s\", \"100/min\", \"1000/h\" or \"5000/day\"."
+          description: >-
+            The sustained rate per client, such as "10/s", "100/min", "1000/h" or
+            "5000/day".
           pattern: ^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$
           type: string
         scope:
-          description: "\"node\" (default): each node has the whole limit. \"fleet\": all nodes together."
+          description: "\"node\" (default) applies the limit to each node separately. \"fleet\" shares it across all nodes."
           enum:
           - node
           - fleet
@@ -5085,8 +5153,8 @@ components:
     RuleRateLimitKey:
       additionalProperties: false
       description: >-
-        Whose requests are counted together; exactly one field. A request without the
-        header or the cookie counts by its client address.
+        The key by which requests are counted; set exactly one field. A request without
+        the header or cookie is counted by its client address.
       oneOf:
       - required:
         - header
@@ -5103,13 +5171,15 @@ components:
           type: string
         template:
           description: >-
-            Text with {clientAddress}, {host}, {scheme}, {method}, {path}, {query},
-            {header.NAME}, {query.NAME} or captured parts.
+            A template with {clientAddress}, {host}, {scheme}, {method}, {path}, {query},
+            {header.NAME}, {query.NAME} or captured groups.
           type: string
       type: object
     RuleReady:
       additionalProperties: false
-      description: What a node needs in order to be ready, besides being in service; {} is enough.
+      description: >-
+        What a node needs to be ready, in addition to being in service. Use {} if
+        nothing else is required.
       properties:
         rules:
           description: >-
@@ -5123,38 +5193,43 @@ components:
     RuleRedirect:
       additionalProperties: false
       description: >-
-        Sends the client elsewhere; what is absent stays as requested. Requests for the
-        very URL that it leads to fall to the next rule that matches.
+        Redirects the client. Parts that are not set are taken from the request. A
+        request that would be redirected to its own URL falls through to the next matching
+        rule.
       minProperties: 1
       properties:
         host:
-          description: The host, with a port if it needs one; absent means as requested.
+          description: The host, with an optional port. Defaults to the host of the request.
           type: string
         hostTemplate:
-          description: "In place of host: text with {host}, and with parts that the conditions of the rule capture: {subdomain} for what \"*.\" stands for, and named groups of regex and hostRegex."
+          description: "A template to use instead of host. It can contain {host} and values captured by the rule's conditions: {subdomain} for the part matched by \"*.\", and the named groups of regex and hostRegex."
           type: string
         keepPort:
           const: true
-          description: "In place of port: keeps the port of the request, even if the scheme or the host changes."
+          description: >-
+            Keeps the port of the request, even if the scheme or host changes. Use instead
+            of port.
           type: boolean
         path:
-          description: "Replaces the path. Keeps the query of the request, unless it has its own: \"/new?\" drops it."
+          description: "Replaces the path. The request's query is kept unless this value has its own: \"/new?\" drops it."
           pattern: ^/
           type: string
         pathTemplate:
-          description: "In place of path: text with values of the request, such as {path}, and captured parts."
+          description: >-
+            A template to use instead of path. It can contain request values, such as
+            {path}, and captured groups.
           type: string
         port:
           description: >-
-            Absent means the port of the request, and that of the scheme where scheme or
-            host change.
+            Defaults to the port of the request, or to the scheme's default port if the
+            scheme or host changes.
           maximum: 65535
           minimum: 1
           type: integer
         prefix:
           description: >-
-            Replaces the matched prefix; only where every alternative has a prefix path.
-            Excludes path.
+            Replaces the matched prefix. Requires a path prefix in every alternative, and
+            cannot be combined with path.
           pattern: ^/
           type: string
         scheme:
@@ -5163,12 +5238,12 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\"; absent means as requested."
+          description: "\"http\" or \"https\". Defaults to the scheme of the request."
           type: string
         status:
           description: >-
-            301, 302, 303, 307 or 308; absent means 302. 301 and 308 are permanent; 307 and
-            308 keep the method and the body.
+            301, 302 (default), 303, 307 or 308. 301 and 308 are permanent; 307 and 308
+            preserve the method and body.
           enum:
           - 301
           - 302
@@ -5184,14 +5259,14 @@ components:
       description: The regions that some nodes use, in order of preference.
       properties:
         from:
-          description: The regions of the nodes that this entry is for; none means all nodes.
+          description: The regions of the nodes that this entry applies to. Defaults to all nodes.
           items:
             type: string
           type: array
         use:
           description: >-
-            Up to four steps, each a list of regions, "own" or "any". A target in no step
-            is never used from these nodes.
+            Up to four steps, each a list of regions, "own" or "any". These nodes never use
+            a target that is not in any step.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleRegionStep"
@@ -5226,8 +5301,8 @@ components:
       - required:
         - headers
       description: >-
-        The credentials by which an auth service decides; it needs identityHeader, and
-        cookies, headers or both.
+        The credentials that the auth service bases its decision on. Requires
+        identityHeader, and at least one of cookies and headers.
       properties:
         cookies:
           description: The cookies that hold credentials.
@@ -5242,7 +5317,7 @@ components:
         identityHeader:
           description: >-
             The header in which the auth service returns the user. An approval without it,
-            such as one for a public page, is reused only for an equal request.
+            such as one for a public page, is only reused for identical requests.
           type: string
       required:
       - identityHeader
@@ -5261,7 +5336,7 @@ components:
             - $ref: "#/components/schemas/RuleFixedHeader"
           type: array
         status:
-          description: 200 to 599; absent means 200, and 503 for maintenance.
+          description: 200 to 599. Defaults to 200, or 503 for maintenance.
           maximum: 599
           minimum: 200
           type: integer
@@ -5269,9 +5344,9 @@ components:
     RuleRetry:
       additionalProperties: false
       description: >-
-        When a failed attempt is made again. What a target over HTTP/2 did not process
-        because it ended its connection, or refused the stream, is sent again in any
-        case, up to three times.
+        When to retry a failed attempt. A request that an HTTP/2 target did not
+        process, because it closed the connection or refused the stream, is always resent, up to
+        three times.
       properties:
         attempts:
           description: >-
@@ -5287,8 +5362,8 @@ components:
           description: Limits the retries of the rule at each node.
         grpcStatuses:
           description: >-
-            The statuses after which a gRPC call is repeated. They declare all calls of the
-            rule safe to repeat.
+            The statuses on which to retry a gRPC call. Setting this declares all of the
+            rule's calls safe to retry.
           items:
             anyOf:
             - enum:
@@ -5319,13 +5394,13 @@ components:
           type: boolean
         methods:
           description: >-
-            Further methods that are safe to repeat, also after a target may have processed
-            the request.
+            Additional methods that are safe to retry, even if a target may already have
+            processed the request.
           items:
             type: string
           type: array
         "on":
-          description: "The failures that are repeated: \"connect_failure\", \"refused_stream\" or a status code such as \"503\". By default they are failures to connect, and a GET, HEAD or OPTIONS without a body whose connection ends before any response."
+          description: "The failures to retry: \"connect_failure\", \"refused_stream\" or a status code such as \"503\". By default, connection failures are retried, as is a GET, HEAD or OPTIONS without a body whose connection closes before any response."
           items:
             anyOf:
             - enum:
@@ -5344,12 +5419,12 @@ components:
       type: object
     RuleRetryBudget:
       additionalProperties: false
-      description: How much of the load may be repeats.
+      description: Limits how much of the load can be retries.
       properties:
         minPerSecond:
           description: >-
-            Retries that are allowed in addition to the share; 10 by default. They do not
-            cover timeouts while most attempts fail.
+            Retries per second that are allowed in addition to the share; 10 by default.
+            They cannot be used for timeouts while most attempts are failing.
           maximum: 1000000
           minimum: 0
           type: integer
@@ -5366,18 +5441,20 @@ components:
       type: object
     RuleRewrite:
       additionalProperties: false
-      description: Changes what the target sees; path and prefix exclude each other.
+      description: >-
+        Rewrites the request that the target receives. path and prefix are mutually
+        exclusive.
       minProperties: 1
       properties:
         host:
-          description: The Host that the target receives.
+          description: The Host header that the target receives.
           type: string
         hostTemplate:
-          description: "In place of host: text with {host} and captured parts."
+          description: A template to use instead of host. It can contain {host} and captured groups.
           type: string
         mapPaths:
           description: >-
-            Also maps relative URLs in responses, and the paths of cookies, back to the old
+            Also maps relative URLs and cookie paths in responses back to the original
             prefix.
           type: boolean
         path:
@@ -5385,13 +5462,15 @@ components:
           pattern: ^/
           type: string
         pathTemplate:
-          description: "In place of path: text with values of the request, such as {path}, and captured parts."
+          description: >-
+            A template to use instead of path. It can contain request values, such as
+            {path}, and captured groups.
           type: string
         prefix:
           description: >-
-            Replaces the matched prefix, and "/" removes it; only where every alternative
-            has a prefix path. What follows it stays as it was sent; the target receives the
-            old prefix in X-Forwarded-Prefix.
+            Replaces the matched prefix; "/" removes it. Requires a path prefix in every
+            alternative. The rest of the path is unchanged, and the target receives the
+            original prefix in X-Forwarded-Prefix.
           pattern: ^/
           type: string
       type: object
@@ -5424,13 +5503,11 @@ components:
         balance:
           allOf:
           - $ref: "#/components/schemas/RuleBalance"
-          description: How a target is chosen; absent means by latency.
+          description: How a target is chosen. Defaults to balancing by latency.
         buffering:
           allOf:
           - $ref: "#/components/schemas/RuleBuffering"
-          description: >-
-            How much of a body is received ahead, so that slow clients do not occupy
-            targets.
+          description: How much of a body to buffer, so that slow clients do not tie up targets.
         connections:
           allOf:
           - $ref: "#/components/schemas/RuleConnections"
@@ -5439,13 +5516,13 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleDrain"
           description: >-
-            Makes the ready rules in one region answer 503. `tradewind drain --region`
-            writes such a rule.
+            Makes the ready rules in one region respond with 503. `tradewind drain
+            --region` creates this rule.
         filters:
           description: >-
-            Checks and changes of requests and responses. Each entry has one filter, and
-            may have `when`. Requests pass the kinds of filters in a fixed order, whatever the
-            order of the entries.
+            Filters that check or modify requests and responses. Each entry has one filter
+            and an optional `when`. The kinds of filters run in a fixed order, regardless of
+            the order of the entries.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleFilter"
@@ -5456,11 +5533,13 @@ components:
           description: Health checks, and the ejection of targets that fail.
         home:
           description: >-
-            A region. The nodes of this region prefer this rule to those that have the same
-            host and another `home`.
+            The rule's home region. Nodes in this region prefer this rule to rules with the
+            same host and a different `home`.
           type: string
         hostHeader:
-          description: "The Host that a target receives: \"client\", the default, is the one that the client has sent. With \"target\", each target receives its own name, as hosting platforms require."
+          description: >-
+            The Host header that targets receive. "client" (default) forwards the client's
+            value. "target" sends each target its own name, as hosting platforms require.
           enum:
           - client
           - target
@@ -5473,35 +5552,37 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleRespond"
           description: >-
-            A fixed response that takes precedence over all other rules of the hosts; its
+            A fixed response that takes precedence over all other rules for the hosts; its
             default status is 503.
         match:
           allOf:
           - $ref: "#/components/schemas/RuleMatch"
-          description: Which requests the rule takes; absent means every request.
+          description: Which requests the rule handles. Defaults to all requests.
         nodes:
           allOf:
           - $ref: "#/components/schemas/RuleNodeSelector"
-          description: The nodes at which the rule is in force; absent means all.
+          description: The nodes on which the rule is active. Defaults to all nodes.
         notify:
           description: >-
-            With false, the failures of this rule and its targets are never posted, and
-            raise no alert. That suits staging and previews.
+            If false, failures of this rule and its targets never trigger notifications or
+            alerts. Useful for staging and preview environments.
           type: boolean
         pool:
           allOf:
           - $ref: "#/components/schemas/RulePool"
           description: >-
-            Makes the rule add its targets to a pool, which other rules use. It takes no
-            requests itself.
+            Adds the rule's targets to a pool that other rules can use. The rule does not
+            handle requests itself.
         ready:
           allOf:
           - $ref: "#/components/schemas/RuleReady"
-          description: "Answers the health checks of DNS providers and BGP speakers: 200 while this node should get clients, and 503 otherwise. It takes precedence over all other rules."
+          description: "Responds to health checks from DNS providers and BGP speakers: 200 while this node should receive traffic, and 503 otherwise. It takes precedence over all other rules."
         redirect:
           allOf:
           - $ref: "#/components/schemas/RuleRedirect"
-          description: Sends the client to another URL. What is not given stays as it was requested.
+          description: >-
+            Redirects the client to another URL. Parts that are not set are taken from the
+            request.
         respond:
           allOf:
           - $ref: "#/components/schemas/RuleRespond"
@@ -5509,11 +5590,11 @@ components:
         retry:
           allOf:
           - $ref: "#/components/schemas/RuleRetry"
-          description: When a failed attempt is repeated.
+          description: When to retry a failed attempt.
         site:
           allOf:
           - $ref: "#/components/schemas/RuleSite"
-          description: "Makes the rule a site, which answers nothing: its filters, limits, timeouts and retry apply to every request of its match.hosts, whichever rule takes it."
+          description: "Makes the rule a site. A site does not handle requests itself: its filters, limits, timeouts and retry apply to every request for its match.hosts, whichever rule handles it."
         targets:
           description: The servers that requests are forwarded to.
           items:
@@ -5524,12 +5605,12 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleTimeouts"
           description: >-
-            Time limits of one request; "0s" means no limit. The limit that ends first
+            Timeouts for one request; "0s" means no limit. The first timeout to expire
             applies.
         waitForTarget:
           description: >-
-            How long a request waits while no target accepts connections or passes its
-            health check; absent means that it fails at once.
+            How long a request waits if no target accepts connections or passes its health
+            check. By default, the request fails immediately.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       then:
@@ -5540,24 +5621,24 @@ components:
       type: object
     RuleSite:
       additionalProperties: false
-      description: Says that a rule is a site; what applies stands beside it.
+      description: Marks a rule as a site. The site's settings go next to this key, not inside it.
       properties: {}
       type: object
     RuleSticky:
       additionalProperties: false
-      description: The cookie that keeps a visitor on one target.
+      description: The cookie that keeps a client on one target.
       properties:
         cookie:
           description: The name of the cookie.
           type: string
         maxAge:
           description: >-
-            How long the cookie lasts without a request, at most "24h"; absent means until
-            the browser ends.
+            How long the cookie lasts without a request, at most "24h". By default, it
+            lasts until the browser is closed.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         path:
-          description: The path of the cookie; absent means "/".
+          description: The path of the cookie. Defaults to "/".
           pattern: ^/
           type: string
         sameSite:
@@ -5581,33 +5662,32 @@ components:
       properties:
         group:
           description: >-
-            Names the set that the target belongs to. Targets without one are a set with
-            those of equal weight that have none either, whether or not other targets of the
-            rule name theirs.
+            The name of the set that the target belongs to. Targets without a group form
+            one set per weight, even if other targets of the rule have a group.
           type: string
         idleTimeout:
           description: >-
-            After how long without a request the target closes a connection; absent means
-            what it announces, or what is observed.
+            How long the target keeps an idle connection open. Defaults to the timeout that
+            the target announces, or the one that is observed.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         latencyHint:
-          description: The network round trip that is expected before anything was measured.
+          description: The expected round-trip time, used until there are measurements.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         leaving:
           description: >-
-            The target gets only the requests whose sticky cookie names it, while other
-            targets are available.
+            While other targets are available, this target only receives requests whose
+            sticky cookie selects it.
           type: boolean
         pool:
-          description: "In place of url: all targets of this pool, as one set with this weight."
+          description: Uses all targets of this pool as one set with this weight. Use instead of url.
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
         priority:
           description: >-
-            From 0 (default) to 7. A higher number gets requests only while the lower ones
-            have too few available targets.
+            From 0 (default) to 7. Targets with a higher number only receive requests while
+            too few targets with lower numbers are available.
           maximum: 7
           minimum: 0
           type: integer
@@ -5616,16 +5696,18 @@ components:
           - enum:
             - http/1.1
           - pattern: ^([Hh][Tt][Tt][Pp][/][1][.][1])$
-          description: "\"http/1.1\" does not offer HTTP/2 to an https:// target; absent means what both ends agree on."
+          description: >-
+            Set to "http/1.1" to disable HTTP/2 for an https:// target. By default, the
+            protocol is negotiated.
           type: string
         region:
-          description: The region of the target, as nodes have it in --region.
+          description: The target's region, matching the --region of nodes.
           type: string
         serverName:
           description: >-
-            The DNS name that the certificate of an https:// target must have, and that is
-            sent as SNI; absent means the url's host, and "{host}" the name in the Host that
-            the target gets.
+            The DNS name to send as SNI and to verify in the certificate of an https://
+            target. Defaults to the host in url. "{host}" uses the name in the Host header that
+            the target receives.
           type: string
         url:
           description: http://, https://, h2c:// or tcp:// with a host and a port, and without a path.
@@ -5633,15 +5715,21 @@ components:
           type: string
         via:
           description: |-
-            "region": only nodes of the target's region connect to it, the others send their requests to one of them. The same url may then stand in a rule once for each region.
+            "region": only nodes in the target's region connect to it, and other nodes relay their requests through one of them. The same url can then appear in a rule once per region.
 
-            "fallback": every node connects to it, and uses a relay of its region while it cannot.
+            "fallback": every node connects directly, and uses a relay in the target's region while it cannot.
           enum:
           - region
           - fallback
           type: string
         weight:
-          description: "Share of the traffic; absent means 1, 0 means none. Targets of one set share what their weights add up to: inside it the balance policy decides. The sets get their shares at any load and for any latencies; that of a set without an available target goes to the others in proportion. \"hash\" gives each set its share of the keys, and \"first\" knows neither shares nor sets."
+          description: >-
+            The target's share of the traffic. Defaults to 1; 0 means no traffic. Each set
+            of targets receives the sum of its weights, and the balance policy chooses within
+            the set. The split between sets does not depend on load or latency. If a set has
+            no available target, its share is divided proportionally among the others. The
+            "hash" policy gives each set its share of the keys, and "first" ignores shares and
+            sets.
           maximum: 1000000
           minimum: 0
           type: integer
@@ -5657,7 +5745,7 @@ components:
     RuleTargetTls:
       additionalProperties: false
       description: >-
-        Replaces the CAs that nodes trust for the targets of one rule. It has one of
+        Replaces the CAs that nodes trust for one rule's targets. Set exactly one of
         the two fields.
       oneOf:
       - required:
@@ -5666,47 +5754,49 @@ components:
         - insecureSkipVerify
       properties:
         ca:
-          description: The certificates of the trusted CAs, in PEM form.
+          description: The PEM-encoded certificates of the trusted CAs.
           type: string
         insecureSkipVerify:
           const: true
           description: >-
-            Accepts every certificate. Connections are encrypted, but the target is not
+            Accepts any certificate. Connections are encrypted, but the target is not
             authenticated.
           type: boolean
       type: object
     RuleTcp:
       additionalProperties: false
       description: >-
-        TCP forwarding. The rule needs tcp:// targets. Without match.hosts, it takes
-        all of match.ports.
+        TCP forwarding. Requires tcp:// targets. Without match.hosts, the rule handles
+        all connections on match.ports.
       properties:
         alpn:
-          description: The protocols that the node offers in that handshake (ALPN).
+          description: The protocols that the node offers in the TLS handshake (ALPN).
           items:
             type: string
           type: array
         proxyProtocol:
           description: >-
-            Begins each connection to a target with a header of the PROXY protocol, version
-            2.
+            Sends a PROXY protocol version 2 header at the start of each connection to a
+            target.
           type: boolean
         startTls:
           description: >-
-            With terminateTls, the protocol with which clients may ask for TLS; can only be
-            "postgres".
+            With terminateTls, the protocol that clients may use to request TLS. Only
+            "postgres" is supported.
           enum:
           - postgres
           type: string
         terminateTls:
           description: >-
-            Clients use TLS, which the node terminates. The server name (SNI) is compared
-            with match.hosts.
+            Terminates the client's TLS at the node. The server name (SNI) is matched
+            against match.hosts.
           type: boolean
       type: object
     RuleTextMatch:
       additionalProperties: false
-      description: "A condition on the values of a header, or of a query parameter once it is decoded: exactly one of exact, contains, regex and present."
+      description: >-
+        A condition on the values of a header or a decoded query parameter. Requires
+        exactly one of exact, contains, regex and present.
       oneOf:
       - required:
         - exact
@@ -5718,52 +5808,62 @@ components:
         - present
       properties:
         contains:
-          description: A part of the text.
+          description: Matches a substring of the value.
           type: string
         exact:
-          description: The whole text.
+          description: Matches the whole value.
           type: string
         ignoreCase:
-          description: Upper and lower case of ASCII letters are the same.
+          description: Ignores the case of ASCII letters.
           type: boolean
         name:
           description: The name of the header or of the parameter.
           type: string
         present:
-          description: "true: there is a value, even an empty one; false: there is none."
+          description: >-
+            If true, a value must be present, even an empty one. If false, it must be
+            absent.
           type: boolean
         regex:
           description: >-
-            A regular expression without look-around and back-references. It matches
-            anywhere unless it has "^" and "$".
+            A regular expression, without look-around or back-references. It matches
+            anywhere in the value unless it is anchored with "^" and "$".
           type: string
       required:
       - name
       type: object
     RuleTimeouts:
       additionalProperties: false
-      description: "Deadlines of one request; absent means the default, \"0s\" no limit. The one that ends first applies: validation warns where another one is never reached."
+      description: >-
+        Timeouts for one request. Omitted fields use their defaults, and "0s" means no
+        limit. The first timeout to expire applies, and validation warns about timeouts
+        that can never be reached.
       properties:
         connect:
-          description: Opening a connection to a target; "3s" by default.
+          description: The timeout for connecting to a target. Defaults to "3s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         idle:
-          description: "From one read or write to the next: in the bodies, in streams and in tunnels; \"5m\" by default."
+          description: >-
+            The maximum time between reads or writes in bodies, streams and tunnels.
+            Defaults to "5m".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         perTry:
           description: >-
-            One attempt, from the request to the response head; no limit of its own by
-            default. With "504" in retry.on another attempt follows.
+            The timeout for one attempt, until the response headers arrive. No separate
+            limit by default. If retry.on includes "504", an attempt that times out is retried.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         request:
-          description: "All attempts together, to the response head; by default \"60s\", or perTry where that is longer. gRPC calls have no such limit unless it is given here: their callers say how long they wait."
+          description: >-
+            The timeout for all attempts together, until the response headers arrive.
+            Defaults to "60s", or to perTry if that is longer. gRPC calls have no default, because
+            their callers set their own deadlines.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         total:
-          description: The whole exchange, to the last byte; no limit by default.
+          description: The timeout for the whole exchange, until the last byte. No limit by default.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
@@ -5782,37 +5882,6 @@ components:
       - setting
       - value
       - from
-      type: object
-    Sighting:
-      properties:
-        ageMs:
-          minimum: 0
-          type: integer
-        epoch:
-          minimum: 0
-          type: integer
-        hasAlarm:
-          type: boolean
-        node:
-          type: string
-        rejected:
-          items:
-            $ref: "#/components/schemas/Rejected"
-          type:
-          - array
-          - "null"
-        revision:
-          minimum: 0
-          type: integer
-        summaries:
-          items:
-            $ref: "#/components/schemas/SignedSummary"
-          type: array
-      required:
-      - node
-      - ageMs
-      - epoch
-      - revision
       type: object
     SignedHead:
       properties:
@@ -5861,7 +5930,7 @@ components:
       - signature
       type: object
     Silence:
-      description: Keeps problems out of alerts and notifications.
+      description: A silence, which excludes problems from alerts and notifications.
       properties:
         author:
           type: string
@@ -5887,7 +5956,7 @@ components:
       - author
       type: object
     Source:
-      description: The server of a document.
+      description: The process that served the document.
       properties:
         grpcPort:
           maximum: 65535
@@ -5914,8 +5983,8 @@ components:
           - "null"
         standalone:
           description: >-
-            A node that has no orchestrator in its settings, and has never had rules from
-            one.
+            Whether the node has no orchestrator configured and has never received rules
+            from one.
           type: boolean
       required:
       - kind
@@ -5959,7 +6028,7 @@ components:
       - hash
       type: object
     SyncEntry:
-      description: A `sync` process and the rules of its prefix.
+      description: A `sync` process and the rules that it manages under its prefix.
       properties:
         detail:
           type: string
@@ -5988,21 +6057,21 @@ components:
       - detail
       type: object
     TargetEntry:
-      description: One target. Flows and rules name it by its index in `targets`.
+      description: One target. Flows and rules refer to it by its index in `targets`.
       properties:
         connections:
           anyOf:
           - $ref: "#/components/schemas/PassedConnections"
           - type: "null"
-          description: Only while connections are passed through.
+          description: Present only while connections are being passed through.
         detail:
           type: string
         estimatesMs:
           additionalProperties:
             type: number
-          description: >-
-            The latency that the nodes of each region expect, if this target alone was
-            asked for.
+          description: |-
+            The latency that the nodes of each region expect. Present only when a single target is
+            requested.
           type:
           - object
           - "null"
@@ -6011,10 +6080,10 @@ components:
           - number
           - "null"
         failing:
-          description: Whether more than a handful of requests have failed, and at least 1 %.
+          description: Whether at least 1 % of requests have failed, and more than a handful in total.
           type: boolean
         fault:
-          description: What `check` says about it, and since when.
+          description: The fault that `tradewind check` reports for the target, and when it began.
           type:
           - string
           - "null"
@@ -6025,9 +6094,9 @@ components:
         region:
           type: string
         replicas:
-          description: >-
-            For a name with several addresses, in the list of targets or beside a single
-            rule.
+          description: |-
+            The addresses of a host name that has several. Present in the list of targets, or when a
+            single rule is requested.
           items:
             $ref: "#/components/schemas/ReplicaEntry"
           type: array
@@ -6046,7 +6115,7 @@ components:
         url:
           type: string
         usedBy:
-          description: Only in the list of targets.
+          description: Present only in the list of targets.
           items:
             $ref: "#/components/schemas/TargetUser"
           type:
@@ -6077,7 +6146,7 @@ components:
       - latencyMs
       type: object
     TargetUser:
-      description: A rule that has a target, and the requests that it sends there.
+      description: A rule that uses a target, and the requests that it sends there.
       properties:
         failing:
           description: True if most of them fail, or if a node does not use the target for this rule.
@@ -6106,7 +6175,7 @@ components:
       - state
       type: object
     Trait:
-      description: A value that most requests with one outcome have at some node.
+      description: A value shared by most requests with the same outcome on some node.
       properties:
         dimension:
           description: "`status`, `path`, `target`, `replica`, `filter` or `network`."
@@ -6173,7 +6242,7 @@ components:
         id:
           type: string
         to:
-          description: None if the rule was deleted.
+          description: Null if the rule was deleted.
           minimum: 0
           type:
           - integer

@@ -182,7 +182,8 @@ impl Documents {
             }
             "ingress-nginx" if is_chart => {
                 let what = format!(
-                    "the values of {kind} ingress-nginx are not imported and may protect routes"
+                    "the values of {kind} ingress-nginx are not imported and may contain access \
+                     restrictions"
                 );
                 self.translation.note(file, Note::new(what, "import the controller's ConfigMap"));
             }

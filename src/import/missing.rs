@@ -48,7 +48,13 @@ impl Note {
     pub(super) fn unknown(setting: &str) -> Note {
         let instead =
             "check what the setting does, and add an equivalent filter if the route needs it";
-        Note::closing(format!("{setting}: unknown setting that may protect the route"), instead)
+        Note::closing(
+            format!(
+                "{setting}: unknown setting that may restrict access to the \
+            route"
+            ),
+            instead,
+        )
     }
 
     /// The words with which a message about this note begins.
@@ -103,8 +109,8 @@ impl Missing {
                 true,
             ),
             Missing::ClientCertificate => (
-                "nodes only forward client certificates that they have verified, and use \
-                 different headers",
+                "client certificates are forwarded only after verification, and under different \
+                 header names",
                 "use the clientCertificate filter; see docs/reference/filters.md#clientcertificate",
                 true,
             ),
@@ -126,7 +132,7 @@ impl Missing {
             ),
             Missing::Snippet => (
                 "nginx configuration snippets are not translated",
-                "recreate the snippets with filters; see \
+                "replace the snippets with equivalent filters; see \
                  docs/guides/migrating.md#terms-of-other-proxies",
                 true,
             ),
@@ -136,7 +142,9 @@ impl Missing {
                 "see docs/guides/ports.md#from-traefik-and-kubernetes",
                 false,
             ),
-            Missing::Udp => ("nodes do not forward UDP", "keep using another proxy for UDP", false),
+            Missing::Udp => {
+                ("nodes do not forward UDP", "use a separate proxy for UDP traffic", false)
+            }
         }
     }
 }

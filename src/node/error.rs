@@ -28,6 +28,6 @@ pub enum NodeError {
     #[error("the new process has no rules, but the running process does")]
     NoRules,
     /// The runtime ended during the start.
-    #[error("the process was stopped while the node was starting")]
+    #[error("startup was interrupted by a shutdown signal")]
     Ended,
 }

@@ -66,7 +66,7 @@ impl Dependencies {
     /// a separate problem that includes the cause.
     pub(crate) fn silent_members(&self) -> Vec<Finding> {
         let problem = |(member, since): (&String, &Moment)| {
-            let text = format!("member {member} of etcd does not answer");
+            let text = format!("etcd member {member} is not responding");
             let next = "restart or replace it before another member fails; see \
                  docs/operate/high-availability.md#replace-a-member-of-etcd";
             Finding::new(Severity::Error, ProblemKind::EtcdMemberGone, text, next)
@@ -152,7 +152,7 @@ mod tests {
         let members = dependencies.members();
         assert_eq!(members, [(there.to_string(), true), (gone.to_string(), false)]);
         let problems = dependencies.silent_members();
-        assert_eq!(problems[0].text(), format!("member {gone} of etcd does not answer"));
+        assert_eq!(problems[0].text(), format!("etcd member {gone} is not responding"));
         assert!(dependencies.free_bytes().is_some_and(|free| free > 0));
 
         silent.listen(1).unwrap();

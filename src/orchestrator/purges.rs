@@ -261,7 +261,8 @@ impl PurgeWriter {
         if let Err(error) = &written
             && !self.has_failed
         {
-            tracing::error!(%error, "failed to store purges; they are still sent to connected nodes");
+            tracing::error!(%error, "failed to store purges; they will still be sent to connected \
+                nodes");
         }
         self.has_failed = written.is_err();
     }

@@ -308,7 +308,7 @@ impl Store {
         self.trust(keys);
         if !keys.trust().knows(&head.key) {
             return Err(StoreError::Damaged(
-                "it was signed with a different cluster key".to_owned(),
+                "the store was signed with a different cluster key".to_owned(),
             ));
         }
         self.reader()?.held()

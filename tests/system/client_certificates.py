@@ -197,7 +197,7 @@ def check_chromium(node):
             "--host-resolver-rules=MAP *.shop.test 127.0.0.1, MAP * ~NOTFOUND", f"--user-data-dir={home}",
             "--dump-dom", f"https://{API}:{port}/{holder}",
         )  # fmt: skip
-        wanted = "inside" if holder == "good" else "needs a valid client certificate"
+        wanted = "inside" if holder == "good" else "a valid client certificate is required"
         expect(f"Chromium, {holder}: sees '{wanted}'", wanted in page, True)
 
 

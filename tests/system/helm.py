@@ -338,7 +338,7 @@ class Release:
         apply({**role, "rules": [rule for rule in role["rules"] if "secrets" not in rule["resources"]]})
         restart_syncs()
         check = in_orchestrator("check")
-        timed_wait("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stderr)
+        timed_wait("check names the missing permission", lambda: "failed to list Secret" in attempt(*check).stderr)
         self.all_serve("the certificate stays", SHOP, last)
         apply(role)
         timed_wait("check is well once the role is back", lambda: attempt(*check).returncode == 0)
@@ -360,7 +360,7 @@ def check_keys_and_etcd(program):
     )
     run("helm", "install", "ha", CHART, "-n", "dry", "--set", values)
     log = ["kubectl", "logs", "ha-tradewind-orchestrator-0", "-n", "dry"]
-    timed_wait("no token is issued before a recovery", lambda: "revocations are not known" in attempt(*log).stdout)
+    timed_wait("no token is issued before a recovery", lambda: "whether the name has been revoked" in attempt(*log).stdout)
     recover = in_orchestrator("orchestrator", "recover", "--new-fleet", pod="dry/ha-tradewind-orchestrator-0")
     timed_wait("a new fleet begins", lambda: attempt(*recover).returncode == 0)
     run("kubectl", "wait", "pods", "--all", "-n", "dry", "--for=condition=Ready", "--timeout=3m")

@@ -174,7 +174,7 @@ change httproute web /spec/rules/- '{"matches": [{"path": {"value": "/slow"}}], 
 until_ok 50 "a route with an invalid rule is partially invalid" condition PartiallyInvalid True
 change gateway edge /spec/listeners/0/allowedRoutes '{"namespaces": {"from": "Selector", "selector": {"matchLabels": {"public": "yes"}}}}'
 warns() { { "$tradewind" check 2>&1 || true; } | grep -- "$1" >/dev/null; }
-until_ok 100 "check names the missing permission" warns "Namespace objects: the account may not list"
+until_ok 100 "check names the missing permission" warns "Namespace objects: the service account is not allowed"
 rule new.example || fail "a route is deleted because namespaces cannot be listed"
 kubectl create clusterrole namespaces --verb=list,watch --resource=namespaces >/dev/null
 kubectl create clusterrolebinding namespaces --clusterrole=namespaces --user=sync >/dev/null
@@ -194,7 +194,7 @@ objects restarted.example true | kubectl apply -f - >/dev/null
 until_ok 100 "a new sync keeps serving the first Gateway" rule restarted.example
 kill -STOP "$server"
 sleep 55
-warns "cannot be listed" || frozen=unnoticed
+warns "failed to list" || frozen=unnoticed
 kill -CONT "$server"
 [ -z "${frozen:-}" ] || fail "a frozen API server is not noticed within a minute"
 kill "$sync"

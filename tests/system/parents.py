@@ -106,7 +106,7 @@ def run(fleet, options):
 def show_warnings(fleet):
     for log in sorted(fleet.home.glob("*.log")):
         for line in log.read_text().splitlines():
-            if "parent of the cache" in line:
+            if "parent cache" in line:
                 print(f"{log.stem}: {line}")
 
 

@@ -90,7 +90,7 @@ def import_files(binary, folder, configuration):
         [binary, "import", *configuration.import_flags, "traefik.yaml", "dynamic.yaml"],
         cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     # All routers may be on private entry points. The comparison shows whether that is true.
-    if "nothing that becomes a rule" in result.stderr:
+    if "nothing that can be translated" in result.stderr:
         return Import("[]", result.stderr)
     if result.returncode != 0:
         raise RuntimeError(f"the import has failed:\n{result.stderr}")

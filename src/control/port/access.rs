@@ -144,7 +144,7 @@ impl PortAccess {
 
         let is_known = request.extensions().get::<CertifiedPeer>().is_some();
         if digest && !is_known && self.peer_auth == PeerAuth::Signed {
-            return unauthorized("nodes must sign this request (--peer-auth signed)");
+            return unauthorized("this request must be signed by a node (--peer-auth signed)");
         }
 
         caller()

@@ -95,11 +95,12 @@ impl Caller {
     pub fn refusal(&self, right: Right) -> String {
         if right == Right::Operate && self.has(Right::OperateOwn) {
             return format!(
-                "{self} may not do this because it affects all hosts; use an operator token \
+                "{self} is not allowed to perform this action because it affects all hosts; use \
+                 an operator token \
                  without --prefix or --host"
             );
         }
-        format!("{self} may not do this")
+        format!("{self} is not allowed to perform this action")
     }
 
     /// Whether this caller may write a rule with this id.

@@ -27,7 +27,7 @@ use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
 /// The commit message in the history entry of an override.
-const ADOPTED_MESSAGE: &str = "written at a node while it had no orchestrator";
+const ADOPTED_MESSAGE: &str = "written on a node while no orchestrator was reachable";
 
 /// The result of adopting or rejecting the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
@@ -170,10 +170,7 @@ impl Commits {
         // Record the displaced version as the loser of the conflict. The override had to win,
         // because nodes already use it.
         if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
-            let why = format!(
-                "replaced by {version}, which {} wrote without having seen this version",
-                offered.node
-            );
+            let why = format!("replaced by {version}, which {} wrote concurrently", offered.node);
             let record = (*displaced).clone();
             let note = CommitNote::new("", &why);
             adoption.filed.push(RuleHistoryEntry {

@@ -14,8 +14,9 @@ pub(super) fn next_command(next: &str) -> Option<String> {
         return None;
     }
 
-    // A text such as "a token of `tradewind join-token`" names a command without its arguments.
-    if before.ends_with(" of `") {
+    // A text such as "a token from `tradewind join-token`" names a command without its arguments.
+    // Older releases say "a token of".
+    if before.ends_with("token from `") || before.ends_with(" of `") {
         return None;
     }
 
@@ -75,6 +76,7 @@ mod tests {
             "tradewind certificate list; after a correction, tradewind certificate renew a",
             "start tradewind again",
             "join with a token of `tradewind join-token`",
+            "restart with --join TOKEN, using a token from `tradewind join-token`",
         ] {
             assert_eq!(next_command(next), None, "{next}");
         }

@@ -161,6 +161,6 @@ fn cache_rule_is_rejected_while_node_lacks_support() {
         check_formats(&RuleChange { id: id("a"), before: None, after }, &followers)
     };
     let refusal = check(true, 5).unwrap_err().to_string();
-    assert!(refusal.starts_with("rule a has a cache filter, and cannot be put in force at n1"));
+    assert!(refusal.starts_with("rule a has a cache filter, and cannot be activated on n1"));
     assert_eq!([check(true, 6), check(false, 5)], [Ok(()), Ok(())]);
 }

@@ -180,8 +180,7 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
             "check its log and its connectivity to the orchestrator".into()
         }
         NodeState::Gone if hello.group().is_some() => {
-            format!("nodes in a group are removed automatically after {}", span(LOST_RETENTION))
-                .into()
+            format!("group members are removed automatically after {}", span(LOST_RETENTION)).into()
         }
         NodeState::Gone => {
             NextStep::advise("check its process, log and network, or remove it", command("forget"))
@@ -268,8 +267,9 @@ impl Condition {
         let stream =
             if self.state == NodeState::Behind { "its stream is lagging" } else { &self.detail };
 
-        self.detail =
-            format!("fed by a neighbour: {by} sees it at revision {revision}{doubt}; {stream}");
+        self.detail = format!(
+            "updated by a neighbour: {by} reports it at revision {revision}{doubt}; {stream}"
+        );
     }
 
     fn live() -> Condition {

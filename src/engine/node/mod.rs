@@ -223,8 +223,8 @@ impl Engine {
         };
 
         if engine.replica.set.former.is_some() {
-            let alarm = "the rules of the former fleet stay active until an orchestrator of the \
-                         trusted one sends rules";
+            let alarm = "the previous fleet's rules stay active until an orchestrator of the \
+                trusted fleet sends new rules";
             engine.emit(Event::Alarm(alarm.to_string()));
         }
 

@@ -62,9 +62,9 @@ impl Engine {
             let ids = applied.void.iter().rev().take(applied.uncertified.min(MAX_RULES_IN_ALARM));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
             let alarm = format!(
-                "{} rules that were written without an orchestrator are not in force any more ({}): \
-                 their author has no certificate of this fleet; start it with --orchestrator, and \
-                 they are adopted",
+                "{} rules written without an orchestrator are no longer active ({}) because their \
+                 author has no certificate from this fleet; start that node with --orchestrator \
+                 to have them adopted",
                 applied.uncertified,
                 ids.join(", ")
             );
@@ -379,7 +379,7 @@ impl Engine {
     pub(super) fn drop_corrupt_ledger(&mut self) -> bool {
         let is_corrupt = self.replica.drop_corrupt_ledger();
         if is_corrupt {
-            let alarm = "the ledger held here was damaged; asking for it anew".to_string();
+            let alarm = "the local ledger is corrupt; requesting a full copy".to_string();
             self.emit(Event::Alarm(alarm));
         }
         is_corrupt
@@ -395,10 +395,10 @@ impl Engine {
             from.map_or_else(String::new, |peer| self.peers.link(peer).orchestrator.clone());
         let holder = from.map_or_else(|| "the orchestrator".to_owned(), |peer| format!("{peer}"));
         let cause = if here.is_empty() || there.is_empty() || here == there {
-            "two orchestrators with one key and separate stores do that".to_owned()
+            "this happens when two orchestrators share a key but use separate stores".to_owned()
         } else {
             format!(
-                "two orchestrators run with the key of this fleet: {here}, which this node \
+                "two orchestrators are running with this fleet's key: {here}, which this node \
                  follows, and {there}, which {holder} follows"
             )
         };

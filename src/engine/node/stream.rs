@@ -122,7 +122,7 @@ impl Engine {
             let cluster = welcome.cluster.short();
             let key = welcome.key;
             self.raise_alarm(
-                format!("an orchestrator of cluster {cluster} with key {key} is not trusted here"),
+                format!("refused an untrusted orchestrator (cluster {cluster}, key {key})"),
                 now,
             );
             self.close_stream(ticket, now);
@@ -312,8 +312,8 @@ impl Engine {
             Refusal::Unmerged => {
                 let epoch = delta.to.head.epoch;
                 let alarm = format!(
-                    "rules held here are missing in epoch {epoch} that other nodes follow: they \
-                     are merged once this node reaches an orchestrator"
+                    "some of this node's rules are missing from epoch {epoch}, which other nodes \
+                     follow; they will be merged once this node reaches an orchestrator"
                 );
                 self.raise_alarm(alarm, now);
                 false

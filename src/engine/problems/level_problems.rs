@@ -87,7 +87,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     };
 
     let text =
-        format!("{id}: the nodes in {} return 503, because {why}", named(&regions, "regions"));
+        format!("{id}: the nodes in {} return 503 because {why}", named(&regions, "regions"));
     let next = NextStep::advise(
         "allow these nodes to use a region that has a target",
         format!("tradewind rule get {id}"),

@@ -251,7 +251,13 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         RefusalVerdict::Rise(rise) => {
             let text = rise_text(subject, cause, &requests, rise, &mut clauses);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
-                clauses.push((ClauseRole::Cause, format!("all clients are counted as {address}")));
+                clauses.push((
+                    ClauseRole::Cause,
+                    format!(
+                        "all clients appear to have the address \
+                    {address}"
+                    ),
+                ));
             }
             (text, rise.change.undo_step())
         }
@@ -274,7 +280,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
             NextStep::advise(
-                "to see which clients are affected",
+                "to see the affected clients",
                 format!("tradewind tap --rule {subject}"),
             ),
         ),
@@ -434,8 +440,15 @@ fn limit_texts(
     let text = format!("the rate limit of {subject} is throttling {whom} and refuses {requests}");
 
     let raise = "raise `rate` in its rateLimit and apply it again";
-    clauses
-        .extend(address.map(|it| (ClauseRole::Cause, format!("all clients are counted as {it}"))));
+    clauses.extend(address.map(|it| {
+        (
+            ClauseRole::Cause,
+            format!(
+                "all clients appear to have the \
+            address {it}"
+            ),
+        )
+    }));
     let advice = match address {
         Some(address) => format!(
             "if {address} is a load balancer, start the nodes with `--trusted-proxies \
@@ -464,8 +477,8 @@ fn shared_address(
 fn cause_text(cause: RefusalCause) -> &'static str {
     match cause {
         RefusalCause::Access => "its access filter denies them",
-        RefusalCause::NoCredentials => "it requires authentication, and clients are not signing in",
-        RefusalCause::Authentication => "their credentials fail authentication",
+        RefusalCause::NoCredentials => "it requires authentication, and they have no credentials",
+        RefusalCause::Authentication => "their credentials are invalid",
         RefusalCause::RateLimit => "they exceed its rate limit",
         RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight",
         RefusalCause::BodyLimit => "they exceed its limits.maxRequestBody",

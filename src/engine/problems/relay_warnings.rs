@@ -51,8 +51,8 @@ pub fn relay_warnings(
     for ((region, ..), rules) in alike {
         let others = match rules.len() - 1 {
             0 => String::new(),
-            1 => " (the same applies to 1 more rule)".to_owned(),
-            more => format!(" (the same applies to {more} more rules)"),
+            1 => " (this also affects 1 more rule)".to_owned(),
+            more => format!(" (this also affects {more} more rules)"),
         };
 
         for (nodes, Diagnosis { cause, next }) in obstacles(rules[0], region, regions, traffic, now)

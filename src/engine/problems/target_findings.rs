@@ -130,7 +130,7 @@ fn finding(
         let others: Vec<&str> = others.iter().map(String::as_str).collect();
         found = found.with(
             ClauseRole::Evidence,
-            [format!("the same applies to {}", named(&others, "more targets"))],
+            [format!("this also affects {}", named(&others, "more targets"))],
         );
     }
 

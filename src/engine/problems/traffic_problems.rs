@@ -232,7 +232,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
             named(&names, "rules")
         );
         let next = NextStep::advise(
-            "unless these are long polls, check the targets",
+            "check whether the targets are hanging; this is normal for long polling",
             format!("tradewind tap --rule {first}"),
         );
 

@@ -30,8 +30,9 @@ const NAMED_PORTS: u32 = 17;
 /// written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{noun} {rule} {feature}, and cannot be put in force at {}, whose release is too old for \
-     it{}; upgrade these nodes, `tradewind forget` any that are gone, or pass --force to write it \
+    "{noun} {rule} {feature}, and cannot be activated on {}, whose release is too old for it{}; \
+     upgrade these nodes, run `tradewind forget` for any that no longer exist, or pass --force to \
+     write it \
      anyway",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes"),
     .older_site.as_ref().map(|id| format!(" and applies only the older site {id}")).unwrap_or_default()
@@ -183,8 +184,8 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     older.retain(|node| selects(outline, node));
 
     let text = format!(
-        "requests for {} get 503 at {}, whose release wrongly treats the {} of {} {id} as \
-         applying to the ordinary ports",
+        "requests for {} get 503 at {}, whose release wrongly applies the {} of {} {id} to the \
+         default ports",
         host_text(outline.hosts.first()),
         named(&Vec::from_iter(older.iter().map(|node| node.node.as_str())), "nodes"),
         outline.kinds(),

@@ -37,7 +37,8 @@ pub enum FilterComparison {
 }
 
 /// What to do about protection that `unenforced_protection` finds.
-pub const UNENFORCED_REMEDY: &str = "move the protecting filters to a site or to the rule that handles the requests, or delete \
+pub const UNENFORCED_REMEDY: &str = "move the access control filters to a site or to the rule \
+    that handles the requests, or delete \
     that rule";
 
 /// Returns a warning for each change that removes protection from hosts.

@@ -160,7 +160,7 @@ impl<'a> VersionComparison<'a> {
             let observed = (measure.count)(&sum(new.iter().map(|node| &node.now)), &self.fleet);
             let evidence =
                 measure.alone.map_or(0.0, |tolerated| against(observed, (0, 0), |_| tolerated));
-            (observed, evidence, "there is no baseline to compare with".to_owned())
+            (observed, evidence, "no baseline is available for comparison".to_owned())
         };
 
         if evidence < SUSPICIOUS_EVIDENCE {

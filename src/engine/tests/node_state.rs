@@ -183,7 +183,7 @@ fn disconnected_node_is_tracked_through_neighbours_while_in_sync() {
 
     fleet.sight(2, Some(Vec::new()), 2, 20);
     assert_eq!(fleet.problems(2, 29), [FED]);
-    assert!(fleet.now(2, 29).detail.starts_with("fed by a neighbour: b sees it at revision 2;"));
+    assert!(fleet.now(2, 29).detail.starts_with("updated by a neighbour: b reports it at revision 2;"));
     assert!(!fleet.now(2, 29).next.contains("forget"));
     assert_eq!(fleet.followers.propagation.spread(at(2), [&fleet.a].into_iter()).by_peer, 1);
     assert_eq!(fleet.problems(2, 30), ["node_gone"]);

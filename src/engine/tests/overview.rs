@@ -195,7 +195,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
         ("fra", "any", 0, 0, None),
         ("fra", "any", 1, 0, Some(on_standby)),
         ("fra", "ams", 1, 0, None),
-        ("ams", "any", 9, 10, Some("shop: the nodes in fra return 503, because no entry")),
+        ("ams", "any", 9, 10, Some("shop: the nodes in fra return 503 because no entry")),
     ] {
         let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
         for now in 0..5 {
@@ -515,7 +515,8 @@ fn cpu_starved_node_is_reported_only_when_latency_rises() {
             );
         }
 
-        assert_eq!(texts(&traffic, &shop(&[1]), 90).last().map(|it| &it[..10]), expected);
+        let length = expected.map_or(0, str::len);
+        assert_eq!(texts(&traffic, &shop(&[1]), 90).last().map(|it| &it[..length]), expected);
     }
 }
 

@@ -462,10 +462,10 @@ fn lockout_is_blamed_on_auth_service_change() {
 fn lockout_caused_by_sync_points_to_its_source() {
     let mut node = SimulatedNode::after_commit(RefusalCause::NoRule, rule_for("shop"));
     node.run(30, 100, 0, MANY);
-    node.commit(None).sync_source = Some("the Docker daemon of vm".to_owned());
+    node.commit(None).sync_source = Some("the Docker daemon on vm".to_owned());
     node.run(10, 0, 100, MANY);
     let problem = node.problem().unwrap();
-    let end = "since revision 42 by the sync with the Docker daemon of vm, which deleted it";
+    let end = "since revision 42 by the sync with the Docker daemon on vm, which deleted it";
     assert!(problem.text().ends_with(end), "{}", problem.text());
     assert!(problem.next.contains("its container is running"), "{}", problem.next);
     assert_eq!(problem.command, None);
@@ -631,7 +631,7 @@ fn suggests_trusted_proxies_when_all_clients_share_one_address() {
     assert_eq!(
         problem.text(),
         "the rate limit of office is throttling every client address and refuses 95 % of \
-         requests for shop; all clients are counted as 10.0.0.5"
+         requests for shop; all clients appear to have the address 10.0.0.5"
     );
     assert!(problem.next.contains("`--trusted-proxies 10.0.0.5`"), "{}", problem.next);
     assert_eq!(node.command(), "tradewind get office");

@@ -69,8 +69,8 @@ impl Providers {
                 }
                 "providersthrottleduration" => {}
                 "precedence" => {
-                    let what = "providers.precedence is not supported, so it does not order routers of \
-                         equal priority";
+                    let what = "providers.precedence is not supported, so routers of equal \
+                        priority may be matched in a different order";
                     providers
                         .notes
                         .push(Note::new(what, "set an explicit priority on those routers"));
@@ -80,8 +80,8 @@ impl Providers {
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
-                        "providers.{name} is not supported, and its configuration may protect \
-                         the route"
+                        "providers.{name} is not supported, and may define access restrictions \
+                         for the route"
                     );
                     let instead = "move its configuration to a dynamic configuration file and remove the \
                          provider";

@@ -64,8 +64,10 @@ impl TraefikSetup {
     pub(crate) fn translate(mut self, host: &dyn ConfigHost, all: &mut Translation) -> Vec<Note> {
         // Close all routes if the static configuration exists only in a form that is not read.
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
-            let what =
-                format!("the settings of {object} are not imported and may protect the route");
+            let what = format!(
+                "the settings of {object} are not imported and may restrict access to the \
+                    route"
+            );
             let instead = "copy its entry points to a Traefik static configuration file, and import that \
                  file too";
             self.notes.push(Note::closing(what, instead));
@@ -266,8 +268,8 @@ impl TraefikSetup {
     fn note_unread(&mut self, source: &str, path: &Path) {
         let path = unset::replace(&path.display().to_string(), |_, name| format!("${{{name}}}"));
         let what = format!(
-            "Traefik loads {path} (according to {source}), but the file was not provided and \
-             may protect routes"
+            "Traefik loads {path} (according to {source}), but the file was not provided and may \
+             contain access restrictions"
         );
         self.unread_files.push(Note::closing(what, HOW_TO_ADD_FILES));
     }

@@ -128,7 +128,7 @@ impl Cluster {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
             let what = format!("this kind of {group} object is not supported");
-            let instead = "recreate its behaviour with rules; see \
+            let instead = "write equivalent rules manually; see \
                  docs/guides/migrating.md#terms-of-other-proxies";
             all.note(&object.source(), Note::new(what, instead));
         }

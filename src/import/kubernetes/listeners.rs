@@ -330,7 +330,7 @@ impl Attachment {
         if kind == "Service" {
             let what = "parentRefs: skipped the route because a route attached to a Service only \
                  applies inside a service mesh";
-            return self.notes.push(Note::advice(what, "keep the route in the service mesh"));
+            return self.notes.push(Note::advice(what, "leave this route to the service mesh"));
         }
 
         let what = format!("parentRefs: a {kind} is not supported as a parent and may be private");
@@ -421,7 +421,7 @@ impl AtListener<'_> {
             ) {
                 let gateway = self.listener.gateway.source();
                 let what = format!(
-                    "the route stays closed on an address where {gateway} is not accepting \
+                    "the route is not served on an address where {gateway} is not accepting \
                          new routes"
                 );
                 let mut closed = self.served(host, settings);

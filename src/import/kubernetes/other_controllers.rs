@@ -82,9 +82,12 @@ pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
     };
 
     let instead =
-        "recreate its behaviour with filters (see docs/guides/migrating.md#terms-of-other-proxies)";
+        "configure equivalent filters (see docs/guides/migrating.md#terms-of-other-proxies)";
     AnnotationEffect::Untranslated(if protects {
-        let what = format!("{key}: this annotation protects the route but is not translated");
+        let what = format!(
+            "{key}: this annotation restricts access to the route but is not \
+            translated"
+        );
         Note::closing(what, format!("{instead}, or remove the annotation"))
     } else {
         Note::new(format!("{key}: this annotation is not translated"), instead)
@@ -102,7 +105,7 @@ fn service_protection_note(key: &str, value: &Value) -> Option<Note> {
             format!("{key} on the backend Service: a BackendConfig may require authentication");
         return Some(Note::closing(
             what,
-            "recreate the authentication with filters, or remove the annotation",
+            "configure an equivalent authentication filter, or remove the annotation",
         ));
     }
 

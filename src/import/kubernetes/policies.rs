@@ -151,14 +151,19 @@ fn note(policy: &Policy) -> Note {
         return Note::new(what, "add equivalent settings to the rule; see docs/reference/rules.md");
     }
 
-    let what = format!("{source}: this policy is not translated and may protect the route");
-    Note::closing(what, "recreate the policy with filters, or detach it if it is not needed")
+    let what =
+        format!("{source}: this policy is not translated and may restrict access to the route");
+    Note::closing(what, "configure equivalent filters, or detach the policy if it is not needed")
 }
 
 fn plugins_note(object: &Object) -> Option<Note> {
     let plugins = object.annotation(PLUGINS_ANNOTATION)?;
-    let what = format!("{}: the plugins {plugins} may protect the route", object.source());
-    let instead = format!("recreate the plugins with filters, or remove {PLUGINS_ANNOTATION}");
+    let what =
+        format!("{}: the plugins {plugins} may restrict access to the route", object.source());
+    let instead = format!(
+        "replace the plugins with equivalent filters, or remove \
+        {PLUGINS_ANNOTATION}"
+    );
     Some(Note::closing(what, instead))
 }
 

@@ -154,7 +154,10 @@ impl Definitions {
             }
             _ => "import the file that defines it together with this one".to_owned(),
         };
-        let what = format!("{kind} {name}@{provider} was not found and may protect the router");
+        let what = format!(
+            "{kind} {name}@{provider} was not found and may restrict access to the \
+            router"
+        );
         Err(Note::closing(what, instead))
     }
 

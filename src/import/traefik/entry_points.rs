@@ -291,8 +291,8 @@ impl EntryPoints {
             let mapping = self.mapped.get(&redirection.to).unwrap_or(&None);
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
-                let what =
-                    "redirections: the redirect would loop because both ports share the same rules";
+                let what = "redirections: this would cause a redirect loop because both entry points use \
+                     the same rules";
                 let note = Note::new(what, "remove this entry point from --entry-point");
                 translation.note(&entry_point.source, note);
                 continue;

@@ -94,8 +94,10 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
             return;
         }
         _ => {
-            let what =
-                format!("{location}: this middleware is not supported and may protect the router");
+            let what = format!(
+                "{location}: this middleware is not supported and may restrict access to \
+                    the router"
+            );
             let instead =
                 "see docs/guides/migrating.md#terms-of-other-proxies for the closest equivalent";
             route.draft.note(Note::closing(what, instead));

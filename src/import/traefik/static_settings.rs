@@ -117,7 +117,8 @@ impl StaticSettings {
             && self.entry_points.is_empty()
         {
             let what = format!(
-                "configFile {file} was not imported, and its entry points may protect the router"
+                "configFile {file} was not imported, and its entry points may restrict access to \
+                 the router"
             );
             notes.push(Note::closing(what, "import that file together with this one"));
         }

@@ -74,7 +74,7 @@ pub(super) fn read_options(
     });
 
     if HARMLESS_OPTIONS.map(|key| settings.is_set(key)).contains(&true) {
-        let what = format!("{location}: TLS versions and cipher suites are chosen by the nodes");
+        let what = format!("{location}: TLS versions and cipher suites are not configurable");
         notes.push(Note::advice(what, "see docs/guides/https.md"));
     }
     notes.extend(settings.unknown(&location));

@@ -413,7 +413,7 @@ impl LocalNode {
     fn refusal(&self, at: SocketAddr) -> String {
         let ip = at.ip();
         if !ip.is_loopback() {
-            "at an address that rules are not allowed to use".to_string()
+            "at a disallowed address".to_string()
         } else if self.policy.allows_loopback(at) {
             "a control port of this node".to_string()
         } else {

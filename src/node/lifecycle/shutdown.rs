@@ -61,7 +61,7 @@ impl Node {
                 Some(handover) => resources.hot_restart(handover).await,
                 None => std::future::pending().await,
             }
-            tracing::info!("another process has taken over");
+            tracing::info!("a new process has taken over the listeners");
 
             // Stop the control tasks, because this process now only finishes its requests.
             ended.send_replace(true);

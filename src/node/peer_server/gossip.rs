@@ -90,7 +90,7 @@ fn comparison(set: &RuleSet, digest: &Digest) -> DigestReply {
 }
 
 fn busy() -> Response {
-    let detail = "the node has too many digests to process; try again";
+    let detail = "too many pending digests; try again later";
     problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
 }
 

@@ -60,7 +60,7 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
         WriteRefused::TooManyPrerequisites => {
             let detail = "nothing was changed because too many rules in this write depend on the \
                  protection of the same hosts; split the write into smaller batches, starting \
-                 with the protecting rules";
+                 with the rules that restrict access";
             (StatusCode::UNPROCESSABLE_ENTITY, "too_many", detail.to_owned())
         }
         WriteRefused::TooManyOverlays => {

@@ -135,7 +135,7 @@ pub(super) async fn sealing_keys(
     Extension(ends): Extension<ConnectionDetails>,
 ) -> Response {
     let to = ends.remote.ip().to_canonical();
-    tracing::info!(%to, "sent the fleet's certificate keys to a provisional node");
+    tracing::info!(%to, "sent the fleet's TLS private keys to a provisional node");
     sealing_keys::response(&server)
 }
 

@@ -180,7 +180,7 @@ async fn ask(
             Ok(rows) => answers.push((rtt, rows)),
             Err(error) => tracing::debug!(
                 peer = %address, %error,
-                "failed to fetch latencies from a peer"
+                "failed to fetch latency estimates from a peer"
             ),
         }
     }

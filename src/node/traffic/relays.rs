@@ -288,10 +288,10 @@ fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
     let after = taken(after);
 
     for (region, through) in after.iter().filter(|(region, it)| before.get(*region) != Some(it)) {
-        tracing::info!(region, through, "routing requests to a region through a detour");
+        tracing::info!(region, through, "routing requests for a region via an intermediate region");
     }
     for region in before.keys().filter(|region| !after.contains_key(*region)) {
-        tracing::info!(region, "stopped routing requests to a region through a detour");
+        tracing::info!(region, "requests for a region are using the direct path again");
     }
 }
 

@@ -161,7 +161,7 @@ fn skip(reconciler: &CertificateReconciler, host: &str, why: &str) {
     let mut skipped = reconciler.status.skipped_hosts();
     let before = skipped.get(host);
     if before.is_none_or(|before| before.why != why) {
-        tracing::warn!(host, why, "not ordering a certificate for this rule host (--acme-rules)");
+        tracing::warn!(host, why, "skipping the certificate order for this host (--acme-rules)");
     }
 
     let failures = before.map_or(0, |before| before.failures);

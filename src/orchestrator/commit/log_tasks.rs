@@ -105,7 +105,7 @@ async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<
 
 async fn watch(records: &LedgerRecords, log: &SharedLog) {
     while let Err(error) = watch_anew(records, log).await {
-        tracing::debug!(%error, "the watch on the shared log ended");
+        tracing::debug!(%error, "the etcd watch on the shared log was closed");
         sleep(RETRY_INTERVAL).await;
     }
 }

@@ -72,7 +72,7 @@ impl JoiningIndex {
 
         let host = host_text(rule.outline.hosts.first());
         let effect = match harm {
-            HostEffect::Opens => format!("serve {host} without that protection"),
+            HostEffect::Opens => format!("serve {host} without those access restrictions"),
             HostEffect::Closes => format!("return 503 for {host}"),
         };
         Some(format!(

@@ -148,7 +148,7 @@ impl State {
 }
 
 fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) -> Finding {
-    let mut text = format!("rule {rule} never matches: rule {by} takes all its requests");
+    let mut text = format!("rule {rule} never matches: rule {by} handles all its requests");
     let (severity, next) = match unenforced_kinds {
         Some(kinds) => {
             text.push_str(&format!(", without its {kinds}"));

@@ -283,8 +283,8 @@ fn bypassed<'e>(
         .find_map(|connection| protected.refusing_filter(&connection))?;
 
     let text = format!(
-        "rule {} takes over HTTPS traffic for {name} from rule {} and admits clients that the \
-         latter's {} would refuse",
+        "rule {} takes over HTTPS traffic for {name} from rule {} and allows clients that the {} \
+         of that rule would refuse",
         passing.id, other.id, lock.name
     );
     let is_exception = other.outline.patterns().all(|pattern| pattern != host);

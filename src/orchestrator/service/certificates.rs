@@ -151,7 +151,7 @@ impl CertificateService for CertificateCalls {
 
         let (names, challenge) = requested_names(request.get_ref())?;
         if names.is_empty() || names.len() > limits::MANAGED_NAMES {
-            return Err(Status::invalid_argument("give at least one name"));
+            return Err(Status::invalid_argument("at least one name is required"));
         }
 
         let mut names = self.allowed_names(CallerPermissions::of(&request), names).await?;

@@ -166,7 +166,7 @@ fn write_prefixes(wanted: Vec<String>) -> Result<Vec<String>, Status> {
 
     if wanted.iter().any(|prefix| prefix.is_empty() || prefix.starts_with(GROUP_PREFIX)) {
         let detail =
-            "each prefix must be a non-empty start of a valid rule id; use '*' to allow all rules";
+            "each prefix must be a non-empty prefix of a valid rule id; use '*' to allow all rules";
         return Err(Status::invalid_argument(detail));
     }
 

@@ -178,7 +178,7 @@ impl Identities {
             Ok(_) => {}
             Err(DriverError::Write(WriteError::Marked)) => {
                 return Err(refuse(
-                    "the join token has been used already, or another node has since joined with \
+                    "the join token has already been used, or another node has since joined with \
                      this name; create a new token",
                 ));
             }

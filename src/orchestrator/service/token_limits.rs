@@ -94,7 +94,7 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
         caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
     if issuers.len() > MAX_ISSUERS {
         return Err(Status::permission_denied(format!(
-            "a token's chain of issuers can be at most {MAX_ISSUERS} long; ask {} to issue it",
+            "a token can have at most {MAX_ISSUERS} issuers in its chain; ask {} to issue it",
             issuers[0].name
         )));
     }

@@ -196,7 +196,7 @@ impl Identities {
         }
         if !request.get_ref().replace {
             let detail =
-                format!("there is a {node} already; pass --replace to revoke its certificate");
+                format!("a {node} already exists; pass --replace to revoke its certificate");
             return Err(Status::already_exists(detail));
         }
 

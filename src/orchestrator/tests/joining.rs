@@ -36,7 +36,7 @@ async fn rejects_old_node_that_would_expose_or_block_host() {
     for (held, format, refusal) in [
         (json!({ "a": protected_database() }), FORMAT_OF_0_4, Some("return 503 for every host")),
         (json!({ "a": with_filter(json!({ "clientHeaders": {} })) }), 9, Some("return 503")),
-        (json!({ "a": staff }), 0, Some("serve a.test without that protection")),
+        (json!({ "a": staff }), 0, Some("serve a.test without those access restrictions")),
         (json!({ "a": staff, "b": site("a.test", "guests") }), 1, Some("site b")),
         (json!({ "a": staff }), 1, None),
         (json!({ "a": elsewhere }), FORMAT_OF_0_4, None),

@@ -91,7 +91,7 @@ impl fmt::Display for NewerFormat {
             Some(found) => write!(f, "format {found}")?,
             None => f.write_str("with a newer database library")?,
         }
-        write!(f, "; this program reads up to format {}", self.known)
+        write!(f, "; this release supports formats up to {}", self.known)
     }
 }
 

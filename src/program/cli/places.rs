@@ -29,6 +29,6 @@ pub(crate) fn table<'a>(
         id.map(str::to_owned).into_iter().chain(cells).collect()
     });
 
-    let heading = ["RULE", "PLACE", "SET", "TARGETS", "SHARE", "COST", "SERVER + NETWORK"];
+    let heading = ["RULE", "LOCALITY", "SET", "TARGETS", "SHARE", "COST", "SERVER + NETWORK"];
     format!("\n\n{}", output::table(&heading[usize::from(first_id.is_none())..], rows.collect()))
 }

@@ -49,12 +49,12 @@ const BROKEN_PIPE: i32 = 141;
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns.
+    /// A table with aligned columns.
     #[default]
     Table,
-    /// One JSON value.
+    /// A single JSON value.
     Json,
-    /// One YAML document.
+    /// A single YAML document.
     Yaml,
 }
 

@@ -149,7 +149,7 @@ impl PrefixWriter {
     ) -> Result<PrefixWriter, CommandFailure> {
         let wrong = || {
             CommandFailure::usage(format!(
-                "invalid --prefix {prefix:?}: not a valid prefix for rule ids"
+                "invalid --prefix {prefix:?}: not a valid rule id prefix"
             ))
         };
         let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;

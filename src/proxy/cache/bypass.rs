@@ -130,7 +130,7 @@ impl Bypass {
             Bypass::SessionCookie => "it has a cookie listed in `sessionCookies`",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
             Bypass::Provisional => "the node is provisional and does not receive purges",
-            Bypass::HandedOver => "another process has taken over and now receives the purges",
+            Bypass::HandedOver => "purges are now received by the new process after a hot restart",
             Bypass::PurgesBehind => "the parent has not yet applied all purges",
         }
     }

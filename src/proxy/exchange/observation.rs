@@ -198,7 +198,7 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
         failures = ejected.failures,
         pause_ms = millis(ejected.pause),
         for_all_rules = ejected.is_for_all_rules,
-        "ejected a target; other targets are preferred until it passes a trial"
+        "ejected a target; other targets are preferred until a trial request succeeds"
     );
 }
 

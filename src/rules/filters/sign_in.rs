@@ -25,7 +25,7 @@ impl SignInUrl {
         let example = url.fill("GET", "https", "a.example", "/");
         if example.contains(['{', '}', '$']) {
             let error = InvalidValue::new(format!(
-                "{} contains a variable that cannot be filled in",
+                "{} contains a variable that is not supported here",
                 quoted(template)
             ));
             return Err(error.hint(
@@ -114,7 +114,7 @@ mod tests {
         for template in ["{url}", "https://id{uri}", "/?rd={query}", "/?rd=$request_uri", "/{host"]
         {
             assert!(
-                SignInUrl::parse(template).unwrap_err().detail.contains("filled in"),
+                SignInUrl::parse(template).unwrap_err().detail.contains("not supported here"),
                 "{template}"
             );
         }

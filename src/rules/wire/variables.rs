@@ -91,7 +91,7 @@ fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
     };
 
     let hint = match (role, variable::translate(text, braces)) {
-        (TextRole::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
+        (TextRole::FixedHeader, _) => "fixed responses do not support variables".to_owned(),
         (TextRole::Path, _) => {
             "use pathTemplate to build a path for each request, or omit the path to keep \
              the requested one"
@@ -100,7 +100,11 @@ fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
         (TextRole::AuthPath, _) => {
             "the auth service receives the requested URL in the X-Forwarded headers".to_owned()
         }
-        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| "use only the name".to_owned()),
+        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| {
+            "use the name without any \
+            variable syntax"
+                .to_owned()
+        }),
         (TextRole::EditedHeader, Some(template)) => {
             format!("use template: {} instead of value", quoted(&template))
         }

@@ -227,7 +227,7 @@ def standalone(setting):
         text = fleet.tab.finds(r"The fleet is healthy") + fleet.tab.visit("rules/own", r"body: own")
         check("orchestrator" not in text, text)
         (fleet.folder / "own.json").write_text("{")
-        fleet.tab.visit("", r"the rules file cannot be loaded")
+        fleet.tab.visit("", r"failed to load the rules file")
 
 
 @claim("page", "it shows a drained region, and undrains it", modules=["websockets"])
@@ -276,7 +276,7 @@ def pools(setting):
     with running(setting) as fleet:
         fleet.add_node("fra1", "fra")
         fleet.apply("shop", {"home": "fra", "targets": [{"pool": "prod/shop"}]})
-        fleet.tab.visit("rules/shop", r"no target in pool prod/shop", r"pool prod/shop: 0 targets", r"preferred in fra")
+        fleet.tab.visit("rules/shop", r"no targets in pool prod/shop", r"pool prod/shop: 0 targets", r"preferred in fra")
         port, = free_ports(1)
         targets = [{"url": f"http://127.0.0.1:{port}"}]
         fleet.apply("fra-shop", {"pool": {"name": "prod/shop"}, "targets": targets})

@@ -88,8 +88,8 @@ def incidents(setting):
         tab = fleet.tab
         tab.emulate(1440)
         applications = cause_incidents(fleet)
-        tab.finds(r"crm fails for all visitors of iad1", r"api\s+fails for GET /checkout",
-                  r"blog\s+fails for all visitors", r"wiki\s+refuses all visitors", r"files\s+rejects all visitors",
+        tab.finds(r"crm fails for all clients of iad1", r"api\s+fails for GET /checkout",
+                  r"blog\s+fails for all clients", r"wiki\s+refuses all clients", r"files\s+rejects all clients",
                   r"sin2\s+has disconnected",
                   r"crm\s+\d+\s+6\d %.*\s+files\s+\S+\s+0 %.*\s+wiki\s+\S+\s+0 %.*\s+blog\s+\S+\s+0 %.*\s+api\s")
         actions = "[...document.querySelectorAll('.banner [data-action]')].map((it) => it.dataset.action)"
@@ -118,7 +118,7 @@ def silence_and_end(fleet, blog):
     tab.click("dialog .main")
     tab.finds(r"silenced\s+crm", r"silenced until .*<img src=x> is on it")
     check("rule_fails:crm" in fleet.run(f"tradewind silence list {fleet.server}"), "the silence is not recorded")
-    tab.visit("", r"files rejects all visitors")
+    tab.visit("", r"files rejects all clients")
     blog.is_broken = False
     until(lambda: not tab.has("[data-key='problem rule_fails:blog']"), "end of the problem")
     tab.visit("problems", r"(?s)Ended problems.*error\s+blog fails for.*commit\s+Created blog")
@@ -155,5 +155,5 @@ def reader(setting):
         tab.open("about:blank")
         fleet.open(port)
         for page in ["", "problems", "nodes/fra1"]:
-            tab.visit(page, r"its stream ended")
+            tab.visit(page, r"it disconnected")
             check(not tab.has("[data-action]"), f"#{page} offers an action")

@@ -74,10 +74,10 @@ neighbours() { on laptop "$binary" neighbours fra1 | grep -q iad1; }
 within neighbours
 
 # Without the orchestrator, rules go from node to node.
-fails "used already" on laptop "$binary" node --data ./again --join "$fra" --listen 127.0.0.1:1
-fails "there is a node fra1" on orch "$binary" join-token --id fra1 \
+fails "already been used" on laptop "$binary" node --data ./again --join "$fra" --listen 127.0.0.1:1
+fails "node fra1 already exists" on orch "$binary" join-token --id fra1 \
     --token-file "$home/orchestrator/operator.token"
-fails "may not do this" on laptop "$binary" drain fra1
+fails "is not allowed to perform this action" on laptop "$binary" drain fra1
 kill "${pids[1]}"
 sed -i 's/shop-hello/shop-later/; s/hello/later/' rule.yaml
 on laptop "$binary" apply -f rule.yaml --node http://10.200.0.2:7500

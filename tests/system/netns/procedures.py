@@ -105,11 +105,11 @@ def certificates_and_etcd(one, two, three):
     # `check` names an orchestrator that was killed until it is back.
     second.kill()
     second.wait()
-    until(lambda: "two.example.com:7400 does not answer" in said(one), "check names it")
+    until(lambda: "two.example.com:7400 is not responding" in said(one), "check names it")
     start = start.replace(f" {token}", "")
     commands = [start, start.replace("--advertise one.", "--advertise two.")]
     second = two.starts(commands[1])
-    until(lambda: "does not answer" not in said(one), "check is content")
+    until(lambda: "is not responding" not in said(one), "check is content")
     return clients, members, [(one, first, commands[0]), (two, second, commands[1])]
 
 
@@ -146,13 +146,13 @@ def replace_the_keys(orchestrators, away):
 def replace_a_member(one, three, members):
     members[2].kill()
     members[2].wait()
-    until(lambda: "three.example.com:2379 of etcd does not answer" in said(one), "check names it")
+    until(lambda: "three.example.com:2379 is not responding" in said(one), "check names it")
     write(one, "with-two-members")
     one.does(operations("replace a member"))
     shutil.rmtree(f"{three.home}/etcd")
     members[2] = etcd(three, "three", "existing")
     until(lambda: three.tries("etcdctl endpoint health") is not None, "the new member")
-    until(lambda: "of etcd does not answer" not in said(one), "check is content")
+    until(lambda: "is not responding" not in said(one), "check is content")
     write(one, "with-three-members")
 
 

@@ -209,7 +209,7 @@ fn first_node(source: &Source) -> String {
         _ => format!("tradewind node --data ./fra1 {identity}"),
     };
 
-    format!("Start one on the orchestrator's machine: {command}")
+    format!("Start a node on the orchestrator's machine: {command}")
 }
 
 fn groups(out: &mut Markup, document: &FleetDocument) {

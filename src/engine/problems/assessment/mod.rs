@@ -34,7 +34,9 @@ pub struct UrgencyContext<'a> {
 pub fn assess(found: &mut [Finding], context: &UrgencyContext<'_>) {
     for finding in found.iter_mut().filter(|it| is_under_maintenance(it, context)) {
         finding.severity = Severity::Warning;
-        finding.clauses.push((ClauseRole::Evidence, "its hosts are in maintenance".to_owned()));
+        finding
+            .clauses
+            .push((ClauseRole::Evidence, "its hosts are in maintenance mode".to_owned()));
     }
 
     link_effects(found);

@@ -337,7 +337,7 @@ impl<'a> RuleFacts<'a> {
         }
 
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
-            causes.clauses.push(format!("the same applies to {}", plural(more, "more target")));
+            causes.clauses.push(format!("this also affects {}", plural(more, "more target")));
         }
 
         // For symptoms other than failures, blame a sole target unless a node, region, path or host
@@ -372,7 +372,8 @@ impl<'a> RuleFacts<'a> {
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
             causes.clauses.push(format!("the requests exceed limits.maxInFlight of {by}"));
-            let advice = "raise that limit, unless the targets have become slow";
+            let advice =
+                "check whether the targets have slowed down, and otherwise raise the limit";
             causes
                 .next
                 .get_or_insert_with(|| NextStep::advise(advice, format!("tradewind get {by}")));

@@ -125,7 +125,7 @@ fn stopped(rules: &[(&RuleId, Incident)]) -> Finding {
         "{}: traffic has stopped (previously {rate:.1} requests/s)",
         named(&names, "rules")
     );
-    let advice = "if that is not expected, check DNS, the load balancer and recent changes";
+    let advice = "if this is unexpected, check DNS, the load balancer and recent changes";
     let next = NextStep::advise(advice, "tradewind rule history");
 
     let found = Finding::new(Severity::Notice, ProblemKind::TrafficStopped, text, next);

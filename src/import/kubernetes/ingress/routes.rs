@@ -418,7 +418,7 @@ impl<'a> IngressContext<'a> {
         }
         if entry.service.is_none() && !draft.data.contains_key("redirect") {
             let what = "backend: only Service backends are supported";
-            draft.note(Note::new(what, "add a rule that targets the address of that resource"));
+            draft.note(Note::new(what, "add a rule with the backend's URL as its target"));
         }
 
         draft.order = Some(ingress.order(entry, name, has_expressions, &draft));

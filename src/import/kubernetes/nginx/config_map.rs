@@ -158,7 +158,7 @@ impl Global {
                 global.closing_notes.push(Missing::Plugin.note(&location));
             } else if key == "bind-address" {
                 let what = format!(
-                    "{location}: the controller might be listening on a private address only"
+                    "{location}: the controller may be listening only on a private address"
                 );
                 let instead = "remove the key if nodes are allowed to serve these routes on all their \
                      addresses";

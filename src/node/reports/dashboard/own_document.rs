@@ -170,7 +170,7 @@ impl FleetPage {
             let (state, detail) = match node.state.as_str() {
                 "gone" => ("gone", "as last reported by the orchestrator"),
                 "shut_down" => ("shut_down", "as last reported by the orchestrator"),
-                _ => ("unknown", "not a neighbour of this node"),
+                _ => ("unknown", "not a direct neighbour of this node"),
             };
             is_other.then(|| row(&name, &node.region, state, detail))
         });

@@ -108,7 +108,7 @@ pub(super) async fn wait_for_rules(
         )));
     }
     if request.rules.is_empty() {
-        return Err(Status::invalid_argument("rules must list at least one rule to wait for"));
+        return Err(Status::invalid_argument("`rules` must contain at least one rule to wait for"));
     }
 
     // Catch up with the caller's revision, and look up the versions to wait for.

@@ -36,8 +36,8 @@ pub(crate) struct AddArguments {
     /// have to resolve to the fleet yet. Renewals also use DNS
     #[arg(long, conflicts_with = "http")]
     dns: bool,
-    /// Switch back to the HTTP challenge after --dns. This is the default for new names, except
-    /// wildcards
+    /// Use the HTTP challenge for names that were added with --dns. All new names except
+    /// wildcards use it by default
     #[arg(long)]
     http: bool,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub(crate) struct AddArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct NameArguments {
-    /// The name, as `certificate list` shows it
+    /// The name, as shown by `certificate list`
     name: String,
     #[command(flatten)]
     waiting: WaitArguments,

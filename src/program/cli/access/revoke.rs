@@ -230,7 +230,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
                 )
             }
         }];
-        lines.extend(exposure(certificates, &uploads, "the token gave access to"));
+        lines.extend(exposure(certificates, &uploads, "the token granted access to"));
 
         // Say whether the group's nodes still take clients.
         if drained > 0 {

@@ -35,7 +35,7 @@ pub(crate) struct PutArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArguments {
-    /// The name, as `certificate list` shows it [default: all names uploaded from the --from
+    /// The name, as shown by `certificate list` [default: all names uploaded from the --from
     /// source]
     #[arg(required_unless_present = "from")]
     name: Option<String>,
@@ -129,8 +129,9 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
         return Ok(());
     }
 
-    let cause =
-        format!("the fleet cannot renew the certificate for {name}, because it was uploaded");
+    let cause = format!(
+        "the fleet cannot renew the certificate for {name} because it was uploaded manually"
+    );
     Err(CommandFailure::failed(cause).next(format!(
         "update its file or Secret, or order a certificate through ACME: tradewind certificate add \
          {name}"
@@ -167,7 +168,7 @@ pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
     }
 
     let heading = "the private keys of these uploaded certificates are exposed, and the fleet cannot \
-                   replace them; issue them again with new keys, and revoke the old ones at their CA:";
+                   replace them; reissue them with new keys, and revoke the old ones at their CA:";
     [heading.to_owned()].into_iter().chain(uploads.iter().map(|it| format!("  {it}"))).collect()
 }
 
@@ -270,10 +271,8 @@ fn chosen_uploads<'a>(
             Err(CommandFailure::failed(cause).next("tradewind certificate list"))
         }
         None if sources.len() > 1 => {
-            let cause = format!(
-                "nothing was removed, because this name has {} certificates",
-                sources.len()
-            );
+            let cause =
+                format!("nothing was removed because this name has {} certificates", sources.len());
             Err(CommandFailure::usage(cause)
                 .next(format!("add --from {}", sources.join(", or --from "))))
         }

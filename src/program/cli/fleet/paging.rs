@@ -46,10 +46,10 @@ pub(crate) struct PagingArguments {
     /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a problem kind to
     /// match all problems of that kind
     problem: Option<String>,
-    /// All problems of this rule
+    /// Match all problems of this rule
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
-    /// All problems of the node with this name
+    /// Match all problems of this node
     #[arg(long, add = completion::nodes())]
     node: Option<String>,
 }

@@ -227,7 +227,7 @@ fn offer_deletion(
     }
 
     let flags = arguments.destination_flags();
-    Err(CommandFailure::failed(format!("{cause}; delete it to undo the change"))
+    Err(CommandFailure::failed(format!("{cause}; delete the rule to undo the change"))
         .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
 }
 
@@ -260,7 +260,7 @@ fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite,
         since_last_write.filter(|one| one.kind == "conflict" && Some(&one.data) != current);
 
     let Some(lost) = lost.find(|one| one.data.is_some() || one.retired) else {
-        let cause = format!("rule {id} has had no conflict since it was last written");
+        let cause = format!("rule {id} has had no conflicts since its last update");
         return Err(CommandFailure::failed(cause).next(format!("tradewind rule history {id}")));
     };
 
@@ -291,7 +291,7 @@ fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>,
     match settled(&before).cloned() {
         None if !before.retired && before.rollout.is_none() => {
             let what =
-                format!("version {} of rule {id} was written by a later release", before.version);
+                format!("version {} of rule {id} was written by a newer release", before.version);
             Err(CommandFailure::failed(what)
                 .next(format!("tradewind rule rollback {id} --to VERSION")))
         }

@@ -31,7 +31,7 @@ pub(crate) struct RulePaths {
     /// Rule files, directories of rule files, or - for standard input [env: TRADEWIND_FILE]
     #[arg(value_name = "PATH")]
     paths: Vec<String>,
-    /// The same as PATH (repeatable)
+    /// Same as PATH (repeatable)
     #[arg(short, long = "file", value_name = "PATH")]
     files: Vec<String>,
     /// Read directories recursively

@@ -162,8 +162,7 @@ async fn take_sockets(
 }
 
 fn hot_restart_failure(what: &str, error: &std::io::Error) -> CommandFailure {
-    CommandFailure::failed(format!("{what}: {error}"))
-        .next("check the process that is already running")
+    CommandFailure::failed(format!("{what}: {error}")).next("check the log of the running process")
 }
 
 /// Serves until a signal arrives, `stop` resolves, or a new process takes over through

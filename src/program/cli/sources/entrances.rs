@@ -11,7 +11,7 @@ use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {
-    /// A Traefik entry point that this fleet serves; repeat the flag for several [default: web and
+    /// A Traefik entry point that this fleet serves (repeatable) [default: web and
     /// websecure]
     #[arg(long, env = "TRADEWIND_ENTRY_POINT", value_name = "NAME", value_delimiter = ',')]
     entry_point: Vec<String>,
@@ -23,10 +23,10 @@ pub(crate) struct TraefikEntrances {
 
 #[derive(Debug, Args)]
 pub(crate) struct KubernetesEntrances {
-    /// An ingress class that this fleet serves; required if there are several
+    /// An ingress class that this fleet serves; required if more than one exists
     #[arg(long, env = "TRADEWIND_INGRESS_CLASS", value_name = "NAME", value_delimiter = ',')]
     ingress_class: Vec<String>,
-    /// A Gateway that this fleet serves; required if there are several
+    /// A Gateway that this fleet serves; required if more than one exists
     #[arg(long, env = "TRADEWIND_GATEWAY", value_name = "[NAMESPACE/]NAME", value_delimiter = ',')]
     gateway: Vec<String>,
     /// A Gateway listener port whose routes this fleet serves (repeatable) [default: 80 and 443, or

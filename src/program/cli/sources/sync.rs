@@ -54,7 +54,7 @@ pub(crate) enum SyncCommand {
         #[arg(long, env = "TRADEWIND_TRAEFIK_CONFIG", value_name = "FILE")]
         traefik_config: Option<PathBuf>,
         /// A file or directory with Traefik's dynamic configuration, which is reloaded when it
-        /// changes; repeat the flag for several
+        /// changes (repeatable)
         #[arg(long, env = "TRADEWIND_TRAEFIK_DYNAMIC", value_name = "PATH")]
         traefik_dynamic: Vec<PathBuf>,
         #[command(flatten)]
@@ -100,8 +100,8 @@ pub(crate) struct SyncArguments {
     /// Translate mirrors, so that a second backend gets copies of requests, including writes
     #[arg(long, env = "TRADEWIND_MIRRORS")]
     mirrors: bool,
-    /// How long this process may be silent or failing before `check` reports it; `off` disables
-    /// heartbeats
+    /// The heartbeat timeout: `tradewind check` reports an error if this process has not synced
+    /// successfully for this long. `off` disables heartbeats
     #[arg(
         long,
         env = "TRADEWIND_HEARTBEAT_TIMEOUT",

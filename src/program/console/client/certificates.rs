@@ -15,7 +15,7 @@ use crate::console::failure::CommandFailure;
 ///
 /// It is matched as text, because the status has no details and the same code as for an invalid
 /// name.
-const OLDER_RELEASE_NO_NAMES: &str = "give at least one name";
+const OLDER_RELEASE_NO_NAMES: &str = "at least one name is required";
 
 /// The status of a name for which the fleet has certificates. Times are in milliseconds since 1970,
 /// or 0 if absent.

@@ -117,9 +117,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         HeldWebSockets::open(node.at, SOCKETS, (single, shared), arguments.talking).await?;
     let first = held.echo_all().await;
     let took = begun.elapsed().as_secs_f64();
-    say!(
-        "\n{count} WebSockets, {shared} of them over HTTP/2: {first} have echoed after {took:.1} s"
-    );
+    say!("\n{count} WebSockets, {shared} of them over HTTP/2: {first} echoed within {took:.1} s");
 
     let clients = LoadClientPool::new(node.at, &requests);
     let before = load();

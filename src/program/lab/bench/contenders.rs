@@ -146,7 +146,7 @@ fn with_proxies(
         let address = if requests.tls.is_some() { peer.tls } else { Some(peer.at) };
         match address {
             Some(at) => contenders.push(Contender::new(&proxy.name, peer, at, &requests)),
-            None => say!("{:11}its description has no address for TLS: SKIPPED", proxy.name),
+            None => say!("{:11}no TLS address is configured: SKIPPED", proxy.name),
         }
     }
 
@@ -166,7 +166,7 @@ fn with_site(
     for proxy in setup.proxies {
         let name = &proxy.name;
         if !proxy.has_site() {
-            say!("{name:11}has no settings for the site (see --show-config): SKIPPED");
+            say!("{name:11}has no site configuration (see --show-config): SKIPPED");
             continue;
         }
 

@@ -52,7 +52,10 @@ pub(super) async fn run(
 
     let [p50, p99, last, answered] = stats.each_mut().map(|all| median(all));
     say!("{count} followers in this process, {rules} rules, medians of {rounds} rounds:");
-    say!("p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write answered {answered:.1} ms");
+    say!(
+        "p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write acknowledged after \
+        {answered:.1} ms"
+    );
     say!("load {} at the end", load());
 
     orchestrator.shutdown().await;

@@ -29,7 +29,7 @@ pub(super) fn on_first_cpu<R: Send>(start: impl FnOnce() -> R + Send) -> R {
         match os::usable_processors()[..] {
             // If this fails, all processes share the processors, which affects every proxy alike.
             [first, _, ..] => drop(os::pin_thread(first)),
-            _ => say!("no processor can be set aside: the proxies share theirs with the clients"),
+            _ => say!("not enough CPUs for pinning: the proxies share their CPU with the clients"),
         }
         start()
     };

@@ -78,7 +78,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     );
     say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
-    say!("all have all rules after {:.1} s", last / 1e3);
+    say!("all nodes received all rules after {:.1} s", last / 1e3);
 
     tokio::time::sleep(SETTLING_TIME).await;
     if keep {
@@ -103,7 +103,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         tokio::join!(time_writes(&client), cpu_percent(&orchestrator, &page, true, &mut most_kib));
     let times = times?;
     say!(
-        "a write is answered after {:.1} ms (median of {}), p99 {:.1} ms, beside the dashboard",
+        "write latency {:.1} ms (median of {}), p99 {:.1} ms, with the dashboard open",
         quantile(&times, 0.5),
         times.len(),
         quantile(&times, 0.99)
@@ -114,7 +114,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     let begun = Instant::now();
     orchestrator = start()?;
     let [.., last] = followers.wait_for(1, begun).await?;
-    say!("killed and started: all nodes are back after {:.1} s", last / 1e3);
+    say!("after a restart, all nodes reconnected in {:.1} s", last / 1e3);
     tokio::time::sleep(SETTLING_TIME).await;
     say!("memory     {:.0} MB then", orchestrator.resident_kib() / 1e3);
     Ok(())

@@ -23,8 +23,12 @@ use crate::lab::gate;
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), CommandFailure> {
     let control = Http::new(&format!("http://{}", arguments.control), None);
     let Some(command) = arguments.command else { return run_demo(&arguments) };
-    let no_demo =
-        |it: CommandFailure| it.next("is a demo running? start one with `tradewind demo`");
+    let no_demo = |it: CommandFailure| {
+        it.next(
+            "check that a demo is running, or start one with `tradewind \
+            demo`",
+        )
+    };
 
     match command {
         DemoCommand::Target { listen, region, name } => target::alone(listen, &region, name),

@@ -360,7 +360,7 @@ impl DemoFleet {
             | DemoCommand::Target { .. }
             | DemoCommand::Link { .. }
             | DemoCommand::Load { .. } => {
-                return Err("this command does not change the demo".to_string());
+                return Err("this command has no effect on the demo".to_string());
             }
         })
     }

@@ -44,10 +44,13 @@ pub(super) fn missing_address(
         }
         (true, true) => (
             NOT_ASSIGNED,
-            "no load balancer has assigned it; check the Events of the Gateway's Service",
+            "the load balancer has not assigned this address; check the Events of the Gateway's \
+             Service",
         ),
         (true, false) => ("AddressNotUsable", "the Gateway's Service has a different address"),
-        (false, true) => (NOT_ASSIGNED, "no node address is known to sync; see --publish-address"),
+        (false, true) => {
+            (NOT_ASSIGNED, "sync does not know any node address; see --publish-address")
+        }
         (false, false) => {
             ("AddressNotUsable", "the nodes have a different address; see --gateway-services")
         }

@@ -291,7 +291,7 @@ pub(super) fn choose_target(
     };
 
     if known.iter().any(|target| target.level.is_some()) {
-        text.push_str(", from the first level with an available target");
+        text.push_str(", from the first priority level with an available target");
     }
     step(with_sticky_cookie(request, text)).decides(TARGETS)
 }

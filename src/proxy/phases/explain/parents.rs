@@ -59,7 +59,7 @@ fn explanation(reason: NoParent) -> &'static str {
         }
         NoParent::OtherRegion => "`parent` specifies a region that cannot reach the target (`via`)",
         NoParent::Unmeasured => "no parent has measured its latency to the target yet",
-        NoParent::Detour => "going through the nearest parent would be a detour for this node",
+        NoParent::Detour => "the nearest parent is too far from this node's path to the target",
         NoParent::Unavailable => {
             "the region's parents are unreachable, draining or refusing the target; see this \
              node's log"

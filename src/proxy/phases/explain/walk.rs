@@ -399,7 +399,7 @@ fn has_client_address(alternative: &Alternative) -> bool {
 
 const FORWARDED_CLIENT: &str = "unlike a real request from a trusted proxy, `explain` does not \
     take the client's address from `X-Forwarded-For` or `Forwarded`; set `--from` to the address \
-    of the client behind the trusted proxies";
+    of the original client";
 const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. Without `--from`, \
     `clientAddress` never matches, per-address limits are never reached, and `peerAddress` only \
     matches if `--peer` is set";

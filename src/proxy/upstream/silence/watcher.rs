@@ -151,7 +151,7 @@ impl Entry {
             if silence.after(Duration::ZERO, self.signs(watch)).is_some() {
                 tracing::debug!(
                     addresses = ?watch.addresses, ?silence,
-                    "closing an unresponsive connection"
+                    "closing an unresponsive target connection"
                 );
                 cuts::note(Cut::Unresponsive);
                 watch.end();

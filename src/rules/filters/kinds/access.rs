@@ -128,7 +128,7 @@ pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
         }
         MatchEvidence::TooManyReadings => return Some(TOO_MANY_READINGS.to_owned()),
         MatchEvidence::Unmet { .. } if allow.is_empty() => {
-            return Some("it matches nothing in `deny`".to_owned());
+            return Some("it does not match any `deny` condition".to_owned());
         }
         MatchEvidence::Unmet { .. } => {}
     }
@@ -137,7 +137,10 @@ pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
         MatchEvidence::Met { alternative, .. } => matches("allow", allow, alternative),
         MatchEvidence::Unmet { reading } => {
             let allowed = condition_text::any_of(allow);
-            format!("it matches nothing in `allow` ({allowed}){}", read_as(reading.as_deref()))
+            format!(
+                "it does not match any `allow` condition ({allowed}){}",
+                read_as(reading.as_deref())
+            )
         }
         MatchEvidence::TooManyReadings => TOO_MANY_READINGS.to_owned(),
     })

@@ -140,7 +140,7 @@ fn remembered(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_REMEMBER_TIME)?;
     if time > MAX_REMEMBER_TIME {
         return Err(InvalidValue::new(
-            "is too long: users would stay authenticated for this long after logging out",
+            "is too long, because users remain authenticated for this duration after logging out",
         )
         .hint("use at most 5m"));
     }

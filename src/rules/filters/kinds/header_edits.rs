@@ -74,7 +74,7 @@ fn edited_headers(
         let Some(mut header) = element.open(findings) else { continue };
         header.require("name", findings);
         if header.has("value") && header.has("template") {
-            let detail = "only one of value, template may be set";
+            let detail = "only one of `value` and `template` may be set";
             findings.note(&header.at, ProblemCode::Conflict, detail);
         } else if !header.has("template") {
             header.require("value", findings);

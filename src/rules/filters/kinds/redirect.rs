@@ -74,7 +74,7 @@ pub(crate) fn read_redirect(
     let port = section.whole("port", 1..=u32::from(u16::MAX), findings);
     let keeps_port = section.only_true("keepPort", findings).is_some();
     if keeps_port && port.is_some() {
-        let detail = "only one of port, keepPort may be set";
+        let detail = "only one of `port` and `keepPort` may be set";
         findings.note(&section.pointer_to("keepPort"), ProblemCode::Conflict, detail);
     }
 

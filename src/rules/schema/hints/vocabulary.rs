@@ -142,7 +142,7 @@ const ADVICE: &[(&str, &str, &str)] = &[
     (
         "*",
         "enabled enable disabled",
-        "there is no on/off switch; every setting that is present applies",
+        "settings have no enable flag; remove a setting to disable it",
     ),
     (
         "RuleData",

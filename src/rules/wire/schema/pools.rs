@@ -35,7 +35,7 @@ pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
             "a pool cannot contain another pool",
             "list both pools in the rule that uses them",
         ),
-        ("group", "all targets of a pool belong to one group", "use one pool for each group"),
+        ("group", "all targets in a pool belong to the same group", "use one pool for each group"),
     ] {
         if target.has(key) {
             let error = InvalidValue::new(detail).code(ProblemCode::Conflict).hint(hint);
@@ -60,7 +60,7 @@ pub(super) fn add_entry(
     for key in target.other_keys(&["pool", "weight", "priority"]) {
         let error = InvalidValue::new("an entry with `pool` can only have `weight` and `priority`");
         let hint = match key {
-            "group" => "remove it; each pool is already a separate group",
+            "group" => "remove `group`; targets are already grouped by pool",
             _ => "set this on the targets in the rules that add to the pool",
         };
         findings.add(&target.pointer_to(key), error.code(ProblemCode::Conflict).hint(hint));
@@ -117,7 +117,7 @@ mod tests {
             ("pool: { name: a }, respond: {}".to_owned(), "can only have targets"),
             ("pool: { name: a }, home: fra".to_owned(), "can only have targets"),
             ("pool: { name: a }, targets: [{ pool: b }]".to_owned(), "another pool"),
-            (format!("pool: {{ name: a }}, targets: [{{ {URL}, group: b }}]"), "one group"),
+            (format!("pool: {{ name: a }}, targets: [{{ {URL}, group: b }}]"), "same group"),
         ] {
             let found = problems(&invalid);
             assert!(found.contains(cause), "{invalid}: {found}");

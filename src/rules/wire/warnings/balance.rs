@@ -28,7 +28,7 @@ pub(super) fn check(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
         let hint = "set a priority on a target, or add a second step to balance.regions";
         warnings.push(warning(
             "balance/spillBelow",
-            "there is no next level to spill over to",
+            "there is no lower priority level to spill over to",
             Some(hint),
         ));
     }

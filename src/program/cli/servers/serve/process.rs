@@ -187,7 +187,7 @@ fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
     if let Err(error) = local_data::remember(data)
         && std::env::var_os("TRADEWIND_DATA").is_none()
     {
-        tracing::info!(%error, "commands need TRADEWIND_DATA={} to find the token", data.display());
+        tracing::info!(%error, "set TRADEWIND_DATA={} so that commands can find the token", data.display());
     }
 
     if let Some(current) = Clusters::read().ok().and_then(|clusters| clusters.current) {

@@ -61,7 +61,7 @@ pub(super) fn scenario(
     say!("{}", table(&heading, rows.collect()));
     if troubled {
         let left = LEFT_SHARE * 100.0;
-        say!("SHARE: before the trouble; LEFT: below {left} %; BACK: half of SHARE; inf: never");
+        say!("SHARE: before the fault; LEFT: below {left} %; BACK: half of SHARE; inf: never");
     }
 }
 

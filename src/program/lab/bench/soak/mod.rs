@@ -128,7 +128,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     for (kind, [done, failed, interrupted]) in &site.tally().counts {
         say!("{kind:28} {done:9} {failed:8} {interrupted:12}");
     }
-    say!("the target was ended {} times", site.tally().endings);
+    say!("the target was killed {} times", site.tally().endings);
     for wrong in &site.tally().wrong {
         say!("failed     {wrong}");
     }

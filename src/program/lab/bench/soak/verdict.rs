@@ -49,8 +49,8 @@ pub(super) fn judge(
         // Subtract the uncertainty of the slope, so that noise is not mistaken for growth.
         let grew = rise - STANDARD_ERRORS * error > limit;
         let word = if grew { "GREW" } else { "has not grown" };
-        let what = format!("{name} {word}: {rise:+.1} an hour over the second half");
-        say!("{what}, give or take {:.1}; may be {limit}", STANDARD_ERRORS * error);
+        let what = format!("{name} {word}: {rise:+.1} per hour over the second half");
+        say!("{what}, error margin {:.1}; limit {limit}", STANDARD_ERRORS * error);
         if grew {
             wrong.push(what);
         }
