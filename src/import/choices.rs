@@ -98,7 +98,7 @@ impl MissingChoice {
             Entrance::IngressClass => "--ingress-class",
             Entrance::Gateway => "--gateway",
         };
-        format!("pass {flag} NAME for each one that this fleet should serve")
+        format!("pass {flag} NAME for each one to be served by this fleet")
     }
 }
 

@@ -234,7 +234,7 @@ fn misplaced_key(document: &Value) -> Option<String> {
     let mut http = root.section("http")?;
     for (name, router) in http.entries("routers") {
         if UnreadFields::of(router).take("rule").is_none() {
-            return Some(format!("the router {name} has no rule"));
+            return Some(format!("router {name} has no rule"));
         }
     }
 

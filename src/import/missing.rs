@@ -99,7 +99,7 @@ impl Missing {
                 false,
             ),
             Missing::Digest => (
-                "only Basic authentication is supported for passwords",
+                "Basic is the only supported password authentication scheme",
                 "use the basicAuth filter, and generate its entries with `tradewind password NAME`",
                 true,
             ),
@@ -137,8 +137,7 @@ impl Missing {
                 true,
             ),
             Missing::Tcp => (
-                "TCP routes are only translated on a mapped port, and can only match on server \
-                 name and client address",
+                "TCP routes require a mapped port, and can only match on SNI and client address",
                 "see docs/guides/ports.md#from-traefik-and-kubernetes",
                 false,
             ),

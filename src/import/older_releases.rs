@@ -10,7 +10,7 @@ use tradewind_rules::wire::document::ParsedRule;
 use super::draft::Draft;
 use super::missing::Note;
 
-const WHY: &str = "some nodes or an orchestrator are running an earlier release";
+const WHY: &str = "some nodes or an orchestrator are running an older release";
 const INSTEAD: &str = "upgrade the fleet, or run `tradewind forget` for nodes that no longer exist";
 /// The factor by which a primary target's weight is multiplied where priorities are not available.
 /// The standby then gets about one request in a million.
@@ -54,8 +54,10 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
             older.set_in("balance", "policy", json!("first"));
         }
 
-        let what =
-            format!("failover: the fallback receives one in a million requests because {WHY}");
+        let what = format!(
+            "failover: the fallback receives a minimal share of requests (one per \
+                million) because {WHY}"
+        );
         notes.push(Note::new(what, INSTEAD));
     }
 

@@ -48,7 +48,7 @@ impl Cookie {
 
         if let Some(age) = self.max_age.filter(|age| age.as_secs() > 0) {
             if age > MAX_AGE {
-                let what = "the cookie expires after 24 hours of inactivity";
+                let what = "the cookie lifetime is capped at 24 hours of inactivity";
                 ignore(what, "for longer sessions, use a session store that all targets share");
             }
             let seconds = Duration::from_secs(age.min(MAX_AGE).as_secs());

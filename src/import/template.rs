@@ -123,7 +123,7 @@ impl<'a> TemplateEvaluator<'a> {
                 json!(text.split(separator.as_str()).collect::<Vec<_>>())
             }
             ("first", [Array(items)]) => items.first().cloned().unwrap_or_default(),
-            _ => return Err(format!("this use of `{function}` is not supported")),
+            _ => return Err(format!("unsupported use of template function `{function}`")),
         })
     }
 

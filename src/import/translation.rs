@@ -137,7 +137,10 @@ impl Translation {
     /// Notes a part of the source that could not be read.
     pub(super) fn note_gap(&mut self, location: &str, what: &str, instead: &str) {
         self.input.is_incomplete = true;
-        let what = format!("{what}; existing routes remain protected, but new paths may not be");
+        let what = format!(
+            "{what}; existing routes keep their access restrictions, but new paths \
+            may be unrestricted"
+        );
         self.note(location, Note::fault(what, instead));
     }
 
@@ -290,11 +293,11 @@ impl Translation {
         let remaining: BTreeSet<&str> = self.drafts.iter().map(|it| it.source.as_str()).collect();
         for Draft { source, mut notes, .. } in shadowed {
             if !remaining.contains(source.as_str()) {
-                let what = "no rule was generated because higher-priority routes match all of this \
-                     route's requests";
+                let what = "no rule was generated because the route is fully shadowed by \
+                    higher-priority routes";
                 notes.push(Note::advice(
                     what,
-                    "if you need this route, use a distinct host or path for it",
+                    "to keep this route, give it a distinct host or path",
                 ));
             }
             self.notes.extend(notes.into_iter().map(|note| (source.clone(), note)));

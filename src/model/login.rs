@@ -87,7 +87,7 @@ impl AuthFault {
     pub fn next_step(self) -> &'static str {
         match self {
             AuthFault::UnusableFile => {
-                "put a readable file with that name in the `logins` directory under the node's \
+                "make the file available in the `logins` directory under the node's \
                  --data directory"
             }
             AuthFault::NoKeys | AuthFault::StaleKeys => {
@@ -99,8 +99,8 @@ impl AuthFault {
                  subsequent requests"
             }
             AuthFault::NoService => {
-                "correct `forwardAuth.rule`, or apply a rule that has that id and has targets \
-                 for these nodes"
+                "correct `forwardAuth.rule`, or create the referenced rule with targets available \
+                 to these nodes"
             }
             AuthFault::BadLines => "regenerate the lines with `tradewind password NAME`",
         }

@@ -25,7 +25,7 @@ pub enum NodeError {
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// The new process has no rules, and would replace a process that has some.
-    #[error("the new process has no rules, but the running process does")]
+    #[error("the new process has no rules and cannot replace a process that is serving rules")]
     NoRules,
     /// The runtime ended during the start.
     #[error("startup was interrupted by a shutdown signal")]

@@ -18,7 +18,7 @@ use tradewind_platform::telemetry::clock::Clock;
 /// The most bytes read from a token file, which is several times the longest token.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 const NO_TOKEN: &str =
-    "not a valid join token or token file; make sure that you copied the whole token";
+    "not a valid join token or token file; check that the token was copied in full";
 
 /// Where the join token is read from.
 #[derive(Clone)]

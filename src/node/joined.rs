@@ -372,4 +372,4 @@ fn self_signed(name: &str) -> Option<ClusterCredentials> {
 }
 
 const INVALID_CERTIFICATE: &str =
-    "the orchestrator sent a certificate that does not belong to this node";
+    "the orchestrator sent a certificate that was not issued for this node";

@@ -45,8 +45,8 @@ fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
             read_file(text, &files, &mut state).map_err(|problems| problems.to_string())?;
         tracing::warn!(
             %problems,
-            "the rules file contains rules that would be rejected as new rules; accepting them \
-             for compatibility"
+            "the rules file contains rules that fail current validation; accepting them for \
+             backward compatibility"
         );
         Ok::<_, String>(accepted)
     })?;

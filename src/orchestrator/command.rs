@@ -90,13 +90,13 @@ pub(crate) enum DriverError {
     #[error("{0}")]
     Forbidden(String),
     /// The store failed: whether the write is stored is not known.
-    #[error("the write may or may not have been applied because of a storage error: {0}")]
+    #[error("write outcome unknown because of a storage error: {0}")]
     Unknown(String),
     /// The store takes no writes; nothing was touched.
     #[error("nothing was written: {0}")]
     Unavailable(String),
     /// A rule's path expressions exceed the size limit that all rules share; nothing was touched.
-    #[error("rule {} cannot be accepted: {}", .0.rule, .0.reason)]
+    #[error("rule {} was rejected: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
     /// A site protects its rules, but some known nodes are too old to apply it; nothing was
     /// touched.
@@ -112,7 +112,7 @@ pub(crate) enum DriverError {
     #[error("{0}")]
     Port(PortError),
     /// Too many writes wait already; nothing was touched.
-    #[error("too many writes are waiting for nodes to report")]
+    #[error("too many writes are queued waiting for node reports")]
     Busy,
     #[error("the orchestrator is shutting down")]
     Stopped,

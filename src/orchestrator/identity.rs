@@ -65,8 +65,8 @@ fn write_ca(path: &Path, authority: &ClusterCa, keys: &[PublicKey]) {
     if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
         tracing::warn!(
             file = %path.display(),
-            "not overwriting this file because it does not contain the fleet's CA; to get the \
-             fleet's CA for curl or Prometheus, rename the file and restart"
+            "existing file does not contain the fleet's CA and was not overwritten; rename it and \
+             restart to export the CA for curl or Prometheus"
         );
         return;
     }

@@ -92,7 +92,7 @@ fn write_relay_metrics(shared: &OrchestratorContext, text: &mut String) {
 
     let cut_off = cut_off.into_iter().take(MAX_SERIES);
     let cut_off = cut_off.map(|(region, count)| (format!("region={region:?}"), count));
-    let help = "Nodes that need a region's targets but cannot reach them through any relay.";
+    let help = "Nodes that cannot reach required targets in a region through any relay.";
     samples("tradewind_relay_cut_off_nodes", "gauge", help, cut_off, text);
 }
 

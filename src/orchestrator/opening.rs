@@ -155,7 +155,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| StoreError::Damaged("it could not be opened completely".to_owned()))?
+    done.map_err(|_| StoreError::Damaged("the task opening the store failed".to_owned()))?
 }
 
 impl From<LogError> for StoreError {
@@ -233,8 +233,8 @@ pub async fn move_from_etcd(
         ended => ended?,
     };
     if !is_complete {
-        let why = "is missing recent entries of the shared log; start its orchestrator, stop all other \
-             orchestrators, then stop this one and try again";
+        let why = "is missing recent entries of the shared log; to catch up, start its \
+            orchestrator, stop all the others, then stop that orchestrator and retry";
         return Err(StoreError::OtherLog(path, why));
     }
 

@@ -302,8 +302,7 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &OrchestratorContext) -> Vec<Fin
         {
             let holder = &token.identity.name;
             let text = format!(
-                "{} issued a token for {holder} after being revoked, while the store was being \
-                 restored",
+                "revoked issuer {} created a token for {holder} during a store restore",
                 token.issuer
             );
             let flag = if token.is_of_group() { "--force --group " } else { "" };
@@ -416,7 +415,7 @@ fn uploaded_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
 fn fenced(fence: &Fence) -> Finding {
     let next = match fence {
         Fence::StoreFailed(_) => "fix the disk, then restart the orchestrator".into(),
-        Fence::Unread => "wait a moment; if the problem persists, check etcd".into(),
+        Fence::Unread => "check etcd if the problem persists".into(),
         _ => NextStep::run("tradewind orchestrator recover --dry-run"),
     };
     let text = format!("the orchestrator is not accepting writes: {fence}");
@@ -424,7 +423,7 @@ fn fenced(fence: &Fence) -> Finding {
 }
 
 fn full_disk(why: String) -> Finding {
-    let next = "free up disk space, or this orchestrator will refuse writes".to_owned();
+    let next = "free up disk space before the orchestrator starts refusing writes".to_owned();
     Finding::new(Severity::Error, ProblemKind::DiskFull, format!("this orchestrator: {why}"), next)
 }
 

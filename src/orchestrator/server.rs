@@ -132,7 +132,7 @@ pub enum OrchestratorError {
     )]
     OpenPort(SocketAddr),
     /// A token that is empty or cannot be sent.
-    #[error("the token must not be empty and must contain only visible ASCII characters")]
+    #[error("the token must be non-empty and contain only visible ASCII characters")]
     BadToken,
     /// The store could not be opened.
     #[error("{0}")]
@@ -214,7 +214,7 @@ impl Orchestrator {
         if opened.is_new {
             let key = storage.keys.join("cluster.key");
             let key = key.display();
-            tracing::info!(%key, "created the cluster key; keep a copy of it in a safe place");
+            tracing::info!(%key, "created the cluster key; back it up securely");
         }
 
         // Build the state that all tasks share.

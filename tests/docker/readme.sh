@@ -84,7 +84,7 @@ mkdir -p target/client
 tests/readme.sh show example docs/reference/api.md >target/client/example.py
 blocks python docs/reference/api.md
 printed '^2 domains at revision [0-9]+$'
-printed '^active: in force at 6 nodes$'
+printed '^active: applied on 6 nodes$'
 printed '^skipped customer-invalid.example.com: '
 printed '^0 domains at revision [0-9]+$'
 

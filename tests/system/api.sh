@@ -60,7 +60,7 @@ tests/readme.sh show example docs/reference/api.md >target/client/example.py
 } >"$scratch/examples"
 bash -e "$scratch/examples" >"$scratch/printed" 2>&1 || { cat "$scratch/printed"; exit 1; }
 printed '"outcome": "retired"'
-printed '^active: in force at 2 nodes$'
+printed '^active: applied on 2 nodes$'
 printed '"code":"precondition_failed"'
 printed '"newer":\{"curl-example"'
 printed '^rule shop 1$'

@@ -360,7 +360,7 @@ def check_keys_and_etcd(program):
     )
     run("helm", "install", "ha", CHART, "-n", "dry", "--set", values)
     log = ["kubectl", "logs", "ha-tradewind-orchestrator-0", "-n", "dry"]
-    timed_wait("no token is issued before a recovery", lambda: "whether the name has been revoked" in attempt(*log).stdout)
+    timed_wait("no token is issued before a recovery", lambda: "revocation status" in attempt(*log).stdout)
     recover = in_orchestrator("orchestrator", "recover", "--new-fleet", pod="dry/ha-tradewind-orchestrator-0")
     timed_wait("a new fleet begins", lambda: attempt(*recover).returncode == 0)
     run("kubectl", "wait", "pods", "--all", "-n", "dry", "--for=condition=Ready", "--timeout=3m")

@@ -136,8 +136,7 @@ impl PortAccess {
             return match verifier.verify(request, &self.own_addresses(request)) {
                 Some(digest) => Ok((Caller::Trusted, Some(digest))),
                 None => unauthorized(
-                    "invalid signature: it was created with a different token, for a different \
-                     address, or before this node started",
+                    "invalid signature: wrong token, wrong address, or signed before this node started",
                 ),
             };
         }
@@ -284,8 +283,8 @@ impl PortAccess {
             return Ok(());
         }
 
-        let detail = "the Origin header does not match this port; a reverse proxy in front of it must \
-             preserve the Host header, including the port (in nginx: $http_host)";
+        let detail = "the Origin header does not match this port; reverse proxies must preserve \
+            the Host header, including the port number (in nginx: $http_host)";
         problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
     }
 }

@@ -37,7 +37,7 @@ pub enum BodyReadError {
     #[error("the connection closed before the request was complete")]
     Incomplete,
     /// The memory for bodies is used up.
-    #[error("too many requests are in progress; try again later")]
+    #[error("too many concurrent requests; try again later")]
     Full,
     /// The body is large, and has timed out waiting for another large document to be processed.
     #[error("another large document is being processed; try again")]

@@ -220,7 +220,8 @@ impl RefusalLog {
     fn log(&mut self, limit: &str) {
         if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             self.logged = Some(Instant::now());
-            tracing::warn!(port = %self.at, limit, "refusing connections to a control port because a limit was reached");
+            tracing::warn!(port = %self.at, limit, "control port connection limit reached; \
+                refusing new connections");
         }
     }
 }

@@ -102,8 +102,8 @@ pub fn refuse_changes(
         if let Some((id, _)) = foreign {
             let own = scope(identity);
             return Some(format!(
-                "{identity} may not change rule {id} because it belongs to another pool, port or \
-                 host and the token is limited to {own}; use a different id, or a token for that \
+                "{identity} may not change rule {id} because its pool, port or host is outside \
+                 the token's scope ({own}); use a different rule id, or a token that covers the \
                  rule's hosts"
             ));
         }
@@ -140,7 +140,8 @@ pub fn refuse_hosts(
     let wanted = indexed(unlisted);
     let (id, _) = foreign.iter().find(|(_, data)| claims_any(data, &wanted, &own, &new))?;
     Some(format!(
-        "{identity} may not {action} for the hosts of rule {id}; use a token that lists them with \
+        "{identity} may not {action} for the hosts of rule {id}; use a token that lists these \
+         hosts with \
          --host"
     ))
 }

@@ -22,7 +22,7 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
     }
     if identity.has_only_pools() {
         return Err(format!(
-            "{identity} is limited to pools and may not purge any host; nothing was purged"
+            "{identity} is limited to pools and has no permission to purge; nothing was purged"
         ));
     }
 

@@ -235,7 +235,7 @@ impl PortAuthenticator {
             return Ok(sessions.cookie("", now().as_secs(), u64::MAX, is_secure));
         }
         if self.cluster.is_none() {
-            return Err("invalid token for this fleet; check it against the token file");
+            return Err("invalid token for this fleet; check the token file");
         }
 
         let grant = self.grant(token.as_bytes(), false).map_err(BadToken::as_str)?;
@@ -305,8 +305,8 @@ impl PortAuthenticator {
             .map_or_else(|| String::from("unknown"), |from| from.ip().to_canonical().to_string());
         tracing::warn!(
             %from,
-            "refused a request without valid credentials; if it came from one of your nodes, join \
-             the node to the fleet (`tradewind join-token`) or set its --token-file"
+            "refused an unauthenticated request; if the sender is one of your nodes, join it to \
+             the fleet (`tradewind join-token`) or set its --token-file"
         );
     }
 }

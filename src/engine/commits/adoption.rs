@@ -137,7 +137,7 @@ impl Commits {
                 adoption.conflicts.push(offered.id.clone());
                 return answer(
                     SettledOutcome::Conflict,
-                    "the rule had changed since the version that the override was based on",
+                    "the rule was modified after the override's base version",
                 );
             }
             Some(Void::TooFar) | None => {}
@@ -183,7 +183,7 @@ impl Commits {
         adoption.conflicts.push(offered.id.clone());
         answer(
             SettledOutcome::Adopted,
-            "the rule had changed since the version that the override was based on; see the \
+            "the rule was modified after the override's base version; see the \
              rule's history",
         )
     }
@@ -201,8 +201,7 @@ impl Commits {
         let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
         for (refusal, is_ready) in open.into_iter().zip(ready) {
             if !is_ready {
-                *refusal =
-                    Some("it depends on another change to the same hosts, which was refused");
+                *refusal = Some("the change depends on a refused change to the same hosts");
             }
         }
 
@@ -212,7 +211,7 @@ impl Commits {
     /// Returns why an override is invalid, without looking at its prerequisites.
     fn refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
         if !offered.holds() {
-            return Some("its signature is invalid");
+            return Some("the change has an invalid signature");
         }
         if let Some(fault) = offered.writer_fault(&self.trust, Some(&self.ledger)) {
             return Some(fault.text());
@@ -223,13 +222,13 @@ impl Commits {
             None => self.author_refusal(offered, is_first),
         };
         let is_too_far = offered.void_beside(Some(&self.ledger)) == Some(Void::TooFar);
-        of_author.or(is_too_far.then_some("its version is too far ahead of the ledger"))
+        of_author.or(is_too_far.then_some("the rule version is too far ahead of the ledger"))
     }
 
     /// Returns why an author certificate is invalid, or `None` if it is valid.
     fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
         if !self.trust.accepts_certificate(certificate, self.ledger.head().cluster) {
-            return Some("its certificate was not issued by this fleet");
+            return Some("the author's certificate was not issued by this fleet");
         }
 
         // Accept a certificate from a retired cluster key only if its node has connected since.
@@ -237,8 +236,7 @@ impl Commits {
         let retired = retirement_of_key(&certificate.issuer);
         let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
         let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
-        (is_retired && !is_member)
-            .then_some("its certificate was signed by a key that has been replaced")
+        (is_retired && !is_member).then_some("the author's certificate was signed by a retired key")
     }
 
     /// Returns why the author of an override without a certificate may not write, or `None` if it
@@ -256,7 +254,7 @@ impl Commits {
         }
         if offered.cluster != ClusterId([0; 32]) {
             return Some(
-                "it has no certificate, and was not written before the first orchestrator started",
+                "the author has no certificate, and the change does not predate the first orchestrator",
             );
         }
         if self.members.get(&offered.node) == Some(&offered.key) {
@@ -265,9 +263,9 @@ impl Commits {
 
         match self.pinned.get(&offered.node) {
             Some(key) if *key == offered.key => None,
-            Some(_) => Some("a different key is pinned for its author"),
+            Some(_) => Some("the author's key does not match the pinned key"),
             None if !is_first => {
-                Some("its author never connected to an orchestrator of this fleet")
+                Some("the author has never connected to an orchestrator of this fleet")
             }
             None if self.pinned.len() < limits::PINNED_AUTHORS => None,
             None => Some("too many authors without a certificate"),

@@ -17,7 +17,7 @@ pub enum Fence {
     /// The cluster key exists, but the store is missing.
     #[error(
         "the cluster key exists, but the store is missing; run `tradewind orchestrator recover`, \
-         and add `--new-fleet` if there is no existing fleet"
+         with `--new-fleet` if this is a new fleet"
     )]
     LostStore,
     /// The shared store contains rules that this orchestrator has not read yet.
@@ -63,11 +63,11 @@ pub enum Fence {
     /// key.
     #[error(
         "the cluster key was replaced; copy cluster.key and authority.key from the orchestrator \
-         that replaced it, then restart this one"
+         that replaced it, then restart this orchestrator"
     )]
     KeyReplaced,
     /// The store has failed, so its contents are unknown.
-    #[error("the store failed ({0}); fix the disk, then restart the orchestrator")]
+    #[error("storage failure ({0}); fix the disk, then restart the orchestrator")]
     StoreFailed(String),
 }
 

@@ -68,13 +68,14 @@ impl Recovered {
 pub enum RecoverError {
     /// No node answered with a valid ledger.
     #[error(
-        "no node returned a ledger for this fleet; pass `--from URL` for nodes that may have \
-         one, or `--new-fleet` if there is no existing fleet"
+        "no node returned a ledger for this fleet; pass `--from URL` to query specific nodes, or \
+         `--new-fleet` to create a new fleet"
     )]
     NothingFound,
     /// A node has reported a head that the offered ledgers do not contain.
     #[error(
-        "the best ledger found is at revision {} of epoch {}, but node {node} has revision {} of \
+        "the most recent ledger found is at revision {} of epoch {}, but node {node} has revision \
+         {} of \
          epoch {} and has not sent it; pass that node with `--from URL`, or pass `--yes` to \
          continue without it",
         .found.revision, .found.epoch, .known.revision, .known.epoch

@@ -236,7 +236,7 @@ impl Commits {
     pub fn seal(&mut self, key: &PrivateKey) {
         assert!(
             key.public() == self.key,
-            "the ledger must be sealed with the key that it was opened with"
+            "the ledger must be sealed with the same key that opened it"
         );
         if self.ledger.signed().signature == UNSIGNED {
             self.ledger = self.ledger.signed_again(|head| head.sign(key));

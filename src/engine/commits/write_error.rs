@@ -29,10 +29,10 @@ pub enum WriteError {
     #[error("this change has already been written")]
     Marked,
     /// The write contains no changes.
-    #[error("there is nothing to write")]
+    #[error("no changes to write")]
     Empty,
     /// More rules than one commit, or the ledger, can hold.
-    #[error("too many rules for one commit or for the ledger")]
+    #[error("rule limit exceeded for the commit or the ledger")]
     TooMany,
 }
 

@@ -32,7 +32,7 @@ use crate::traffic::overview::Overview;
 
 #[test]
 fn legacy_problem_preserves_fields_of_finding() {
-    let next = NextStep::advise("if that is not intended", "tradewind rollback 7 --yes");
+    let next = NextStep::advise("if this is unintended", "tradewind rollback 7 --yes");
     let found =
         Finding::new(Severity::Error, ProblemKind::RuleFails, "shop fails".to_owned(), next);
     let found = found.with_node(node()).with_region("fra".to_owned()).with_rule(id("shop"));

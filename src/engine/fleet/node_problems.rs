@@ -121,9 +121,11 @@ fn merge_widespread(problems: &mut Vec<Finding>) {
 
 fn revoked(follower: &Follower) -> Finding {
     let text =
-        "the node was revoked; if it is still running, it keeps serving its last rules".to_owned();
+        "the node was revoked; if it is still running, it continues to serve traffic with its \
+         last known rules"
+            .to_owned();
     let forget = format!("tradewind forget {}", follower.hello.node);
-    let next = NextStep::advise("rejoin it with a new token, or stop it and run", forget);
+    let next = NextStep::advise("rejoin the node with a new token, or stop it and run", forget);
     of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }
 
@@ -141,7 +143,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
     let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
     let text = format!("{}{in_region} {what}", named(&nodes, "nodes"));
     let next = NextStep::advise(
-        "check their machines and their connectivity to the orchestrator",
+        "check the nodes' machines and their connectivity to the orchestrator",
         "tradewind status",
     );
 
@@ -155,10 +157,14 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
 /// Returns a warning if the stream of an up-to-date node lags.
 fn lagging(follower: &Follower) -> Option<Finding> {
     let text =
-        "its stream from the orchestrator is lagging, so it gets new rules from its neighbours"
+        "the orchestrator stream is lagging, so the node gets rule updates from its neighbours"
             .to_owned();
-    let found =
-        Finding::new(Severity::Warning, FED, text, "check its connectivity to the orchestrator");
+    let found = Finding::new(
+        Severity::Warning,
+        FED,
+        text,
+        "check the node's connectivity to the orchestrator",
+    );
     Some(of_one(follower, found).with_since(follower.lags_since()?))
 }
 

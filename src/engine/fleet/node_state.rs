@@ -157,7 +157,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.extend(fed.sighting.has_alarm.then(|| {
             Condition::new(
                 NodeState::Alarm,
-                "its neighbours report that it has raised an alarm".to_owned(),
+                "neighbours report that the node has raised an alarm".to_owned(),
                 None,
             )
         }));
@@ -177,17 +177,18 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
 
     match state {
         _ if seen.fed(follower, state).is_some() => {
-            "check its log and its connectivity to the orchestrator".into()
+            "check the node's log and its connectivity to the orchestrator".into()
         }
         NodeState::Gone if hello.group().is_some() => {
             format!("group members are removed automatically after {}", span(LOST_RETENTION)).into()
         }
-        NodeState::Gone => {
-            NextStep::advise("check its process, log and network, or remove it", command("forget"))
-        }
+        NodeState::Gone => NextStep::advise(
+            "check the node's process, log and network, or remove it",
+            command("forget"),
+        ),
         NodeState::ShutDown => NextStep::advise("if it does not come back", command("forget")),
         NodeState::Silent => {
-            "check its network, and that its process is not suspended or overloaded".into()
+            "check the node's network, and whether its process is suspended or overloaded".into()
         }
         NodeState::Alarm if follower.is_contested(seen.now) => {
             "use a different --id for one of the two nodes".into()
@@ -219,7 +220,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     if silence >= seen.longest_silence() {
         return vec![Condition::new(
             NodeState::Silent,
-            format!("it is connected, but has sent nothing for {}", span(silence)),
+            format!("the node is connected, but has sent nothing for {}", span(silence)),
             follower.last_seen,
         )];
     }
@@ -235,8 +236,10 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.push(Condition::new(
             NodeState::Draining,
             match follower.keeps_drain() {
-                Some(true) => "it is out of service, and will remain so after a restart".to_owned(),
-                _ => "it is out of service".to_owned(),
+                Some(true) => "the node is out of service, and will remain so after a \
+                    restart"
+                    .to_owned(),
+                _ => "the node is out of service".to_owned(),
             },
             follower.since.draining,
         ));
@@ -259,13 +262,14 @@ impl Condition {
         let revision = fed.sighting.position.revision;
         let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
             (true, _) => format!(", but it is not receiving revision {}", seen.head.revision),
-            (false, false) => {
-                " (unconfirmed: it does not report which rules it rejects)".to_owned()
-            }
+            (false, false) => " (unconfirmed: the node does not report rejected rules)".to_owned(),
             (false, true) => String::new(),
         };
-        let stream =
-            if self.state == NodeState::Behind { "its stream is lagging" } else { &self.detail };
+        let stream = if self.state == NodeState::Behind {
+            "its orchestrator stream is lagging"
+        } else {
+            &self.detail
+        };
 
         self.detail = format!(
             "updated by a neighbour: {by} reports it at revision {revision}{doubt}; {stream}"
@@ -283,7 +287,7 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
         let when = ago.unwrap_or_else(|| "before this orchestrator started".to_owned());
         return Condition::new(
             NodeState::ShutDown,
-            format!("it shut down cleanly {when}"),
+            format!("the node shut down cleanly {when}"),
             follower.lost,
         );
     }
@@ -292,7 +296,10 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
     let detail = match ago {
         Some(ago) => format!("it disconnected {ago}"),
         None => {
-            format!("it has not connected since this orchestrator started {} ago", span(started))
+            format!(
+                "the node has not connected since this orchestrator started {} ago",
+                span(started)
+            )
         }
     };
     Condition::new(NodeState::Gone, detail, follower.lost)
@@ -321,7 +328,7 @@ pub(crate) fn reason(rejected: &RejectedRule, format: u32) -> &str {
 }
 
 /// The text that replaces an older node's error about an unknown field.
-const TOO_NEW: &str = "it needs a newer release";
+const TOO_NEW: &str = "it requires a newer release";
 
 fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
     let is_misunderstood = format < RULE_FORMAT && rejected.why.starts_with("/data");
@@ -331,7 +338,9 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 /// What to do about a rule that is rejected.
 pub fn correct(rejected: &RejectedRule, format: u32) -> NextStep {
     if is_too_new(rejected, format) {
-        return "upgrade the node; until then it uses an earlier version, if it has one".into();
+        return "upgrade the node; until then it uses an earlier version of the rule, if \
+            available"
+            .into();
     }
 
     let id = &rejected.id;
@@ -392,7 +401,7 @@ fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
     (seen.connected > 1 && seen.now.since(since) >= TIMES.first_neighbour).then(|| {
         Condition::new(
             NodeState::NoNeighbours,
-            "it cannot reach any other node, so it depends on the orchestrator for rule updates"
+            "the node cannot reach any peers and depends on the orchestrator for rule updates"
                 .to_owned(),
             Some(since),
         )

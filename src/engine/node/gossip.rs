@@ -446,7 +446,7 @@ impl Engine {
         let deadline = self.config.pace.pull_deadline
             * if since.is_none() { WHOLE_LEDGER_TIMEOUT_FACTOR } else { 1 };
 
-        debug!(peer = %from, since = since.map(|position| position.revision.0), stream = self.feed.state.as_str(), "pulling changes from a peer, because the stream is not live");
+        debug!(peer = %from, since = since.map(|position| position.revision.0), stream = self.feed.state.as_str(), "pulling changes from a peer because the orchestrator stream is not live");
         let ticket = self.next_ticket();
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
         self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });

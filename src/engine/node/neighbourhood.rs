@@ -402,7 +402,7 @@ impl Neighbourhood {
             return;
         }
 
-        debug!("contacting the seeds again, because this node may be cut off");
+        debug!("node may be isolated; contacting seed nodes again");
         self.bootstrapped_at = Some(now + jitter);
         for at in self.bootstrap_addresses() {
             if !self.active.contains_key(&at) {

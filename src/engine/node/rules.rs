@@ -62,9 +62,9 @@ impl Engine {
             let ids = applied.void.iter().rev().take(applied.uncertified.min(MAX_RULES_IN_ALARM));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
             let alarm = format!(
-                "{} rules written without an orchestrator are no longer active ({}) because their \
-                 author has no certificate from this fleet; start that node with --orchestrator \
-                 to have them adopted",
+                "{} rules written without an orchestrator are no longer active ({}) because the \
+                 node that wrote them has no fleet certificate; start that node with \
+                 --orchestrator so that the fleet adopts the rules",
                 applied.uncertified,
                 ids.join(", ")
             );

@@ -23,9 +23,8 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     let problem = |holder: &String| {
         let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));
         let text = format!(
-            "the token of {name} was issued by an earlier release, so rules written with it at a \
-             node while no orchestrator is reachable are attributed to the node, and it is not \
-             restricted to specific hosts"
+            "the token of {name} was issued by an earlier release: it has no host restrictions, \
+             and its writes during an orchestrator outage are attributed to the receiving node"
         );
         let next = NextStep::run(format!("tradewind token {name} --role {role}"));
         Finding::new(Severity::Notice, ProblemKind::OldToken, text, next).about(name)
@@ -43,7 +42,7 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
     }
 
     let text = "all nodes accept signatures in place of the cluster token".to_owned();
-    let next = "restart them with --peer-auth signed".to_owned();
+    let next = "restart the nodes with --peer-auth signed".to_owned();
     Some(Finding::new(Severity::Notice, ProblemKind::PeerAuth, text, next))
 }
 

@@ -47,8 +47,8 @@ pub fn add_detours<'a>(
                 it.kind != ProblemKind::RelayDegraded || it.region.as_deref() != Some(to)
             });
             let next = format!(
-                "check the network from {from} to {to}, and the firewalls in front of the \
-                 --relay-listen ports there; requests return to the direct path automatically"
+                "check the network from {from} to {to}, and the firewall rules for the \
+                 destination's --relay-listen ports; requests return to the direct path automatically"
             );
             (Severity::Warning, next)
         } else {

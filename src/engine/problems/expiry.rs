@@ -28,10 +28,10 @@ pub fn certificate_problems<'a>(
 
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
         let next = if what == OWN_CERTIFICATE {
-            "check the nodes' logs; nodes renew it through an orchestrator, and need a valid \
-             token if they are in a group"
+            "check the nodes' logs; renewal requires an orchestrator and, for group members, a \
+             valid token"
         } else {
-            "renew the file; nodes reload it automatically, and log an error if they cannot"
+            "renew the file; nodes reload it automatically and log any errors"
         };
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
         expiry_problem(ProblemKind::CertificateExpires, text, next.to_owned(), at <= now)
@@ -95,6 +95,6 @@ mod tests {
         let held = ["shop.pem", OWN_CERTIFICATE].map(|what| (what.to_owned(), WallTime(0)));
         let problems = certificate_problems([(&node, &held[..])].into_iter(), WallTime(DAY));
         assert!(problems[0].next.starts_with("renew the file"));
-        assert!(problems[1].next.starts_with("check the nodes' logs; nodes renew it"));
+        assert!(problems[1].next.starts_with("check the nodes' logs; renewal requires"));
     }
 }

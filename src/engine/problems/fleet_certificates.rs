@@ -38,8 +38,8 @@ pub fn certificate_problems<'a>(
     // Add one notice for all certificates whose keys may be exposed.
     if replaced > 0 {
         let text = format!(
-            "{} must still be replaced, because a revoked node or anyone with a previous cluster \
-             key may know the private keys",
+            "{} must still be replaced: private keys may be exposed to a revoked node or a holder \
+             of a previous cluster key",
             plural(replaced, "certificate")
         );
         let next = NextStep::run("tradewind certificate list");
@@ -64,7 +64,7 @@ pub fn of_other_ca<'a>(
     let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
 
     let mut text = format!(
-        "the certificate served for {} is still from {issuer} instead of {directory}",
+        "the certificate served for {} is still issued by {issuer} instead of {directory}",
         named(&names, "names")
     );
     let mut severity = Severity::Warning;
@@ -87,8 +87,8 @@ pub fn account_failure(why: &str) -> Finding {
 /// Warns that another orchestrator has moved the fleet from the CA `own` to the CA `of_fleet`.
 pub fn superseded(own: &str, of_fleet: &str) -> Finding {
     let text = format!(
-        "this orchestrator is not ordering certificates, because it uses --acme {own} and \
-         another orchestrator has moved the fleet to {of_fleet}"
+        "this orchestrator is not ordering certificates: it uses --acme {own}, but another \
+         orchestrator has switched the fleet to {of_fleet}"
     );
     let next = "start all orchestrators with the same --acme".to_owned();
     Finding::new(Severity::Warning, ProblemKind::AcmeDiffers, text, next)
@@ -116,8 +116,7 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
 
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let at = named(&names, "nodes");
-    let text =
-        format!("the fleet's certificates are not served by the older release running on {at}");
+    let text = format!("the fleet's certificates are not served on {at} (release too old)");
     let next = "upgrade these nodes".to_owned();
     Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
@@ -126,7 +125,8 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
 fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Finding {
     let first = waiting.iter().min_by_key(|state| state.retry).unwrap_or(&waiting[0]);
     let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
-    let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
+    let text =
+        format!("no certificate available for {}: {}", named(&names, "names"), first.failure);
     Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, renewal_advice(first, now))
         .about(names[0])
 }
@@ -138,7 +138,7 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
     };
 
     if !state.failure.is_empty() {
-        let text = format!("there is no certificate for {name}: {}", state.failure);
+        let text = format!("no certificate available for {name}: {}", state.failure);
         return Some(problem(text, renewal_advice(state, now)));
     }
 
@@ -158,8 +158,9 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     if !certificate.is_late(now) {
         return (state.revoke && !state.failure.is_empty()).then(|| {
             let why = &state.failure;
-            let text =
-                format!("the key for {name} may be exposed and has not been replaced: {why}");
+            let text = format!(
+                "the private key for {name} may be exposed and has not been replaced: {why}"
+            );
             Finding::new(
                 Severity::Warning,
                 ProblemKind::CertificateNotRenewed,
@@ -196,11 +197,8 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
 fn renewal_advice(state: &ManagedName, now: WallTime) -> NextStep {
     let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
     let name = &state.name;
-    let by_itself = if left.is_zero() {
-        String::new()
-    } else {
-        format!(" (the next attempt is in {})", span(left))
-    };
+    let by_itself =
+        if left.is_zero() { String::new() } else { format!(" (next attempt in {})", span(left)) };
     let correction = if state.failure.starts_with(CA_UNAVAILABLE) {
         "check that the CA set by --acme is up and reachable from the orchestrator (a private CA \
          needs --acme-ca)"
@@ -246,9 +244,9 @@ mod tests {
         assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");
         assert_eq!(
             lines(&elsewhere, None, 60),
-            ["there is no certificate for shop.example.com: it leads to 198.51.100.7, which \
+            ["no certificate available for shop.example.com: it leads to 198.51.100.7, which \
                 is not a node; next: fix the cause, then: tradewind certificate renew \
-                shop.example.com (the next attempt is in 5 min)"]
+                shop.example.com (next attempt in 5 min)"]
         );
         assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
 

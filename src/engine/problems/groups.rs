@@ -170,7 +170,7 @@ impl Group<'_> {
 
         let text = format!(
             "the token of group {} on {} was signed by a retired cluster key, so nodes cannot \
-             use it to join or renew their certificates",
+             use the token to join or renew their certificates",
             self.name,
             names(&nodes)
         );
@@ -193,9 +193,18 @@ impl Group<'_> {
         // Report the loss of all nodes as an error, and any smaller loss as a notice.
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has unexpectedly lost all its nodes");
-            let forget =
-                NextStep::advise("; if it was removed", format!("tradewind forget --group {name}"));
-            let mut next = forget.clone().within("check its autoscaler, machines and network", "");
+            let forget = NextStep::advise(
+                "; if the group was removed intentionally",
+                format!(
+                    "tradewind \
+                    forget --group {name}"
+                ),
+            );
+            let mut next = forget.clone().within(
+                "check the group's autoscaler, machines and \
+                network",
+                "",
+            );
 
             // If their token has expired, advise replacing it instead.
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
@@ -235,8 +244,8 @@ impl Group<'_> {
         );
         if nodes.iter().any(|node| node.stream.is_none()) {
             text.push_str(
-                "; they still serve traffic, and will reconnect without a restart once they have \
-                 one",
+                "; disconnected nodes still serve traffic, and will reconnect without a restart \
+                 once given a valid token",
             );
         }
 

@@ -41,9 +41,13 @@ pub fn host_problems(
             let (severity, effect) = match (host.has_certificate, incident) {
                 (false, _) if is_ordered(&host.name) => continue,
                 (true, None) => continue,
-                (_, Some(_)) => (Severity::Error, "its TLS handshakes fail"),
-                (false, None) if watch.redirects => (Severity::Error, "nodes redirect it to HTTPS"),
-                (false, None) => (Severity::Notice, "it only works over plain HTTP"),
+                (_, Some(_)) => (Severity::Error, "TLS handshakes for this host fail"),
+                (false, None) if watch.redirects => (
+                    Severity::Error,
+                    "nodes redirect its \
+                    requests to HTTPS",
+                ),
+                (false, None) => (Severity::Notice, "it is only reachable over plain HTTP"),
             };
 
             let group = groups.entry((host.has_certificate, severity)).or_default();
@@ -78,15 +82,15 @@ fn host_finding(
     let nodes = named(&Vec::from_iter(nodes), "nodes");
 
     let (kind, what, next) = if has_certificate {
-        let advice = "check that it is valid and trusted, and that it includes its intermediate \
-            certificates";
+        let advice = "check that the certificate is valid and trusted, and includes the \
+            intermediate certificates";
         (
             ProblemKind::CertificateRejected,
             "clients reject the certificate",
             NextStep::advise(advice, "tradewind certificate list"),
         )
     } else {
-        (ProblemKind::HostWithoutCertificate, "there is no certificate", ordering.next_step(name))
+        (ProblemKind::HostWithoutCertificate, "no certificate available", ordering.next_step(name))
     };
 
     let text = format!("{what} for {hosts} at {nodes}");
@@ -107,12 +111,14 @@ impl Ordering {
 
         match self {
             Ordering::Off => NextStep::advise(
-                "start the orchestrator with --acme and --acme-rules, or upload one",
+                "start the orchestrator with --acme and --acme-rules, or upload a certificate",
                 upload,
             ),
-            Ordering::AddedNames => {
-                NextStep::advise("start the orchestrator with --acme-rules, or order this one", add)
-            }
+            Ordering::AddedNames => NextStep::advise(
+                "start the orchestrator with --acme-rules, or order the \
+                    certificate manually",
+                add,
+            ),
             Ordering::RuleHosts => NextStep::advise(
                 "--acme-rules skipped this host; fix the cause, then order the certificate",
                 add,

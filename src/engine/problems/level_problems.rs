@@ -59,11 +59,13 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> 
     let leaving =
         if is_leaving { "; targets marked `leaving` do not accept new sessions" } else { "" };
     let text = format!(
-        "{id}: requests go to the standby {address} (priority {priority}){others}, because too few \
-         targets with a lower priority number are available{leaving}"
+        "{id}: requests are sent to standby target {address} (priority {priority}){others} \
+         because too few higher-priority targets are available{leaving}"
     );
 
-    let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
+    let next = "check the higher-priority targets; `tradewind explain URL` shows their \
+        state"
+        .to_owned();
     let problem = Finding::new(Severity::Warning, ProblemKind::StandbyInUse, text, next);
     Some(problem.with_rule(id.clone()))
 }
@@ -82,7 +84,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     let regions: Vec<&str> =
         overview.regions.keys().map(String::as_str).filter(lacks_target).collect();
     let why = match RegionPreference::of_node(entries, regions.first()?) {
-        None => "no entry in balance.regions applies to them",
+        None => "no entry in balance.regions applies to these nodes",
         Some(_) => "balance.regions excludes every target with a non-zero weight",
     };
 

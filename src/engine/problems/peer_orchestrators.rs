@@ -75,8 +75,8 @@ impl PeerOrchestrators {
 impl PeerOrchestrator {
     fn finding(&self, url: &str, now: Moment) -> Option<Finding> {
         if let Some(since) = self.silent_since(now) {
-            let text = format!("the orchestrator {url} is not responding");
-            let next = "restart it, or check its machine and network".to_owned();
+            let text = format!("orchestrator {url} is not responding");
+            let next = "restart the orchestrator, or check its machine and network".to_owned();
             let gone = Finding::new(Severity::Error, ProblemKind::OrchestratorGone, text, next);
             return Some(gone.about(url).with_since(since));
         }
@@ -125,13 +125,13 @@ mod tests {
         peers.named([].into_iter(), at(70));
         let problems = peers.findings(at(3_600));
         assert_eq!(problems.len(), 1, "{problems:?}");
-        assert_eq!(problems[0].text(), "the orchestrator http://a:1 is not responding");
+        assert_eq!(problems[0].text(), "orchestrator http://a:1 is not responding");
         assert_eq!((problems[0].since, peers.silent(at(3_600))), (Some(at(60)), 1));
 
         peers.named(urls[..1].iter(), at(4_000));
         peers.heard(&urls[0], "its disk is full");
         let problems = peers.findings(at(4_001));
-        assert_eq!(problems[0].text(), "the orchestrator http://a:1: its disk is full");
+        assert_eq!(problems[0].text(), "orchestrator http://a:1: its disk is full");
 
         peers.heard(&urls[0], "");
         assert!(peers.findings(at(4_002)).is_empty());

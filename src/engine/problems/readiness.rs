@@ -93,7 +93,7 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         NotReadyCause::Drained => return None,
         NotReadyCause::NoTarget => (
             Severity::Error,
-            format!("rule {concerned} has no usable target there"),
+            format!("rule {concerned} has no usable target on the affected nodes"),
             NextStep::advise(
                 &format!("check the targets of {concerned}"),
                 format!("tradewind latency --node {first}"),
@@ -158,7 +158,7 @@ pub fn drain_notices(
         let arriving = match uncounted(drained) {
             None => arriving,
             Some(nodes) if rate == 0 => {
-                format!("it is not known whether requests are arriving at {nodes}")
+                format!("the request rate at {nodes} is unknown")
             }
             Some(nodes) => format!("{arriving}, and an unknown number at {nodes}"),
         };
@@ -205,8 +205,8 @@ pub fn drain_problems(
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
                 "region {region} is drained, but the release on {older} does not support drains \
-                 or ready rules; other rules respond to health checks there, so clients may keep \
-                 arriving"
+                 or ready rules; other rules answer health checks on these nodes, so they may \
+                 still receive traffic"
             );
             let next = "upgrade these nodes, or remove their addresses from DNS manually";
             add(Severity::Error, ProblemKind::DrainIgnored, text, next);
@@ -217,7 +217,7 @@ pub fn drain_problems(
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
             let text = format!(
                 "region {region} is drained, but no ready rule applies at {lacking}, so the \
-                 drain does not move any clients away"
+                 drain does not divert any traffic"
             );
             let next = "add a ready rule, and point your DNS or BGP health checks at it (see \
                 docs/reference/rules.md#ready)";
@@ -230,7 +230,7 @@ pub fn drain_problems(
     if let Some(node) = running(followers).next()
         && running(followers).all(is_drained)
     {
-        let text = "all regions are drained, so no node is ready for clients".to_owned();
+        let text = "all regions are drained, so no node is ready to accept traffic".to_owned();
         let next = NextStep::run(format!("tradewind undrain --region {}", node.region));
         problems.push(Finding::new(Severity::Warning, ProblemKind::AllRegionsDrained, text, next));
     }

@@ -272,10 +272,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         ),
         RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) if cause == RefusalCause::NoRule => (
             format!("{requests} no longer match any rule"),
-            NextStep::advise(
-                "if that is not intended",
-                format!("tradewind rule history {subject}"),
-            ),
+            NextStep::advise("if this is unintended", format!("tradewind rule history {subject}")),
         ),
         RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
@@ -374,7 +371,8 @@ fn rise_text(
     let outline = match outline {
         Some(outline) if cause != RefusalCause::NoRule => outline,
         _ => {
-            let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
+            let what =
+                if outline.is_some() { "changed its match conditions" } else { "deleted it" };
             return format!("{requests} get 404 (no rule matches) {since}, which {what}");
         }
     };
@@ -410,7 +408,7 @@ fn credentials_texts(
     let mut faults = auth_problems(traffic, now).into_iter();
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
         Some(fault) => {
-            clauses.push((ClauseRole::Cause, format!("the probable cause is at {}", fault.what)));
+            clauses.push((ClauseRole::Cause, format!("probable cause: {}", fault.what)));
             (text, fault.next.into())
         }
         None => (
@@ -439,7 +437,7 @@ fn limit_texts(
     };
     let text = format!("the rate limit of {subject} is throttling {whom} and refuses {requests}");
 
-    let raise = "raise `rate` in its rateLimit and apply it again";
+    let raise = "raise `rate` in the rateLimit filter and reapply the rule";
     clauses.extend(address.map(|it| {
         (
             ClauseRole::Cause,
@@ -476,10 +474,13 @@ fn shared_address(
 
 fn cause_text(cause: RefusalCause) -> &'static str {
     match cause {
-        RefusalCause::Access => "its access filter denies them",
-        RefusalCause::NoCredentials => "it requires authentication, and they have no credentials",
-        RefusalCause::Authentication => "their credentials are invalid",
-        RefusalCause::RateLimit => "they exceed its rate limit",
+        RefusalCause::Access => "its access filter denies the requests",
+        RefusalCause::NoCredentials => {
+            "authentication is required, but the requests have no \
+            credentials"
+        }
+        RefusalCause::Authentication => "the clients' credentials are invalid",
+        RefusalCause::RateLimit => "the requests exceed the rate limit",
         RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight",
         RefusalCause::BodyLimit => "they exceed its limits.maxRequestBody",
         RefusalCause::NoRule | RefusalCause::BadRequest | RefusalCause::Overload => cause.as_str(),

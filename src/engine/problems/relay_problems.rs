@@ -42,11 +42,15 @@ pub fn relay_problems(
 }
 
 fn cut_off_relay(relay: &str, region: &str) -> Finding {
-    let text = format!("the relay {relay} cannot reach any of its targets in region {region}");
+    let text = format!("relay {relay} cannot reach any of its targets in region {region}");
     let next =
         format!("check the network, the firewalls and DNS between {relay} and those targets");
     Finding::new(Severity::Warning, ProblemKind::RelayCutOff, text, next)
-        .with(ClauseRole::Evidence, ["other relays can reach them and are handling its requests"])
+        .with(
+            ClauseRole::Evidence,
+            ["other relays can reach the targets and have taken over the \
+            traffic"],
+        )
         .about(relay)
         .with_node(NodeId::parse(relay))
         .with_region(region.to_owned())

@@ -63,9 +63,9 @@ impl RelayRegions<'_> {
         }
 
         relays.iter().all(|relay| relay.shut_down).then(|| Diagnosis {
-            cause: "all relays of the region are shut down".to_owned(),
+            cause: "all relays in the region are shut down".to_owned(),
             next: format!(
-                "start {} again, or start another node in {region} with --relay-listen",
+                "restart {}, or start another node in {region} with --relay-listen",
                 names(&relays)
             ),
         })
@@ -84,8 +84,8 @@ impl RelayRegions<'_> {
         Some(Diagnosis {
             cause: format!("{}, although {node} is running", problem.cause()),
             next: format!(
-                "allow TCP from these nodes to {address} in the firewalls; if they cannot route \
-                 to that address, use a different --relay-listen on {node}"
+                "open the firewall for TCP from these nodes to {address}; if the address is not \
+                 routable, use a different --relay-listen on {node}"
             ),
         })
     }
@@ -112,10 +112,10 @@ impl RelayRegions<'_> {
             problem.clauses.push((
                 ClauseRole::Cause,
                 format!(
-                    "no relay of region {region} is connected, so the target itself may be healthy"
+                    "no relay in region {region} is connected, so the target itself may be healthy"
                 ),
             ));
-            problem.next = format!("first start {} again; then {}", names(&relays), problem.next);
+            problem.next = format!("restart {} first, then {}", names(&relays), problem.next);
         }
     }
 
@@ -135,12 +135,12 @@ impl RelayRegions<'_> {
         let known: Vec<&str> = known.into_iter().collect();
         let hint = match (self.closest)(region, &known) {
             Some(meant) => format!("did you mean \"{meant}\"?"),
-            None if known.is_empty() => "no node has a region".to_owned(),
+            None if known.is_empty() => "no node has a region configured".to_owned(),
             None => format!("the fleet has {}", named(&known, "regions")),
         };
 
         Diagnosis {
-            cause: format!("no node is in that region, so it has no relay ({hint})"),
+            cause: format!("the region has no nodes, and therefore no relay ({hint})"),
             next: format!(
                 "fix the target's `region`, or add a node in {region} with --relay-listen :7600"
             ),

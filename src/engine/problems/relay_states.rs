@@ -80,13 +80,16 @@ pub fn cut_off_nodes(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, usiz
 
 fn condition(relay: &Follower, missed_by: Option<&Vec<&str>>) -> (RelayCondition, String) {
     if relay.shut_down {
-        (RelayCondition::Gone, "it has shut down".to_owned())
+        (RelayCondition::Gone, "the relay has shut down".to_owned())
     } else if relay.stream.is_none() {
-        (RelayCondition::Gone, "it is not connected to an orchestrator".to_owned())
+        (RelayCondition::Gone, "the relay is not connected to an orchestrator".to_owned())
     } else if let Some(nodes) = missed_by {
-        (RelayCondition::Unreachable, format!("{} cannot connect to it", named(nodes, "nodes")))
+        (
+            RelayCondition::Unreachable,
+            format!("{} cannot connect to the relay", named(nodes, "nodes")),
+        )
     } else if relay.report.as_ref().is_some_and(|report| report.draining) {
-        (RelayCondition::Draining, "nodes prefer the other relays of its region".to_owned())
+        (RelayCondition::Draining, "nodes prefer other relays in the region".to_owned())
     } else {
         (RelayCondition::Live, String::new())
     }

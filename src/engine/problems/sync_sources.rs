@@ -154,12 +154,12 @@ impl SyncSources {
             let (severity, state, lacking) = match (names(Some(false)), names(None)) {
                 (lacking, _) if !lacking.is_empty() => (Severity::Error, "is not set", lacking),
                 (_, older) if older.is_empty() => continue,
-                (_, older) => (Severity::Warning, "may be missing (it is not reported)", older),
+                (_, older) => (Severity::Warning, "may be missing (not reported)", older),
             };
 
             let text = format!(
-                "the address lists in the rules {prefix}* may allow all clients: ingress-nginx \
-                 took the client's address from a load balancer, but {flag} {state} at {}",
+                "IP access lists in rules {prefix}* may allow all clients: ingress-nginx read the \
+                 client address from a load balancer, but {flag} {state} at {}",
                 named(&lacking, "nodes")
             );
             let next = format!(
@@ -255,14 +255,14 @@ impl SourceStatus {
         let time = span(now.since(self.since));
         match (self.state, &self.failure) {
             (SourceState::Silent, Some(SyncFailure { cause, .. })) => {
-                format!("no heartbeat for {time}; its last error was: {cause}")
+                format!("no heartbeat for {time}; last error: {cause}")
             }
             (SourceState::Silent, None) if self.last_heard.is_none() => {
                 format!("no heartbeat for at least {time}")
             }
             (SourceState::Silent, None) => format!("no heartbeat for {time}"),
             (_, Some(failure)) => failure.cause.clone(),
-            (_, None) if self.last_heard.is_none() => "waiting for its next heartbeat".to_owned(),
+            (_, None) if self.last_heard.is_none() => "waiting for the next heartbeat".to_owned(),
             (_, None) => String::new(),
         }
     }
@@ -282,13 +282,14 @@ impl SourceStatus {
                 let start = match correction {
                     Some(correction) => format!("{correction}; then restart {command}"),
                     None => format!(
-                        "restart {command}, or if it is still running, check its log to see why \
-                         it cannot reach an orchestrator"
+                        "restart {command}; if it is still running, check its log for \
+                         orchestrator connection errors"
                     ),
                 };
                 let marker = Marker::Heartbeat.as_str();
                 let dismiss = NextStep::run(format!("tradewind rule delete {prefix}{marker}"));
-                let next = dismiss.within(&format!("{start}; if it was retired on purpose: "), "");
+                let next =
+                    dismiss.within(&format!("{start}; if it was stopped intentionally: "), "");
                 (ProblemKind::SyncSilent, "has stopped or lost its connection".to_owned(), next)
             }
         };

@@ -21,7 +21,8 @@ use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_n
 use crate::traffic::replicas::ReplicaRows;
 use crate::traffic::window::WINDOW;
 
-const PASSED_HANDSHAKE: &str = "fails the TLS handshake, which it must handle itself with passthrough (`ssl-passthrough` on \
+const PASSED_HANDSHAKE: &str = "fails the TLS handshake, but passthrough requires the target to \
+    terminate TLS (`ssl-passthrough` on \
     an Ingress)";
 
 /// The worst fault of each target.
@@ -69,7 +70,7 @@ impl TargetFaultKind<'_> {
             TargetFaultKind::Rejects(_) => (
                 ProblemKind::TargetRejects,
                 format!(
-                    "compare the version and settings of {address} with those of the other \
+                    "compare the version and settings of {address} with the other \
                      targets"
                 ),
             ),
@@ -178,7 +179,7 @@ pub fn faults<'a>(
         };
         let detail = match (kind, avoiding.get(address), replicas) {
             (TargetFaultKind::Ejected, Some((nodes, _)), _) => {
-                format!("is not used at {}", node_names(nodes))
+                format!("is out of rotation at {}", node_names(nodes))
             }
             (TargetFaultKind::Replicas | TargetFaultKind::Planned, _, Some((_, text))) => text,
             (TargetFaultKind::Planned, ..) => {
@@ -256,7 +257,7 @@ fn with_reason(
 ) -> String {
     match (kind, check, error) {
         (TargetFaultKind::NameGone, _, Some(error)) => {
-            format!("{error}; nodes still use its last addresses")
+            format!("{error}; nodes still use its last known addresses")
         }
         (TargetFaultKind::Unreachable, Some(reason), _) => {
             format!("fails its health check ({reason})")

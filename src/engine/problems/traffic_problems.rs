@@ -114,8 +114,8 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
 
 fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
     let what =
-        "requests are shed with 503, because --max-requests or --max-memory has been reached";
-    let advice = "find the rule whose requests are piling up and set limits.maxInFlight on it, or add \
+        "requests are rejected with 503 because --max-requests or --max-memory has been reached";
+    let advice = "find the rule with a request backlog and set limits.maxInFlight on it, or add \
         capacity";
     of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)
 }
@@ -130,7 +130,7 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
     );
     let unknown = (
         "requests get 404 because no rule matches",
-        "check which Host the load balancer or CDN sends; `tradewind tap --status 404` shows it",
+        "check the Host header sent by the load balancer or CDN with `tradewind tap --status 404`",
     );
 
     [(true, malformed), (false, unknown)].into_iter().flat_map(
@@ -169,7 +169,7 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
             node.unusable.incident(second).filter(Incident::is_collapse)
         };
         let advice =
-            "see the node's log for the clients and errors, and check the certificates and the \
+            "see the node's log for client addresses and errors; check the certificates and the \
              load balancer";
         let what = format!("connections {}", fault.as_str());
         let mut found = of_nodes(traffic, incident, ProblemKind::ConnectionsFail, &what, advice);

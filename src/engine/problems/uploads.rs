@@ -65,11 +65,11 @@ pub fn displaced_problem(
 
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     let text = format!(
-        "clients get a certificate from a Secret instead of the uploaded or ordered one for {}",
+        "a certificate from a Kubernetes Secret overrides the uploaded or ACME certificate for {}",
         named(&lines, "names")
     );
-    let next = "remove the host from the object that references the Secret, or if the Secret is the \
-        right one, remove the other certificate: tradewind certificate remove NAME --from \
+    let next = "remove the host from the object that references the Secret; to keep the Secret, \
+        remove the overridden certificate instead: tradewind certificate remove NAME --from \
         SOURCE";
     Some(Finding::new(Severity::Warning, ProblemKind::CertificateDisplaced, text, next.to_owned()))
 }
@@ -97,10 +97,15 @@ pub fn expiry_problems(
         let shown = named(names, "names");
         let when = expires(ends, now);
         let (from, next) = if source == MANUAL_SOURCE {
-            ("certificate put", "renew it, then: tradewind certificate put FILE".into())
+            (
+                "certificate put",
+                "renew the certificate, then run: tradewind certificate put \
+                FILE"
+                    .into(),
+            )
         } else {
             let next = NextStep::advise(
-                "renew that Secret; if `sync --secrets` no longer watches it",
+                "renew the certificate in the Secret; if `sync --secrets` no longer watches the Secret",
                 format!("tradewind certificate remove --from {source}"),
             );
             (source, next)
@@ -123,12 +128,12 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     }
 
     let text = format!(
-        "a revoked node or anyone with a previous cluster key may know the private keys of the \
+        "a revoked node or a holder of a previous cluster key may have the private keys of the \
          uploaded certificates for {}",
         named(names, "names")
     );
-    let next = "reissue them with new private keys, and revoke the old ones at their CA; to see which \
-        are affected";
+    let next = "reissue the certificates with new private keys and revoke the old ones at the CA; \
+        to list affected certificates";
 
     Some(Finding::new(
         Severity::Warning,
@@ -148,7 +153,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     }
 
     let at = named(&names, "nodes");
-    let text = format!("uploaded certificates are not served by the older release running on {at}");
+    let text = format!("uploaded certificates are not served on {at} (release too old)");
     let next = "upgrade these nodes".to_owned();
     Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }

@@ -32,8 +32,8 @@ pub fn protected_auth_service(
         let host = hosts.find(|host| !protected.overlapping(*host).is_empty())?;
 
         Some(format!(
-            "its forwardAuth also protects the rule {id} of its own auth service (for {}), so \
-             clients cannot reach a sign-in page there",
+            "its forwardAuth filter also applies to the auth service's own rule {id} (for {}), so \
+             clients cannot reach the sign-in page",
             host_text(host)
         ))
     })

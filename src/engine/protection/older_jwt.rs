@@ -59,7 +59,7 @@ fn describe(id: &RuleId, outline: &Outline, claim: &str, nodes: &[&str]) -> Find
     let noun = outline.noun();
     let nodes = named(nodes, "nodes");
     let text = format!(
-        "{noun} {id}: valid tokens can get a 401 at {nodes}, because the earlier release there \
+        "{noun} {id}: valid tokens may be rejected with 401 at {nodes}, whose older release \
          {cause}"
     );
 
@@ -87,8 +87,8 @@ mod tests {
         }
 
         for (claim, format, expected) in [
-            ("realm_access.roles", 1, Some("at 2 nodes (n1, n2), because")),
-            ("scope", 2, Some("at n2, because")),
+            ("realm_access.roles", 1, Some("at 2 nodes (n1, n2), whose older")),
+            ("scope", 2, Some("at n2, whose older")),
             ("scope", 3, None),
             ("role", 1, None),
             ("https://example.com/roles", 1, None),

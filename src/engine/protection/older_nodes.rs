@@ -30,10 +30,8 @@ const NAMED_PORTS: u32 = 17;
 /// written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{noun} {rule} {feature}, and cannot be activated on {}, whose release is too old for it{}; \
-     upgrade these nodes, run `tradewind forget` for any that no longer exist, or pass --force to \
-     write it \
-     anyway",
+    "{noun} {rule} {feature}, and cannot be activated on {}, whose release is too old{}; upgrade \
+     these nodes (`tradewind forget` removes decommissioned ones), or pass --force to override",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes"),
     .older_site.as_ref().map(|id| format!(" and applies only the older site {id}")).unwrap_or_default()
 )]
@@ -156,7 +154,8 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
     if !rest.is_empty() {
         let hosts = rest.iter().take(MAX_LISTED_HOSTS).map(|((host, ..), _)| host_text(*host));
         let text = format!(
-            "{} more hosts are unprotected on nodes that run earlier releases, including {}",
+            "{} more hosts are missing access restrictions on nodes running older releases, \
+             including {}",
             rest.len(),
             hosts.collect::<Vec<_>>().join(", ")
         );
@@ -267,8 +266,7 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     };
 
     let text = format!(
-        "{} is unprotected on {}: the {} of {} {id} is not enforced, because the earlier release \
-         there {why}",
+        "{} is unprotected on {}: the {} of {} {id} is not enforced because the older release {why}",
         host_text(host),
         named(nodes, "nodes"),
         outline.kinds(),

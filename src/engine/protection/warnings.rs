@@ -38,8 +38,7 @@ pub enum FilterComparison {
 
 /// What to do about protection that `unenforced_protection` finds.
 pub const UNENFORCED_REMEDY: &str = "move the access control filters to a site or to the rule \
-    that handles the requests, or delete \
-    that rule";
+    that handles the requests, or delete the rule that has these filters";
 
 /// Returns a warning for each change that removes protection from hosts.
 ///
@@ -132,8 +131,7 @@ pub fn applies_nowhere(rule: &Outline, followers: &Followers) -> Option<String> 
         && !nodes.any(|node| rule.nodes.selects(&node.region, &node.labels));
     is_unused.then(|| {
         format!(
-            "its {} does not apply on any node, because no known node matches the region and \
-             labels in its `nodes`",
+            "its {} has no effect because no known node matches the region and labels in `nodes`",
             rule.kinds()
         )
     })

@@ -83,8 +83,8 @@ pub enum PurgeRefused {
     TooMany,
     /// The node has no author certificate, so no other node would accept its batches.
     #[error(
-        "no orchestrator accepted the purge, and this node cannot issue it because it does not \
-         have permission to write rules; send the purge to an orchestrator or another node"
+        "no orchestrator accepted the purge, and this node lacks the rule write permission needed \
+         to issue it; send the purge to an orchestrator or another node"
     )]
     NotCertified,
 }

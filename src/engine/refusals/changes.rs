@@ -254,18 +254,18 @@ impl SuspectChange<'_> {
         let id = self.id;
         if let Some(source) = &self.after.sync_source {
             return NextStep::from(format!(
-                "{id} is synced from {source}, so fix it there: check that its container is \
-                 running and has the right labels, or check its Kubernetes objects"
+                "{id} is synced from {source}, so fix it at the source: check the container's \
+                 state and labels, or the Kubernetes objects"
             ));
         }
 
         let Some(command) = self.undo_command() else {
-            let advice = "if that is not intended, fix the rule and apply it again";
+            let advice = "if this is unintended, fix and reapply the rule";
             return NextStep::advise(advice, format!("tradewind get {id}"));
         };
 
-        let later = if self.has_successors() { " and the later ones" } else { "" };
-        NextStep::advise(&format!("if that is not intended, undo this change{later}"), command)
+        let later = if self.has_successors() { " and all later changes" } else { "" };
+        NextStep::advise(&format!("if this is unintended, undo this change{later}"), command)
     }
 
     /// Whether the change created a rule. False for a new site, which applies to the requests of

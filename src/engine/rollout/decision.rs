@@ -73,7 +73,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeStats>]
         return Decision::Wait("paused".to_owned());
     }
     if members.is_empty() {
-        return Decision::Wait("no connected node takes part in rollouts".to_owned());
+        return Decision::Wait("no connected node participates in rollouts".to_owned());
     }
 
     // Begin the first stage, or replace the nodes of a stage that has lost all of them.
@@ -84,7 +84,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeStats>]
     if included(&rollout.id, &rollout.scope, members) == 0 {
         // Wait first, because the stage's nodes may only have lost their streams for a moment.
         let step = if *elapsed >= ABSENCE { replacement(rollout, members) } else { None };
-        let waits = || Decision::Wait("its nodes are not connected".to_owned());
+        let waits = || Decision::Wait("the stage's nodes are not connected".to_owned());
         return step.map_or_else(waits, Decision::Advance);
     }
 
@@ -213,15 +213,22 @@ fn unfinished(
         return hanging;
     }
     if let Some(doubt) = doubt {
-        return Some(Decision::Unclear(format!("more requests are needed to decide: {doubt}")));
+        return Some(Decision::Unclear(format!(
+            "more requests are needed to evaluate the stage: \
+            {doubt}"
+        )));
     }
 
     (came < FEW).then(|| {
         // Too few requests came, so add a node that receives some. A rule's requests may arrive
         // only at certain nodes.
         let asked = groups.asked.as_ref().and_then(|node| with_node(rollout, node));
-        let waits =
-            || Decision::Unclear(format!("too few requests to decide: {came} of {FEW} for {rule}"));
+        let waits = || {
+            Decision::Unclear(format!(
+                "too few requests to evaluate the stage: {came} of {FEW} \
+                for {rule}"
+            ))
+        };
         asked.map_or_else(waits, Decision::Advance)
     })
 }
@@ -247,7 +254,7 @@ fn hangs(
     }
 
     let text = format!(
-        "{rule}: {} requests are waiting for a response, and {} have received one",
+        "{rule}: {} requests awaiting a response, {} answered",
         new.waiting, new.now.requests.answered
     );
 

@@ -53,9 +53,12 @@ pub(super) const ENDINGS: [Measure; 8] = [
         responses(of, of.figures.responses.small(&usual.figures.responses))
     }),
     measure("requests were cancelled", (0.05, 1.0), None, |of, _| with(of, Symptom::Cancelled)),
-    measure("requests got no response before their clients gave up", (0.02, 1.0), None, |of, _| {
-        with(of, Symptom::Abandoned)
-    }),
+    measure(
+        "requests got no response before the client disconnected",
+        (0.02, 1.0),
+        None,
+        |of, _| with(of, Symptom::Abandoned),
+    ),
     measure("requests got no response for 15 s or more", (0.02, 1.0), None, |of, _| {
         with(of, Symptom::AbandonedLate)
     }),

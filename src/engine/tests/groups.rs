@@ -264,7 +264,7 @@ fn reports_expired_token_of_node_reachable_only_through_neighbours() {
         group_problems(&groups(&fleet.followers, &seen), |_| None, seen.now, WallTime(100 * DAY));
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!((problem.kind.as_str(), problem.severity), ("token_expires", Severity::Error));
-    assert!(problem.text().contains("they still serve"), "{problem:?}");
+    assert!(problem.text().contains("disconnected nodes still serve"), "{problem:?}");
 
     assert_eq!(fleet.sweep(later + 10), ["b"]);
 }

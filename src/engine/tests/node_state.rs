@@ -49,7 +49,7 @@ fn node_is_marked_silent_after_missed_reports() {
     let mut fleet = TwoNodeFleet::new();
     assert_eq!(fleet.all(1, 14), [NodeState::Live]);
     assert_eq!(fleet.all(1, 15), [NodeState::Silent]);
-    assert_eq!(fleet.now(1, 55).detail, "it is connected, but has sent nothing for 45 s");
+    assert_eq!(fleet.now(1, 55).detail, "the node is connected, but has sent nothing for 45 s");
     assert_eq!(fleet.now(1, 55).since, Some(s(10)));
     fleet.report(report(1), 1, 56);
     assert_eq!(fleet.all(1, 56), [NodeState::Live]);
@@ -183,7 +183,9 @@ fn disconnected_node_is_tracked_through_neighbours_while_in_sync() {
 
     fleet.sight(2, Some(Vec::new()), 2, 20);
     assert_eq!(fleet.problems(2, 29), [FED]);
-    assert!(fleet.now(2, 29).detail.starts_with("updated by a neighbour: b reports it at revision 2;"));
+    assert!(
+        fleet.now(2, 29).detail.starts_with("updated by a neighbour: b reports it at revision 2;")
+    );
     assert!(!fleet.now(2, 29).next.contains("forget"));
     assert_eq!(fleet.followers.propagation.spread(at(2), [&fleet.a].into_iter()).by_peer, 1);
     assert_eq!(fleet.problems(2, 30), ["node_gone"]);

@@ -93,7 +93,7 @@ fn partly_reachable_target_is_not_blamed() {
     assert_eq!(flow.0.succeeded, 100);
     let [text] = &texts(&traffic, &rules, 20)[..] else { panic!("not one problem") };
     assert!(
-        text.ends_with("; only at node iad1; http://10.1.0.10:8080 is not used at iad1"),
+        text.ends_with("; only at node iad1; http://10.1.0.10:8080 is out of rotation at iad1"),
         "{text}"
     );
 }
@@ -151,7 +151,7 @@ fn target_is_not_blamed_when_relays_are_unreachable() {
         let summary = TrafficSummary { relay_problems, ..TrafficSummary::default() };
         traffic.add_summary(&NodeId::parse("fra2").unwrap(), "fra", &summary, None, at(2));
         let texts = texts(&traffic, &rules, 3);
-        assert!(texts.len() == 1 && texts[0].contains("over relays"), "{texts:?}");
+        assert!(texts.len() == 1 && texts[0].contains("through relays"), "{texts:?}");
         assert_eq!(texts[0].contains("10.1.0.10"), is_blamed, "{texts:?}");
     }
 }
@@ -172,7 +172,11 @@ fn suspects_lost_relay_when_old_nodes_blame_target() {
         let mut problems = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(3));
         let regions = RelayRegions { followers: &followers, closest: |_, _| None };
         regions.correct_blame(&overview, &mut problems);
-        assert_eq!(problems[0].next.starts_with("first start sin1"), is_suspected, "{problems:?}");
+        assert_eq!(
+            problems[0].next.starts_with("restart sin1 first"),
+            is_suspected,
+            "{problems:?}"
+        );
     }
 }
 
@@ -190,7 +194,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
         rules
     };
 
-    let on_standby = "shop: requests go to the standby http://10.1.0.10:8081 (priority 1)";
+    let on_standby = "shop: requests are sent to standby target http://10.1.0.10:8081 (priority 1)";
     for (from, used, place, failed, expected) in [
         ("fra", "any", 0, 0, None),
         ("fra", "any", 1, 0, Some(on_standby)),
@@ -284,7 +288,11 @@ fn target_problem_includes_last_error() {
     for (failed, error, expected) in [
         (10, TargetError::Certificate, "8080 has a certificate that is expired"),
         (10, TargetError::ConnectTimeout, "8080 does not accept connections in time"),
-        (0, TargetError::NameGone, "no longer resolves in DNS; nodes still use its last addresses"),
+        (
+            0,
+            TargetError::NameGone,
+            "no longer resolves in DNS; nodes still use its last known addresses",
+        ),
         (0, TargetError::Stalled, "8080: has answered no request for much longer than usual"),
     ] {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());

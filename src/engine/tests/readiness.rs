@@ -60,7 +60,7 @@ fn reports_unready_regions_with_cause() {
     assert_eq!(
         problems[0].text(),
         "region sin: rule ready returns 503 at 2 nodes (sin1, sin2): rule shop has no usable \
-         target there"
+         target on the affected nodes"
     );
 
     assert!(not_ready_problems(&traffic, NOW + Duration::from_secs(60)).is_empty());
@@ -72,7 +72,7 @@ fn drain_notice_shows_remaining_request_rate() {
         (0, "fra1", "requests have stopped arriving"),
         (1, "fra1", "up to 1 request per second is still arriving"),
         (120, "fra1", "24 requests per second are still arriving"),
-        (0, "sin2", "it is not known whether requests are arriving at sin2"),
+        (0, "sin2", "the request rate at sin2 is unknown"),
         (120, "sin2", "24 requests per second are still arriving, and an unknown number at sin2"),
     ] {
         let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));

@@ -204,8 +204,9 @@ fn lockout_by_new_site_is_reported_within_seconds() {
     assert_eq!(
         problem.line(),
         "site office refuses all requests for shop since revision 41 by anna: its access filter \
-         denies them; 0 % were refused before; the site has no match.hosts, so it applies to every \
-         host; next: if that is not intended, undo this change: tradewind rule delete office"
+         denies the requests; 0 % were refused before; the site has no match.hosts, so it applies \
+         to every \
+         host; next: if this is unintended, undo this change: tradewind rule delete office"
     );
     assert_eq!((problem.kind.as_str(), problem.severity), ("refusals_rose", Severity::Error));
     assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
@@ -467,7 +468,7 @@ fn lockout_caused_by_sync_points_to_its_source() {
     let problem = node.problem().unwrap();
     let end = "since revision 42 by the sync with the Docker daemon on vm, which deleted it";
     assert!(problem.text().ends_with(end), "{}", problem.text());
-    assert!(problem.next.contains("its container is running"), "{}", problem.next);
+    assert!(problem.next.contains("container's state"), "{}", problem.next);
     assert_eq!(problem.command, None);
 }
 
@@ -523,7 +524,7 @@ fn later_edits_are_not_blamed_for_existing_lockout() {
         node.run(seconds, 0, 100, MANY);
         let problem = node.problem().unwrap();
         assert_eq!(problem.revision, Some(Revision(42)));
-        assert!(problem.next.ends_with("the later ones: tradewind rule rollback office --to 1"));
+        assert!(problem.next.ends_with("all later changes: tradewind rule rollback office --to 1"));
     }
 
     node.commit(access("everybody"));
@@ -567,7 +568,9 @@ fn new_password_is_reported_until_clients_sign_in() {
 
 #[test]
 fn suggests_rollback_when_rule_change_causes_404s() {
-    for (outline, what) in [(None, "deleted it"), (rule_for("shpo"), "changed what it matches")] {
+    for (outline, what) in
+        [(None, "deleted it"), (rule_for("shpo"), "changed its match conditions")]
+    {
         let mut node = SimulatedNode::after_commit(RefusalCause::NoRule, rule_for("shop"));
         node.run(30, 100, 0, MANY);
         node.commit(outline);

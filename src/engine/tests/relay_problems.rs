@@ -106,7 +106,7 @@ fn region_without_relay_is_reported_once() {
 fn unreachable_relay_report_lists_affected_nodes() {
     let mut followers = fleet(&[("fra1", "none"), ("iad1", "none"), ("sin1", RELAY)]);
     let traffic = reports(&[("iad1", RelayFault::Unreachable, &["sin1"])]);
-    let parts = ["shop: iad1 cannot reach", "is responding (sin1 at 10.2.0.5:7600)", "firewalls"];
+    let parts = ["shop: iad1 cannot reach", "is responding (sin1 at 10.2.0.5:7600)", "firewall"];
     assert_one(&lines(&traffic, &followers), &parts);
 
     let after = |millis| {
@@ -196,6 +196,6 @@ fn relay_state_reflects_connection_and_peer_reports() {
         ("sin1", RelayCondition::Live),
     ];
     assert_eq!(states, expected);
-    assert_eq!(relays[0].detail, "2 nodes (fra1, iad1) cannot connect to it");
+    assert_eq!(relays[0].detail, "2 nodes (fra1, iad1) cannot connect to the relay");
     assert_eq!(cut_off_nodes(&traffic, NOW), BTreeMap::from([("sin", 1)]));
 }

@@ -276,7 +276,7 @@ fn rollout_stage_waits_for_enough_requests() {
     (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
 
     (0..3_600).for_each(|_| sim.second());
-    let unclear = "too few requests to decide: 0 of 10 for shop";
+    let unclear = "too few requests to evaluate the stage: 0 of 10 for shop";
     assert_eq!(sim.decide(), Decision::Unclear(unclear.to_owned()));
 
     let hour = Duration::from_secs(3_600);
@@ -523,7 +523,7 @@ fn hanging_requests_revert_rollout_at_stage_timeout() {
     assert!(matches!(decide(&sim.rollout, &situation, &nodes), Decision::Wait(_)));
     situation.elapsed = sim.rollout.stage_time;
     let Decision::Revert(why) = decide(&sim.rollout, &situation, &nodes) else { panic!() };
-    assert_eq!(why, "shop: 40 requests are waiting for a response, and 0 have received one");
+    assert_eq!(why, "shop: 40 requests awaiting a response, 0 answered");
 }
 
 #[test]

@@ -63,8 +63,8 @@ fn sync_source_is_reported_after_heartbeat_timeout() {
         lines(&sources, &registered(), 160),
         ["`sync docker` for the Docker daemon on web1 has stopped or lost its connection, so \
             the rules a-* are not being updated: no heartbeat for 60 s; next: restart `sync \
-            docker`, or if it is still running, check its log to see why it cannot reach an \
-            orchestrator; if it was retired on purpose: tradewind rule delete a-sync.heartbeat"]
+            docker`; if it is still running, check its log for orchestrator connection errors; if \
+            it was stopped intentionally: tradewind rule delete a-sync.heartbeat"]
     );
     assert_eq!(statuses(&sources, &owned(), 160), [], "it is dismissed");
     sources.reported(&without_warnings(working()), &registered(), at(900)).unwrap();
@@ -103,10 +103,7 @@ fn sync_failures_are_reported_after_timeout() {
     assert!(line.contains("failing for 60 s") && line.ends_with("no socket; next: start Docker"));
 
     let line = lines(&sources, &registered(), 120).remove(0);
-    assert!(
-        line.contains("its last error was: no socket; next: start Docker; then restart"),
-        "{line}"
-    );
+    assert!(line.contains(" last error: no socket; next: start Docker; then restart"), "{line}");
 
     sources.reported(&without_warnings(working()), &owned(), at(121)).unwrap();
     assert_eq!(lines(&sources, &owned(), 121), [""; 0]);

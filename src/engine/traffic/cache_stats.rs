@@ -49,12 +49,12 @@ impl CacheSums {
 fn stale_finding(id: &RuleId, rule: &RuleCacheSums) -> Finding {
     let percent = 100.0 * share(rule.requests.hidden_failures, rule.requests.total());
     let text = format!(
-        "{id}: its targets are failing, and {:.0} % of requests get stale responses from the \
+        "{id}: the targets are failing, and {:.0} % of requests get stale responses from the \
          cache; these requests will fail once staleIfError expires",
         percent.max(1.0)
     );
     let next = NextStep::advise(
-        "check the rule's targets, or look for a recent change",
+        "check the rule's targets, and review recent changes",
         format!("tradewind rule history {id}"),
     );
 

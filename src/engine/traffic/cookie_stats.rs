@@ -45,8 +45,8 @@ impl CookieSums {
 
         let finding = if let Some(name) = &self.dropped {
             let text = format!(
-                "{id}: the cache removes the cookie {name} from requests, and has dropped a \
-                 Set-Cookie that would overwrite it"
+                "{id}: the cache strips cookie {name} from requests and has dropped a Set-Cookie \
+                 header for that cookie"
             );
             let next = format!("add {name} to cache.sessionCookies if the application reads it");
             Finding::new(Severity::Warning, ProblemKind::CacheDropsCookie, text, next)

@@ -29,8 +29,8 @@ pub(crate) fn advice<'r>(
         };
         if let Some((target, share)) = hot_target(rule.targets(), requests) {
             let text = format!(
-                "hash-based balancing in {id} sends it {:.0} % of requests; set \
-                 `balance.boundedLoad: true` to spread them, if your sessions allow it",
+                "hash-based balancing in {id} sends {:.0} % of requests to this target; set \
+                 `balance.boundedLoad: true` to spread the load, unless sessions need strict affinity",
                 100.0 * share
             );
             advice.insert(&target.address, text);

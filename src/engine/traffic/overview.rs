@@ -98,7 +98,7 @@ words! {
     pub enum Failure {
         /// Nodes do not use the target, either because it hangs or because of failures that this
         /// process has no report of.
-        Unknown = "is not used after failures or unanswered requests",
+        Unknown = "is out of rotation after failures or unanswered requests",
         /// The target's health check fails.
         Check = "fails its health check",
         /// The target answers with errors.
@@ -126,12 +126,12 @@ impl TargetState {
     pub fn detail(&self) -> String {
         match self {
             TargetState::Used => String::new(),
-            TargetState::Draining => "draining: its weight is 0".to_owned(),
+            TargetState::Draining => "draining: weight is 0".to_owned(),
             TargetState::Slow { last_ms, usual_ms } => {
                 format!("slow: {last_ms:.0} ms, usually {usual_ms:.0} ms")
             }
-            TargetState::Ejected { nodes: 1 } => "1 node does not use it".to_owned(),
-            TargetState::Ejected { nodes } => format!("{nodes} nodes do not use it"),
+            TargetState::Ejected { nodes: 1 } => "not used by 1 node".to_owned(),
+            TargetState::Ejected { nodes } => format!("not used by {nodes} nodes"),
             TargetState::Unreachable { how } => how.as_str().to_owned(),
         }
     }

@@ -92,9 +92,11 @@ impl GatewayObstacle {
             GatewayObstacle::Refused(condition) | GatewayObstacle::MissingAddress(condition) => {
                 condition.clone()
             }
-            GatewayObstacle::OutdatedService => {
-                RouteCondition::fails("Pending", "the Gateway's Service has not been updated yet")
-            }
+            GatewayObstacle::OutdatedService => RouteCondition::fails(
+                "Pending",
+                "the Gateway's Kubernetes Service has not been \
+                    updated yet",
+            ),
         }
     }
 

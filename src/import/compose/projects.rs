@@ -77,7 +77,7 @@ pub(crate) fn resolve(
                 "this file is merged into {}, as with `docker compose -f`",
                 base.path.display()
             );
-            let instead = "if it is a separate project, set a different `name` in each file";
+            let instead = "if the file is a separate project, set a different `name` in each file";
             all.note(&file.path.display().to_string(), Note::advice(what, instead));
         }
         groups[index].push(file);

@@ -222,8 +222,7 @@ fn provider_of<'a>(
 
     // Close the routes if the providers disagree about the container.
     if exposing.len() < providers.len() {
-        let what =
-            "found several Traefik configurations, and only some of them serve this container";
+        let what = "this container is served by only some of the Traefik configurations found";
         let instead = "use only the configuration that this fleet replaces (with `sync docker`, pass it \
              with --traefik-config)";
         notes.push(Note::closing(what, instead));

@@ -80,10 +80,11 @@ impl Providers {
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
-                        "providers.{name} is not supported, and may define access restrictions \
+                        "providers.{name} is not supported, but may define access restrictions \
                          for the route"
                     );
-                    let instead = "move its configuration to a dynamic configuration file and remove the \
+                    let instead = "move the provider's configuration to a dynamic configuration \
+                        file and remove the \
                          provider";
                     providers.notes.push(Note::closing(what, instead));
                 }

@@ -68,7 +68,8 @@ impl TraefikSetup {
                 "the settings of {object} are not imported and may restrict access to the \
                     route"
             );
-            let instead = "copy its entry points to a Traefik static configuration file, and import that \
+            let instead = "copy the entry points to a Traefik static configuration file, and \
+                import that \
                  file too";
             self.notes.push(Note::closing(what, instead));
         }

@@ -247,8 +247,8 @@ impl Backends {
             let instead = if self.failing_weight > 0 {
                 "fix the backend; until then, its share of requests fails with 500"
             } else {
-                "fix the backend; until then, its traffic goes to the rule's other Services, or \
-                 fails with 500 if there are none"
+                "fix the backend; until then, requests go to the rule's other Services, or fail \
+                 with 500 if none remain"
             };
             draft.note(Note::fault(format!("backend: {}", failure.message), instead));
         }

@@ -127,7 +127,7 @@ impl Cluster {
         } else if object.key.0 == "TCPRoute" {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
-            let what = format!("this kind of {group} object is not supported");
+            let what = format!("unsupported resource kind in API group {group}");
             let instead = "write equivalent rules manually; see \
                  docs/guides/migrating.md#terms-of-other-proxies";
             all.note(&object.source(), Note::new(what, instead));

@@ -42,7 +42,7 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
     if has_unknown_parameters(gateway) {
         notes.push(Note::unknown(&setting));
     } else if spec.infrastructure.parameters_ref.is_some() {
-        let what = format!("{setting} is ignored because it configures a different proxy");
+        let what = format!("{setting} is ignored because it is specific to another proxy");
         notes.push(Note::advice(what, "configure the nodes with flags; see docs/reference/cli.md"));
     }
 
@@ -107,7 +107,8 @@ pub(super) fn check_clients(
     let texts = client_authorities(gateway, listener, cluster).unwrap_or_default();
     host.client_check = ClientCheck::trusting(&texts);
     if host.client_check.is_none() {
-        let what = format!("{location}: ca.crt not found for one of the caCertificateRefs");
+        let what =
+            format!("{location}: an object in caCertificateRefs is missing or has no ca.crt");
         let instead =
             "provide the referenced object, and a ReferenceGrant if it is in another namespace";
         host.notes.push(Note::closing(what, instead));

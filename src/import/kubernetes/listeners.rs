@@ -105,9 +105,7 @@ impl Attachment {
         let is_lost = |host: &&String| self.hosts.iter().all(|it| it.host.as_ref() != Some(host));
         self.notes.extend(self.isolated.iter().filter(is_lost).map(|host| {
             Note::fault(
-                format!(
-                    "hostname {host}: a more specific listener receives the requests for this host"
-                ),
+                format!("hostname {host}: a more specific listener takes precedence for this host"),
                 "attach the route to that listener, or remove the host",
             )
         }));
@@ -120,11 +118,11 @@ impl Attachment {
         if !named.is_empty() && !named.iter().any(|it| self.ports.contains(&u64::from(*it))) {
             self.notes.push(Note::fault(
                 format!(
-                    "the route is still public, although --listener-port does not include its \
-                     port {port}"
+                    "the route is still public, although its port {port} is not listed in \
+                     --listener-port"
                 ),
-                "add the port to --listener-port, or withdraw the route: stop sync, delete the \
-                 route's rules with `tradewind rule delete`, and restart sync",
+                "add the port to --listener-port; to withdraw the route instead, run `tradewind \
+                 rule delete` on its rules while sync is stopped",
             ));
         }
     }
@@ -328,9 +326,9 @@ impl Attachment {
     fn add_other_parent(&mut self, reference: &ParentReference, route: &Route) {
         let kind = reference.kind.as_deref().unwrap_or("Gateway from another API group");
         if kind == "Service" {
-            let what = "parentRefs: skipped the route because a route attached to a Service only \
-                 applies inside a service mesh";
-            return self.notes.push(Note::advice(what, "leave this route to the service mesh"));
+            let what = "parentRefs: skipped the route because Service parents only apply inside a \
+                service mesh";
+            return self.notes.push(Note::advice(what, "let the service mesh handle this route"));
         }
 
         let what = format!("parentRefs: a {kind} is not supported as a parent and may be private");
@@ -421,8 +419,8 @@ impl AtListener<'_> {
             ) {
                 let gateway = self.listener.gateway.source();
                 let what = format!(
-                    "the route is not served on an address where {gateway} is not accepting \
-                         new routes"
+                    "the route is not served on one address because {gateway} is not accepting \
+                     new routes there"
                 );
                 let mut closed = self.served(host, settings);
                 closed.notes.push(Note::closing(what, "check the status of the Gateway"));

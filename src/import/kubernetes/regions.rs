@@ -17,7 +17,7 @@ pub(super) fn read(object: &Object, draft: &mut Draft) {
             (ANNOTATION, Some("own")) => draft.regions = AllowedRegions::Own,
             (ANNOTATION, Some("own-first")) => draft.regions = AllowedRegions::OwnFirst,
             _ => draft.note(Note::closing(
-                format!("unknown annotation {key} or invalid value {value}"),
+                format!("annotation {key}: unknown name or invalid value {value}"),
                 format!("set {ANNOTATION} to `own-first` or `own`"),
             )),
         }

@@ -58,9 +58,8 @@ pub(super) fn of_backend(filters: &[RouteFilter]) -> Result<Option<Value>, Note>
 
 /// The note for filters of a backend that cannot be limited to its targets.
 pub(super) fn for_whole_rule() -> Note {
-    let what =
-        "backendRefs, filters: only request headers can differ between the Services of a rule";
-    Note::closing(what, "move that Service to a separate rule")
+    let what = "backendRefs, filters: per-Service filters can only modify request headers";
+    Note::closing(what, "move the Service to a separate rule")
 }
 
 fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {

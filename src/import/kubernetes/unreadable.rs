@@ -36,7 +36,7 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
             input.hides_routes |= kind.starts_with("Gateway") || kind.ends_with("Route");
             all.note_gap(
                 &format!("{kind} objects"),
-                "the service account is not allowed to list them",
+                "the service account is not allowed to list these resources",
                 ALLOW,
             );
         }

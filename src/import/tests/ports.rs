@@ -100,7 +100,7 @@ fn tcp_routers_are_not_exposed_without_port_mapping() {
     for mapped in [&[][..], &[("shh", "ssh")]] {
         let (rules, file) = import(TRAEFIK, entry_points(mapped));
         assert!(!rules.values().any(|it| has(it, "tcp")), "{file}");
-        assert_eq!(file.matches("only translated on a mapped port").count(), 4, "{file}");
+        assert_eq!(file.matches("require a mapped port").count(), 4, "{file}");
         assert_eq!(file.contains("shh: entry point not found"), !mapped.is_empty());
         assert_eq!(file.contains("ports:"), !mapped.is_empty());
     }

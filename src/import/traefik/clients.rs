@@ -75,7 +75,10 @@ pub(super) fn ip_strategy(
     route.note_untranslated(&mut strategy, &["ipv6Subnet"], &location);
     route.close_for_unknown(strategy, &location);
 
-    let what = format!("{location} is ignored because nodes determine the client address");
+    let what = format!(
+        "{location} is ignored because client address detection is configured on \
+        the nodes"
+    );
     let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
     reads_header.then(|| Note::new(what, instead))
 }

@@ -283,7 +283,7 @@ fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
         return Err(format!("path {path} must start with a slash"));
     }
     if is_expression && encoded(path) != path {
-        return Err(format!("the expression {path} must match the percent-encoded path"));
+        return Err(format!("path expression {path} must be written in percent-encoded form"));
     }
 
     Ok(match &*kind {

@@ -148,11 +148,11 @@ impl Definitions {
             Some(((known, other), _)) if known == name => {
                 let meant = format!("{name}@{other}");
                 format!(
-                    "import the file that defines it too, or refer to {}",
+                    "also import the file with the missing definition, or refer to {}",
                     meant.trim_end_matches('@')
                 )
             }
-            _ => "import the file that defines it together with this one".to_owned(),
+            _ => "also import the file with the missing definition".to_owned(),
         };
         let what = format!(
             "{kind} {name}@{provider} was not found and may restrict access to the \

@@ -107,8 +107,7 @@ impl EntryPoints {
         let are_defined = !defined.is_empty();
 
         if !are_defined && !named.is_empty() {
-            let what =
-                "not provided, so the middlewares and TLS options of the entry points are unknown";
+            let what = "not provided, so entry point middlewares and TLS options are unknown";
             let instead = "import Traefik's static configuration too if its entry points have middlewares \
                  or TLS options";
             translation.note("Traefik's static configuration", Note::advice(what, instead));
@@ -256,7 +255,7 @@ impl EntryPoints {
         if !is_internal && !names.iter().any(|name| self.all.contains_key(name)) {
             let what =
                 format!("{location}: entry point not found in Traefik's static configuration");
-            let instead = "correct the name, or import the file that defines it";
+            let instead = "correct the name, or import the file that defines the entry point";
             return RouterPlacement::Closed(Note::closing(what, instead));
         }
 
@@ -291,8 +290,8 @@ impl EntryPoints {
             let mapping = self.mapped.get(&redirection.to).unwrap_or(&None);
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
-                let what = "redirections: this would cause a redirect loop because both entry points use \
-                     the same rules";
+                let what = "redirections: skipped to avoid a redirect loop, because both entry \
+                    points share the same rules";
                 let note = Note::new(what, "remove this entry point from --entry-point");
                 translation.note(&entry_point.source, note);
                 continue;
@@ -421,7 +420,8 @@ impl RouterListener {
     fn join(&mut self, other: RouterListener, name: &str) {
         if self.middlewares != other.middlewares {
             let what = format!(
-                "entry point {name} has different middlewares from another entry point, so the \
+                "the middlewares of entry point {name} differ from the router's other entry \
+                 points, so the \
                  rule applies both sets"
             );
             self.notes.push(Note::new(what, "import each entry point into a separate fleet"));

@@ -31,7 +31,7 @@ pub(super) fn apply(
 
     let kinds = TraefikSettings::of(part.settings.clone()).switched_on();
     let Ok([(kind, settings)]) = <[_; 1]>::try_from(kinds) else {
-        let what = format!("middleware {name} must have exactly one type, as Traefik requires");
+        let what = format!("middleware {name} must have exactly one type");
         return route.draft.note(Note::closing(what, "define a separate middleware for each type"));
     };
 

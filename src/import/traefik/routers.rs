@@ -242,8 +242,8 @@ impl Router {
         // Warn about the syntax of Traefik 2, unless the router asks for it.
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
-            let what = "placeholders such as {name} are matched as in Traefik 2, but do not match in \
-                 Traefik 3";
+            let what = "placeholders such as {name} are imported with Traefik 2 semantics; \
+                Traefik 3 does not expand them";
             router.notes.push(Note::new(
                 what,
                 "if you run Traefik 3, check that this route should be served",
@@ -362,9 +362,9 @@ impl Router {
             let own = read(tls.options.as_deref());
             let applied = if falls_back { read(None) } else { own.clone() };
             if own.is_some() && own != applied {
-                let what = "tls.options: nodes verify client certificates using these options, \
-                     although Traefik ignores them because the rule has no exact host or the \
-                     host's routers have conflicting options";
+                let what = "tls.options: nodes enforce these client certificate options, but \
+                    Traefik ignores them (no exact host in the rule, or conflicting options for \
+                    the host)";
                 notes.push(Note::new(
                     what,
                     "remove tls.options if these clients do not have certificates",
@@ -380,7 +380,7 @@ impl Router {
                 let hosts = self.hosts().collect::<Vec<_>>().join(" ");
                 let instead = format!("run `tradewind certificate add {hosts}`");
                 let what =
-                    "tls.certResolver: certificates are requested by the orchestrator instead";
+                    "tls.certResolver: certificates are obtained by the orchestrator through ACME";
                 notes.push(Note::advice(what, instead));
             }
         }

@@ -472,10 +472,15 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
         route.draft.accept_any_certificate();
         let what =
             format!("{location}, insecureSkipVerify: the rule does not verify target certificates");
-        route.draft.note(Note::advice(what, "if the targets have a CA, set it in targetTls.ca"));
+        route
+            .draft
+            .note(Note::advice(what, "if the targets use a private CA, set it in targetTls.ca"));
     }
     if transport.is_set("rootCAs") && has_tls {
-        let what = format!("{location}, rootCAs: CAs for targets are configured with a node flag");
+        let what = format!(
+            "{location}, rootCAs: trusted CAs for targets are configured with a \
+            node flag"
+        );
         route.draft.note(Note::advice(what, "start nodes with --target-ca FILE"));
     }
     if has_tls {

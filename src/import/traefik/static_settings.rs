@@ -96,7 +96,7 @@ impl StaticSettings {
             let instead =
                 "run `tradewind orchestrator --acme …`, then `tradewind certificate add HOST`";
             let what =
-                "certificatesResolvers: certificates are requested by the orchestrator instead";
+                "certificatesResolvers: certificates are obtained by the orchestrator through ACME";
             all.note(source, Note::advice(what, instead));
         }
         if settings.is_set("hostResolver") {

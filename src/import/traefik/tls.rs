@@ -110,8 +110,8 @@ fn client_check(
     let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
         let what = format!("{location}: CA certificate not found");
-        let instead = "run the import where the caFiles are available, inline their contents in caFiles, \
-             or import the Secrets in secretNames too";
+        let instead = "make the caFiles available to the import (as files or inline), or also \
+            import the Secrets in secretNames";
         notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });
         return None;
     };

@@ -82,7 +82,7 @@ impl RelayProblem {
             RelayFault::NoCertificate => {
                 "nodes cannot use relays without a fleet certificate".to_owned()
             }
-            RelayFault::NoRelay => "no relay is known in the region".to_owned(),
+            RelayFault::NoRelay => "no relay available in the region".to_owned(),
             RelayFault::Unreachable => format!("no relay in the region is responding ({relays})"),
             RelayFault::Refused => {
                 "the relays in the region are not forwarding requests".to_owned()
@@ -98,12 +98,12 @@ impl RelayProblem {
         match self.fault {
             RelayFault::NoCertificate => {
                 "restart each affected node with --join TOKEN, using a token from `tradewind \
-                 join-token`, or exclude it from the rule's `nodes`"
+                 join-token`, or exclude the node from the rule's `nodes`"
                     .to_owned()
             }
             RelayFault::NoRelay => format!(
-                "check the target's `region`, and start nodes in {region} with --relay-listen \
-                 :7600; without an orchestrator, specify a relay with --relay \
+                "check the target's `region`, or start nodes in {region} with --relay-listen \
+                 :7600; without an orchestrator, also pass --relay \
                  {region}=ADDRESS:PORT"
             ),
             RelayFault::Unreachable | RelayFault::PartlyUnreachable => format!(

@@ -127,8 +127,8 @@ impl NamedPort {
         // Split off the protocol.
         let (rest, only) = match rest.split_once('/') {
             Some((rest, word)) => {
-                let unknown = "the address can only be followed by /http or /tls; TCP rules do not need \
-                     either";
+                let unknown =
+                    "invalid address suffix: expected /http or /tls (omit it for TCP rules)";
                 (rest, Some(PortProtocol::parse(word).ok_or(unknown)?))
             }
             None => (rest, None),

@@ -68,8 +68,8 @@ impl LocalNode {
             if !is_allowed {
                 tracing::warn!(
                     url = %address,
-                    "refusing to relay to a target because its address is not allowed on this \
-                     node; loopback addresses require --allow-target"
+                    "refusing to relay: target address not allowed on this node; loopback \
+                     addresses require --allow-target"
                 );
             }
             is_allowed

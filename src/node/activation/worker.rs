@@ -236,7 +236,7 @@ impl ActivationWorker {
             "failed to activate the new rule version in a rollout"
         );
 
-        let why = format!("failed to activate the new version in the rollout: {why}");
+        let why = format!("failed to activate the new rule version in the rollout: {why}");
         let rejected = RejectedRule { id: id.clone(), version, why };
         self.states.locked().rejected.insert(id, rejected);
     }
@@ -418,8 +418,8 @@ impl LocalNode {
             "a control port of this node".to_string()
         } else {
             format!(
-                "a loopback address, which is not allowed on a node that other machines can \
-                 reach; start the node with --allow-target {ip}"
+                "a loopback address, which is not allowed on a remotely reachable node; start the \
+                 node with --allow-target {ip}"
             )
         }
     }

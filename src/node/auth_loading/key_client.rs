@@ -56,7 +56,7 @@ pub(super) enum FetchError {
     /// differs each time and may hold a secret.
     #[error("the server redirected to another origin: {0}")]
     Redirect(String),
-    #[error("the server responded with {0}")]
+    #[error("the server returned {0}")]
     Status(StatusCode),
 }
 

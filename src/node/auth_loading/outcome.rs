@@ -26,7 +26,7 @@ impl<T> LoadOutcome<T> {
         let before = publisher.publish(self.content, self.fault.clone());
         match self.fault {
             fault if fault == before => {}
-            None => tracing::info!(source, "authentication source is available again"),
+            None => tracing::info!(source, "authentication source has recovered"),
             Some((fault, why)) => {
                 let what = fault.consequence();
                 let next = fault.next_step();

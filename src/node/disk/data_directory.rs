@@ -48,7 +48,7 @@ impl DataDirectory {
         fs::create_dir_all(&self.directory).map_err(fail)?;
         if fs::metadata(&self.directory).map_err(fail)?.dev() != self.device {
             return Err(format!(
-                "{} is no longer on the file system that it was on at startup; remount its volume",
+                "{} has changed file system since startup; remount its volume",
                 self.directory.display()
             ));
         }

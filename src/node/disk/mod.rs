@@ -82,7 +82,7 @@ pub enum DiskError {
     NotOurs { directory: PathBuf, found: String },
     /// A newer release wrote the database.
     #[error(
-        "{path} was {1}; start that release, restore a backup, or set --data to an empty directory",
+        "{path} was {1}; run that release, restore a backup, or set --data to an empty directory",
         path = .0.display()
     )]
     Newer(PathBuf, NewerFormat),

@@ -278,7 +278,8 @@ fn database_from_newer_release_is_left_untouched() {
     let newer = fs::read(&path).unwrap();
 
     let error = open_error(directory.path());
-    let why = "written by a newer release, format 2; this release supports formats up to 1; start that";
+    let why =
+        "written by a newer release, format 2; this release supports formats up to 1; run that";
     assert!(error.contains(why), "{error}");
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
     assert_eq!(names(directory.path()), [KEY, DATABASE], "nothing is renamed");

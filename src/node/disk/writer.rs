@@ -168,7 +168,7 @@ impl DiskWriter {
         match result.unwrap_or_else(|_| Err("the database library panicked".to_string())) {
             Ok(()) => {
                 if self.last_error.swap(None).is_some() {
-                    tracing::info!("saved the node's state after earlier failures");
+                    tracing::info!("node state is being saved again after earlier failures");
                 }
                 self.retry_wait = FIRST_RETRY;
                 true

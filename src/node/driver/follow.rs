@@ -176,8 +176,8 @@ impl Follow {
                  --data directory to join that fleet"
             )),
             StreamPhase::Following => FollowFailure::transient(
-                "the node closed the stream because the orchestrator stopped responding or sent \
-                 an update that failed verification",
+                "stream closed: the orchestrator stopped responding or sent an update that failed \
+                 verification",
             ),
         };
         self.failed(&stream.url, failure, now);

@@ -136,10 +136,7 @@ impl PurgeEffects {
 
         if empty {
             if self.cache.statistics().entries > 0 {
-                tracing::warn!(
-                    "cleared the cache because this node missed purges that are no longer \
-                     available"
-                );
+                tracing::warn!("cleared the cache because missed purges can no longer be fetched");
             }
             self.cache.empty();
         }

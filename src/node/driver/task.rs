@@ -381,7 +381,7 @@ impl NodeDriver {
                     DriverMessage::DigestAnswered { to, reply: Box::new(reply), details, rtt }
                 }
                 Err(error) => {
-                    tracing::debug!(peer = %to, %error, "failed to send a digest");
+                    tracing::debug!(peer = %to, %error, "failed to send a gossip digest");
                     DriverMessage::input(Input::DigestFailed { to })
                 }
             };

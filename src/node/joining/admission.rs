@@ -168,7 +168,8 @@ impl JoinFlags {
         }
 
         let join = self.rejoin(token);
-        let timed_out = |_| Err(JoinError::Failed("no orchestrator responded in time".to_owned()));
+        let timed_out =
+            |_| Err(JoinError::Failed("timed out waiting for an orchestrator".to_owned()));
         match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(timed_out) {
             Ok(joined) => {
                 tracing::warn!(
@@ -329,7 +330,7 @@ fn warn_of_token(member: &Joined, token: &Result<SignedToken, String>) {
         Ok(token) if !token.has_expired() => {}
         _ => {
             let why = token.as_ref().err().map_or(EXPIRED, String::as_str);
-            tracing::warn!(why, "this node needs a valid group token to renew its certificate");
+            tracing::warn!(why, "a valid group token is required to renew this node's certificate");
         }
     }
 }

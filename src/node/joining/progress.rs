@@ -33,7 +33,7 @@ impl JoinProgress {
     /// Notes why no seed has admitted the node, and logs each new reason once.
     pub(super) fn not_admitted(&self, why: String) {
         if self.is_new_reason(&why) {
-            tracing::warn!(%why, "no seed has admitted this node yet; retrying");
+            tracing::warn!(%why, "no seed node has admitted this node yet; retrying");
         }
         self.at_seeds(why);
     }
@@ -46,7 +46,7 @@ impl JoinProgress {
     /// Describes the latest attempts at orchestrators and at seeds in one line.
     pub(super) fn text(&self) -> String {
         let attempts = self.lock();
-        let mut text = "no orchestrator has issued a certificate to this node yet".to_owned();
+        let mut text = "still waiting for a certificate from an orchestrator".to_owned();
         if !attempts.at_orchestrators.is_empty() {
             text.push_str(&format!(" ({})", attempts.at_orchestrators));
         }

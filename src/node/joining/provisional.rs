@@ -59,7 +59,7 @@ impl Provisional {
         tracing::warn!(
             node = %self.joined.identity.name,
             "this node is provisional until an orchestrator issues its certificate; it serves \
-             traffic with rules from a seed, but has no neighbours, cannot use relays and does \
+             traffic with rules from a seed node, but has no neighbours, cannot use relays and does \
              not accept writes"
         );
         service::notify("STATUS=provisional: waiting for a certificate from an orchestrator");
@@ -137,7 +137,7 @@ impl ProvisionalTask {
             let found = seeds::find(&self.node.seeds, &self.client, &token, self.position()).await;
             let why = match found {
                 Ok(seed) => {
-                    tracing::info!(%seed, "receiving updates from a seed");
+                    tracing::info!(%seed, "receiving updates from a seed node");
                     self.progress.at_seeds(format!("receiving updates from seed {seed}"));
                     has_warned = false;
                     match self.follow(seed).await {
@@ -154,10 +154,10 @@ impl ProvisionalTask {
                 has_warned = true;
                 tracing::warn!(
                     %why,
-                    "failed to fetch updates from a seed; keeping the last known rules"
+                    "failed to fetch updates from a seed node; keeping the last known rules"
                 );
             }
-            self.progress.at_seeds(format!("not receiving updates from any seed ({why})"));
+            self.progress.at_seeds(format!("not receiving updates from any seed node ({why})"));
             tokio::time::sleep(SEARCH_INTERVAL).await;
         }
     }
@@ -200,7 +200,11 @@ impl ProvisionalTask {
 
         if is_behind() {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            return Err(SeedError::Unavailable("the seed's ledger failed verification".to_owned()));
+            return Err(SeedError::Unavailable(
+                "the seed node's rule ledger failed \
+                verification"
+                    .to_owned(),
+            ));
         }
         Ok(status)
     }

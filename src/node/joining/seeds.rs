@@ -99,9 +99,9 @@ async fn resolve(url: String) -> SearchStep {
                 found.into_iter().take(MAX_ADDRESSES).map(PeerAddr).collect(),
             );
         }
-        Ok(Ok(_)) => "the host name did not resolve to any address".to_owned(),
+        Ok(Ok(_)) => "no addresses found for the host name".to_owned(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "the DNS resolver did not respond in time".to_owned(),
+        Err(_) => "DNS lookup timed out".to_owned(),
     };
     SearchStep::Failed(url, SeedError::Unavailable(why))
 }

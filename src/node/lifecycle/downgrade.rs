@@ -41,8 +41,8 @@ pub(super) async fn refusal(
 
     (format < needed).then(|| {
         format!(
-            "the new binary is an older release that cannot enforce the protection in rule \
-             {rule}; use a newer release, or change that rule first"
+            "the new binary is an older release that cannot enforce the access restrictions in \
+             rule {rule}; use a newer release, or change the rule first"
         )
     })
 }

@@ -61,7 +61,7 @@ impl ListeningSockets {
         for address in passed.left() {
             tracing::warn!(
                 %address,
-                "closed an inherited socket because it does not match any configured listen \
+                "closed an inherited socket that matches no configured listen \
                  address"
             );
         }

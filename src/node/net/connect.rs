@@ -160,7 +160,7 @@ impl Connector {
         if let Some(on_loopback) = self.named {
             addresses.retain(|address| is_plausible(address.ip().to_canonical(), on_loopback));
             if addresses.is_empty() {
-                let why = "the address advertised by an orchestrator is not a valid remote address";
+                let why = "an orchestrator advertised an invalid remote address";
                 return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
             }
         }

@@ -59,8 +59,8 @@ pub(super) async fn list_rules(
     // would break the signature.
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
-        let detail = "the requested format exposes passwords, so it is only available to nodes \
-            and to callers with write permission for these rules";
+        let detail = "the requested format exposes passwords, so it is restricted to nodes and \
+            callers with write access to the requested rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
 

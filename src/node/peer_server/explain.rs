@@ -66,7 +66,7 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
         .any(|route| RulePorts::of(&route.rule).names().any(|name| name == port));
     if is_used_by_a_rule {
         return Ok(Some(format!(
-            "this node has no port {port}; showing what would happen if it did"
+            "this node does not listen on port {port}; showing the result as if it did"
         )));
     }
     Err(format!(
@@ -230,7 +230,7 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
     let failing = names(&failing);
     let others = names(&others);
     Some(format!(
-        "the target's health check is failing at {failing}, so requests go through {others}"
+        "the target's health check is failing on {failing}, so requests are routed through {others}"
     ))
 }
 
@@ -317,7 +317,10 @@ mod tests {
             let failing: Vec<String> = failing.iter().map(|node| format!("{node}:7600")).collect();
             disagreement(&relays, &failing)
         };
-        assert!(said(&["a"]).unwrap().ends_with("check is failing at a, so requests go through b"));
+        assert!(said(&["a"]).unwrap().ends_with(
+            "check is failing on a, so requests are routed \
+            through b"
+        ));
         for agreeing in [&[][..], &["a", "b"], &["c"]] {
             assert_eq!(said(agreeing), None, "{agreeing:?}");
         }

@@ -46,7 +46,7 @@ pub(super) async fn update(
 
     // Only a node with a plausible address may make this node pull.
     if !caller.has(Right::Node) {
-        tracing::debug!("not pulling changes because the digest's sender is not a node");
+        tracing::debug!("not pulling changes: the gossip digest was not sent by a node");
         let reply = comparison(&server.view.load().status.rule_set, &digest);
         return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
     }
@@ -90,7 +90,7 @@ fn comparison(set: &RuleSet, digest: &Digest) -> DigestReply {
 }
 
 fn busy() -> Response {
-    let detail = "too many pending digests; try again later";
+    let detail = "too many pending gossip digests; try again later";
     problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
 }
 

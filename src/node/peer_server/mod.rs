@@ -239,7 +239,7 @@ async fn run_handler(
     match answered {
         Ok(response) => response.map(|body| bytes.watch(&path, TransferDirection::Out, body)),
         Err(_) => {
-            let detail = "the request was not received and processed in time";
+            let detail = "timed out receiving or processing the request";
             problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail)
         }
     }

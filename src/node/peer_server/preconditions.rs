@@ -178,7 +178,7 @@ fn read_version(tag: &str) -> Result<(Version, Option<NodeId>), BadCondition> {
 
     read().ok_or_else(|| {
         let detail = match tag.strip_prefix("W/") {
-            Some(strong) => format!("{tag} is a weak tag, which never matches; use {strong}"),
+            Some(strong) => format!("{tag} is a weak ETag and never matches; use {strong}"),
             None => format!("{tag} is not a valid rule ETag; expected a value such as \"v7\""),
         };
         ("If-Match", detail)

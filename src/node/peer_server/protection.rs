@@ -113,8 +113,8 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
     set.effective(id)?.body.data().map(newest)
 }
 
-const UNCHECKED: &str = "no orchestrator has verified that all nodes support the protection \
-    settings in this write; nodes running an older release may serve the affected hosts \
+const UNCHECKED: &str = "no orchestrator has verified that all nodes support the access \
+    restrictions in this write; nodes running an older release may serve the affected hosts \
     unprotected";
 /// Up to this number of writes and overrides, ordering them takes under a millisecond and needs no
 /// `run_blocking`.

@@ -166,7 +166,7 @@ pub(super) async fn list(
 
     // Only nodes may read batches, because they contain the query strings that the list hides.
     if !caller.has(Right::Node) {
-        let detail = format!("{caller} is not allowed to use query parameters when listing purges");
+        let detail = format!("{caller} may not list purges with query parameters");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
     let Some(since) = since else {

@@ -38,11 +38,11 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     let (status, code, detail) = match refused {
         WriteRefused::Precondition(id, _) => {
-            let detail = format!("rule {id} is not at the expected version");
+            let detail = format!("rule {id} does not have the expected version");
             (StatusCode::PRECONDITION_FAILED, "precondition_failed", detail)
         }
         WriteRefused::VersionTooLow(id, _) => {
-            let detail = format!("rule {id} is already at a higher version");
+            let detail = format!("rule {id} already has a newer version");
             (StatusCode::CONFLICT, "version_too_low", detail)
         }
         WriteRefused::VersionTooHigh(id, _) => {
@@ -58,15 +58,17 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
         WriteRefused::NotCertified => (unavailable, "not_certified", NOT_CERTIFIED.to_owned()),
         WriteRefused::TooMany => (unavailable, "too_many", TOO_MANY.to_owned()),
         WriteRefused::TooManyPrerequisites => {
-            let detail = "nothing was changed because too many rules in this write depend on the \
-                 protection of the same hosts; split the write into smaller batches, starting \
+            let detail = "nothing was changed because too many rules in this write depend on \
+                access restrictions for the same hosts; split the write into smaller batches, starting \
                  with the rules that restrict access";
             (StatusCode::UNPROCESSABLE_ENTITY, "too_many", detail.to_owned())
         }
         WriteRefused::TooManyOverlays => {
             let most = limits::OVERLAYS;
-            let detail =
-                format!("this node has reached its limit of {most} overlays; remove some first");
+            let detail = format!(
+                "this node has reached its limit of {most} node-local rule overlays; \
+                    remove some first"
+            );
             (unavailable, "too_many", detail)
         }
         WriteRefused::NotStored => {
@@ -118,8 +120,8 @@ pub(super) fn refused_by_orchestrator(refusal: &ForwardedRefusal) -> Response {
     problem::answer(&document)
 }
 
-const NOT_CERTIFIED: &str = "no orchestrator is reachable, and this node has not been authorised \
-    to accept writes on its own yet; send the write to another node, or start an orchestrator";
+const NOT_CERTIFIED: &str = "no orchestrator is reachable, and this node is not yet authorised to \
+    accept writes without one; send the write to another node, or start an orchestrator";
 const TOO_MANY: &str =
     "too many concurrent writes or stored overrides while no orchestrator is available";
 const NOT_STORED: &str = "failed to save the write to the node's disk; nothing was changed";

@@ -14,7 +14,7 @@ use super::state::PeerState;
 /// `GET /v1/sealing-keys`: returns the sealing keys to a node that presents its certificate.
 pub(super) async fn all(State(server): State<ErasedArc<PeerState>>, request: Request) -> Response {
     if !server.access.is_certified_node(&request) {
-        let detail = "a node certificate is required to fetch these keys";
+        let detail = "a node certificate is required to fetch certificate encryption keys";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
     response(&server)

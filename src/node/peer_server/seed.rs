@@ -72,7 +72,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
 
     // Refuse to act as a seed if this node could have missed a revocation of the token.
     let why = if view.revocation.or(joined.revocation()).is_some() {
-        "this seed's certificate was revoked, so it no longer receives revocation updates"
+        "this seed node's certificate was revoked, so it no longer receives revocation updates"
     } else if view.is_provisional {
         "this node cannot act as a seed while it is provisional"
     } else if ledger.is_none() {
@@ -149,6 +149,6 @@ fn log_refusal(server: &PeerState, from: IpAddr, why: &GroupRefusal) {
     if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
         *logged = Some(Instant::now());
         let from = from.to_canonical();
-        tracing::warn!(%from, %why, "refused a node's request to join provisionally");
+        tracing::warn!(%from, %why, "refused a provisional join request");
     }
 }

@@ -281,7 +281,7 @@ fn write_warnings(server: &PeerState, view: &NodeView, text: &mut String) {
     }
 
     if !status.behind.is_zero() {
-        warn(String::from("stale: this node is behind the latest known revision"));
+        warn(String::from("stale: this node is behind the latest known rule revision"));
     }
 }
 
@@ -321,11 +321,11 @@ fn scrape(server: &PeerState) -> String {
     samples("tradewind_target_healthy", "gauge", help, verdicts, &mut text);
 
     let ejected = ejected.into_iter().map(|target| (format!("target=\"{target}\""), 1));
-    let help = "Set to 1 while the target is ejected or in its trial period after ejection.";
+    let help = "1 while the target is ejected or on probation after an ejection.";
     samples("tradewind_target_ejected", "gauge", help, ejected, &mut text);
 
     let budgets = budgets.into_iter().map(|(rule, left)| (format!("rule=\"{rule}\""), left));
-    let help = "Fraction of the rule's retry budget that remains.";
+    let help = "Remaining fraction of the rule's retry budget.";
     samples("tradewind_retry_budget_remaining_ratio", "gauge", help, budgets, &mut text);
 
     server.metrics.write(&server.view.load(), &server.activator, &rows, now, &mut text);
@@ -350,7 +350,13 @@ fn write_process(server: &PeerState, text: &mut String) {
         ("tradewind_provisional", "gauge", Some(provisional), "1 while the node is provisional."),
         ("tradewind_memory_bytes", "gauge", limits::resident(), "Resident memory."),
         ("tradewind_memory_limit_bytes", "gauge", limit, "Memory limit of the node in bytes."),
-        ("tradewind_disk_failing", "gauge", Some(failing), "1 while saving state to disk fails."),
+        (
+            "tradewind_disk_failing",
+            "gauge",
+            Some(failing),
+            "1 if the node is failing to save its \
+            state to disk.",
+        ),
         ("tradewind_access_log_dropped_total", "counter", lost, "Access log lines dropped."),
     ];
     for (name, kind, reading, help) in metrics {

@@ -29,7 +29,7 @@ pub(super) async fn requests(
         Err(why) => return problem::response(StatusCode::BAD_REQUEST, "bad_query", &why),
     };
     let Some(log) = log else {
-        let why = "this node does not record requests";
+        let why = "request tapping is not available on this node";
         return problem::response(StatusCode::NOT_FOUND, "no_requests", why);
     };
 

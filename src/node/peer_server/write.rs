@@ -422,8 +422,8 @@ async fn write(
             _ => WriteFailure::Refused(refused_by_orchestrator(&refused)),
         }),
         Forwarded::Unknown => {
-            let detail = "the orchestrator did not respond, so the write may or may not have been \
-                applied; retry with the same Idempotency-Key to find out";
+            let detail = "the orchestrator did not respond, so the outcome of the write is \
+                unknown; retry with the same Idempotency-Key to find out";
             let status = StatusCode::GATEWAY_TIMEOUT;
             let document = problem::of(status, "outcome_unknown", detail);
             let document = document.with("writeId", options.id.as_str());

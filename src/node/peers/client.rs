@@ -84,12 +84,12 @@ pub(crate) struct PeerClient {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerError {
     /// The connection could not be established, or broke.
-    #[error("the peer cannot be reached")]
+    #[error("the peer is unreachable")]
     Unreachable,
-    #[error("the peer did not respond in time")]
+    #[error("the request to the peer timed out")]
     Late,
     /// A response with a status other than success.
-    #[error("the peer responded with {0}")]
+    #[error("the peer returned {0}")]
     Status(StatusCode),
     /// A response that is malformed or too large.
     #[error("the peer's response is malformed: {0}")]

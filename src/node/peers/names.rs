@@ -144,7 +144,7 @@ impl Outputs {
         for (url, why) in &problems {
             let since = failing.entry(url.clone()).or_insert(Some(now));
             if since.is_some_and(|since| now - since >= GRACE_PERIOD) {
-                tracing::warn!(%url, %why, "failed to resolve the host name of a peer; retrying");
+                tracing::warn!(%url, %why, "failed to resolve a peer's host name; retrying");
                 *since = None;
             }
         }
@@ -154,7 +154,7 @@ impl Outputs {
 
     async fn send(&self, resolved: Input) -> Result<(), mpsc::error::SendError<DriverMessage>> {
         if let Input::Resolved { seeds, fixed } = &resolved {
-            tracing::info!(?seeds, neighbours = ?fixed, "resolved the host names of peers");
+            tracing::info!(?seeds, neighbours = ?fixed, "resolved peer host names");
             self.policy.set_configured(seeds.iter().chain(fixed).copied().collect());
         }
         self.messages.send(DriverMessage::input(resolved)).await
@@ -174,7 +174,7 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
         let lookup = look_up(authority(&url).unwrap_or_default().to_string());
         let found = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(found) => found.map_err(|error| error.to_string()).and_then(addresses),
-            Err(_) => Err("the DNS resolver did not respond in time".to_string()),
+            Err(_) => Err("DNS lookup timed out".to_string()),
         };
         is_known |= found.is_ok();
         if results.send((url.clone(), found)).await.is_err() {
@@ -194,7 +194,7 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
     let mut kept: Vec<PeerAddr> =
         found.into_iter().filter(|at| at.is_ipv4() == has_ipv4).map(PeerAddr).collect();
     if kept.is_empty() {
-        return Err("the host name did not resolve to any address".to_string());
+        return Err("no addresses found for the host name".to_string());
     }
 
     kept.sort();
@@ -263,7 +263,7 @@ mod tests {
         let mut resolver = start(&["http://a.example:7500", "http://10.0.0.9:7500"]);
         tokio::time::sleep(Duration::from_secs(60)).await;
         let failures = resolver.unresolved.load_full();
-        assert!(failures["http://a.example:7500"].contains("did not respond"), "{failures:?}");
+        assert!(failures["http://a.example:7500"].contains("timed out"), "{failures:?}");
         assert!(resolver.mailbox.try_recv().is_err(), "no message without a result");
 
         let name = "a.example:7500".to_string();

@@ -94,7 +94,7 @@ impl SeedClient {
 
         if Some(status.position()) < position {
             return Err(SeedError::Unavailable(
-                "the seed's rules are older than this node's".to_owned(),
+                "the seed node's rules are older than this node's".to_owned(),
             ));
         }
         Ok(status)
@@ -154,7 +154,7 @@ impl SeedClient {
 
         let response = self.0.send(request).await.map_err(|error| {
             SeedError::Unavailable(if is_other_cluster(&error) {
-                "the seed has no certificate from this fleet; it may still be provisional"
+                "the seed node has no certificate from this fleet; it may still be provisional"
                     .to_owned()
             } else {
                 error.to_string()
@@ -193,10 +193,10 @@ fn refusal(status: u16, body: &[u8]) -> SeedError {
         TOKEN_REFUSED => SeedError::Refused(detail),
         TOKEN_UNKNOWN | NO_SEED => SeedError::Unavailable(detail),
         "unauthorized" => SeedError::Unavailable(
-            "the seed runs a release that does not support provisional nodes; upgrade it"
+            "the seed node's release does not support provisional nodes; upgrade the seed node"
                 .to_owned(),
         ),
-        _ => SeedError::Unavailable(format!("the seed responded with {status}: {detail}")),
+        _ => SeedError::Unavailable(format!("the seed node returned {status}: {detail}")),
     }
 }
 
@@ -210,7 +210,7 @@ async fn within<T>(
 fn is_unexpired(server: &CertifiedPeer) -> Result<(), &'static str> {
     match server.expired {
         None => Ok(()),
-        Some(_) => Err("the seed's certificate has expired"),
+        Some(_) => Err("the seed node's certificate has expired"),
     }
 }
 

@@ -288,7 +288,7 @@ impl FleetPage {
         match &view.not_following {
             Some(why) => Some(why.to_string()),
             None if view.status.feed == FeedState::Lost => {
-                Some("no orchestrator has been reachable recently".to_owned())
+                Some("no recent contact with any orchestrator".to_owned())
             }
             None => None,
         }

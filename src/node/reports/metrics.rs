@@ -150,7 +150,7 @@ fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut St
 
     let revisions = [("kind=\"active\"", status.active), ("kind=\"known\"", status.known)];
     let revisions = revisions.map(|(kind, at)| (kind, at.map_or(0, |at| at.revision.0)));
-    let help = "The active and the latest known ledger revision.";
+    let help = "Active and latest known revisions of the rule ledger.";
     samples("tradewind_ledger_revision", "gauge", help, revisions, out);
 
     let overrides = status.rule_set.overrides.len();
@@ -166,7 +166,7 @@ fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut St
         Duration::ZERO => Duration::ZERO,
         behind => behind + now.since(view.at),
     };
-    let help = "How long this node has been behind the latest known revision.";
+    let help = "How long this node has been behind the latest known rule revision.";
     value("tradewind_lag_seconds", "gauge", help, behind.as_secs_f64(), out);
 
     let feeds = [FeedState::Live, FeedState::Lagging, FeedState::Lost];

@@ -184,7 +184,7 @@ impl RelayProblems {
                 let next = next_step(problem, self.access.relays.identity.is_some());
                 tracing::warn!(
                     %region, %rule, %cause, %next,
-                    "this node cannot reach a region's targets through relays"
+                    "targets in a region are unreachable through its relays"
                 );
             }
             self.blocked.insert(region.clone(), *fault);

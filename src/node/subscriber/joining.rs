@@ -26,7 +26,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// for its store, because giving up early could leave the token used up and a retry refused.
 const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_GROUPS: &str =
-    "this orchestrator runs a release that does not support node groups; upgrade it";
+    "the orchestrator's release does not support node groups; upgrade the orchestrator";
 
 /// A connection to the identity service of one orchestrator.
 pub(crate) struct IdentityClient {
@@ -133,7 +133,7 @@ fn renewal_error(status: &Status) -> CallError {
 }
 
 fn timeout_error(_: tokio::time::error::Elapsed) -> CallError {
-    CallError::Unavailable("the orchestrator did not respond in time".to_owned())
+    CallError::Unavailable("the request to the orchestrator timed out".to_owned())
 }
 
 fn certificates(sent: &[Bytes]) -> Vec<CertificateDer<'static>> {

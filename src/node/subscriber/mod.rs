@@ -161,7 +161,7 @@ async fn connect_and_receive(
             .http2_keep_alive_interval(Duration::from_secs(40))
             .keep_alive_timeout(Duration::from_secs(20))
             .keep_alive_while_idle(true),
-        Err(error) => return FollowFailure::permanent(format!("the URL is invalid: {error}")),
+        Err(error) => return FollowFailure::permanent(format!("invalid URL: {error}")),
     };
     let channel = match endpoint.connect_with_connector(connector).await {
         Ok(channel) => channel,

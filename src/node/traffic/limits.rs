@@ -138,8 +138,8 @@ impl NodeLimits {
         let Some(limit) = self.memory_limit() else { return };
         if limit != u64::MAX && os::proc_path("self").is_none() {
             tracing::warn!(
-                "--max-memory only limits the cache and buffers, because measuring process memory \
-                 is only supported on Linux"
+                "--max-memory limits only the cache and buffers: process memory can only be \
+                 measured on Linux"
             );
         }
 
@@ -179,8 +179,8 @@ async fn watch(
                 tracing::warn!(
                     used,
                     limit,
-                    "accepting requests again because memory has recovered or load shedding is no \
-                     longer freeing any"
+                    "load shedding stopped: memory usage has recovered, or shedding no longer \
+                     frees memory"
                 );
             }
         }

@@ -157,7 +157,7 @@ impl ParentTable {
             self.store.drop_delivered_by(&parent.node);
             tracing::warn!(
                 parent = %parent.node,
-                "a parent cache node was revoked; removing its responses from the cache"
+                "a parent cache node was revoked; evicting the responses fetched through it"
             );
             self.listed.retain(|listed| !Arc::ptr_eq(&listed.parent, parent));
             self.previous.retain(|previous| !Arc::ptr_eq(previous, parent));
@@ -208,7 +208,7 @@ impl ParentTable {
             Err(RequestFailure::ResponseTimeout) if parent.has_answered_since(*probe_begun) => {
                 Ok(parent.relay.is_draining())
             }
-            Err(RequestFailure::ResponseTimeout) => Err("no response to a probe"),
+            Err(RequestFailure::ResponseTimeout) => Err("probe got no response"),
             Err(failure) => Err(failure.cause()),
         };
         health.probed(is_draining, now);
@@ -228,7 +228,7 @@ fn publish_state(parent: &Parent, health: &ParentHealth, cause: &str) {
     if is_unreachable && !was_unreachable {
         tracing::warn!(
             parent = %name, %region, %address, cause,
-            "parent cache is unreachable; sending cache misses to other parents or to the targets"
+            "parent cache is unreachable; sending cache misses to other parent caches or to the targets"
         );
     } else if was_unreachable && !is_unreachable {
         tracing::info!(parent = %name, %region, %address, "parent cache is reachable again");

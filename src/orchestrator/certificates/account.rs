@@ -196,10 +196,8 @@ impl AccountManager {
         };
 
         let mut failure = self.at_authority(&error);
-        failure.why = format!(
-            "failed to replace the ACME account key, which may be exposed: {}",
-            failure.why
-        );
+        failure.why =
+            format!("failed to replace the possibly compromised ACME account key: {}", failure.why);
         if is_refusal(&error) {
             let Err(refused) = self.create(Some(held)).await else { return Ok(None) };
             failure.why =
@@ -238,7 +236,7 @@ impl AccountManager {
             let mut failed = self.at_authority(&error);
             if external.is_some() && is_refusal(&error) {
                 failed.why.push_str(
-                    " (if the --acme-account credentials were already used, request new ones)",
+                    " (if the --acme-account credentials have already been used, request new ones)",
                 );
             }
             failed

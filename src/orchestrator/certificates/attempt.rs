@@ -279,7 +279,7 @@ async fn store_certificate(reconciler: &CertificateReconciler, name: &str, issue
                 if is_exposed && leaf_from(&previous, directory).is_none() {
                     tracing::warn!(
                         name,
-                        "not revoking the replaced certificate because a different CA issued it"
+                        "skipping revocation of the replaced certificate: issued by a different CA"
                     );
                 } else if is_exposed {
                     reconciler.replaced.notify_one();

@@ -25,7 +25,7 @@ pub(crate) enum NameError {
     #[error("the fleet does not manage certificates for {0}")]
     Unknown(String),
     /// Every attempt conflicted with a concurrent write; nothing was changed.
-    #[error("the same names are being changed concurrently; try again")]
+    #[error("concurrent update conflict on these certificate names; try again")]
     Contested,
     #[error("{0}")]
     Driver(DriverError),
@@ -194,7 +194,7 @@ pub(super) async fn change(
 /// again.
 pub(super) async fn forget_unneeded(records: &LedgerRecords, name: &str) {
     if let Err(error) = forget(records, name, "").await {
-        tracing::debug!(name, %error, "failed to remove a name that is no longer needed");
+        tracing::debug!(name, %error, "failed to remove an unused certificate name");
     }
 }
 

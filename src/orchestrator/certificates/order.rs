@@ -85,7 +85,7 @@ pub(super) async fn prove(
     Err(match (why, error) {
         (None, Some(error)) => fail(&error),
         (why, _) => {
-            let why = why.unwrap_or_else(|| "the order was rejected".to_owned());
+            let why = why.unwrap_or_else(|| "the certificate order was rejected".to_owned());
             AcmeFailure::late(format!("the certificate authority returned an error: {why}"))
         }
     })

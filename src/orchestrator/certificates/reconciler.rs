@@ -199,8 +199,8 @@ impl CertificateReconciler {
             // Carry on. If the name points to a lagging node, our own test of the challenge
             // (`rehearse`) detects that.
             tracing::debug!(
-                "continuing with the certificate order although some nodes do not have the latest \
-                 records"
+                "continuing with the certificate order although some nodes have not received the \
+                 latest challenge data"
             );
         }
     }

@@ -30,7 +30,8 @@ pub(super) async fn follow_windows(reconciler: &CertificateReconciler) {
         if names.values().any(|held| held.state.value.revoke)
             && let Err(error) = restore_postponed(&reconciler.records).await
         {
-            tracing::warn!(%error, "failed to schedule the replacement of exposed keys");
+            tracing::warn!(%error, "failed to schedule replacement of possibly compromised \
+                certificate keys");
         }
 
         names.retain(|_, held| {
@@ -89,7 +90,7 @@ async fn ask_window(
         // The record has changed meanwhile, so the CA is asked again soon.
         Ok(false) => Some(HOUR),
         Err(error) => {
-            tracing::warn!(name, %error, "failed to store the renewal time");
+            tracing::warn!(name, %error, "failed to store the certificate renewal time");
             Some(HOUR)
         }
     }

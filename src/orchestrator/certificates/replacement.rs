@@ -39,7 +39,7 @@ pub(crate) async fn replace_all(
     who: &str,
 ) -> Result<Exposed, NameError> {
     let note =
-        CommitNote::new(author, &format!("replace certificates whose keys are known to {who}"));
+        CommitNote::new(author, &format!("replace certificates whose keys were exposed to {who}"));
     let replaced = replace_if(records, cluster, note, |_| true).await?;
     Ok(Exposed { replaced, uploads: expose_all(records, author, who).await? })
 }
@@ -70,7 +70,7 @@ pub(super) async fn restore_postponed(records: &LedgerRecords) -> Result<(), Dri
 
     let latest = WallTime(now.0 + millis(ORDER_INTERVAL) * exposed.len() as u64);
     if exposed.iter().any(|held| held.state.value.renew > latest) {
-        let note = CommitNote::new("", "replace certificates whose keys may be exposed");
+        let note = CommitNote::new("", "replace certificates whose keys may be compromised");
         write(records, plan(exposed, now), note).await?;
     }
     Ok(())

@@ -66,7 +66,8 @@ async fn rehearse_at(
     for address in addresses.into_iter().take(MAX_ADDRESSES) {
         let at = SocketAddr::new(address, port);
         if at.is_ipv6() && !has_ipv6_route(at) {
-            tracing::info!(name, %address, "skipping the check of an IPv6 address because there is no IPv6 route");
+            tracing::info!(name, %address, "skipping the reachability check for an IPv6 address: \
+                no IPv6 route available");
             continue;
         }
 
@@ -101,7 +102,7 @@ async fn rehearse_at(
             Ok(())
         }
         Some(why) => Err(AcmeFailure::early(format!(
-            "{why}; if only the orchestrator cannot reach it, start the orchestrator with \
+            "{why}; if the host is unreachable only from the orchestrator, start the orchestrator with \
              --acme-unchecked"
         ))),
     }
@@ -123,7 +124,7 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> RehearsalResul
         }
         Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
             RehearsalResult::Foreign(
-                "which is a node that is out of date or belongs to another fleet".into(),
+                "which is an out-of-date node or a node in another fleet".into(),
             )
         }
         Ok((status, _)) => RehearsalResult::Foreign(format!(
@@ -233,7 +234,7 @@ mod tests {
         assert_eq!(why, expected);
 
         let why = rehearse(server(200, ".other").await).await.unwrap_err();
-        assert!(why.contains("belongs to another fleet"), "{why}");
+        assert!(why.contains("in another fleet"), "{why}");
 
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let why = rehearse(closed).await.unwrap_err();

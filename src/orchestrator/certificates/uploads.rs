@@ -153,7 +153,7 @@ pub(crate) async fn expose_all(
     who: &str,
 ) -> Result<Vec<String>, NameError> {
     let message = format!(
-        "rotate the encryption key for uploaded certificates, which is known to \
+        "rotate the encryption key for uploaded certificates, which was exposed to \
         {who}"
     );
     for _ in 0..MAX_WRITE_ATTEMPTS {
@@ -203,8 +203,9 @@ fn check_room(
         let own = records.filter(|data| is_upload_of(team, data)).count();
         if own + added > free {
             return Err(NameError::Invalid(format!(
-                "{team} has uploaded certificates for {own} names and may use at most half of the \
-                 capacity that others have not used; remove some, or use an unrestricted token"
+                "{team} has uploaded certificates for {own} names and has reached its quota (half \
+                 of the capacity not used by others); remove some certificates, or use an \
+                 unrestricted token"
             )));
         }
     }

@@ -323,7 +323,7 @@ impl DecisionState {
         let before = self.commits.fence().cloned();
         if self.commits.saw(node, signed) && before.is_none() {
             let position = signed.position();
-            tracing::warn!(%node, ?position, "pausing writes until a node's newer rules have been merged");
+            tracing::warn!(%node, ?position, "pausing writes until newer rules from a node are merged");
             turn.awaits_merge = true;
         }
         turn.is_dirty |= before.as_ref() != self.commits.fence();
@@ -483,7 +483,7 @@ impl GroupEffects {
         for lost in filed.iter().filter(|filed| filed.kind == HistoryKind::Archived) {
             let rule = &lost.record.id;
             let version = lost.record.version;
-            tracing::warn!(%rule, %version, "archived a rule version that was replaced in a merge");
+            tracing::warn!(%rule, %version, "archived a rule version superseded by a merge");
         }
         self.filed.extend(filed);
     }
@@ -495,7 +495,8 @@ impl GroupEffects {
         self.conflicts += adoption.conflicts.len() as u64;
 
         for rule in &adoption.conflicts {
-            tracing::warn!(%rule, "rule was changed both on a node and on this orchestrator; see its history");
+            tracing::warn!(%rule, "rule has conflicting changes on a node and on this \
+                orchestrator; see the rule history");
         }
 
         self.is_dirty |= !adoption.filed.is_empty() || adoption.pinned;

@@ -264,7 +264,7 @@ impl Loop {
                 let position = reading.state.commits.ledger().position();
                 tracing::warn!(
                     ?position,
-                    "the history in etcd had diverged; merged it with the local copy"
+                    "merged the diverged rule history in etcd with the local copy"
                 );
                 self.go_on_from(reading);
             }

@@ -39,13 +39,14 @@ impl EtcdOptions {
 
         let (members, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if members.contains('@') {
-            return Err(wrong("the URL must not contain a user; use --etcd-user"));
+            return Err(wrong("the URL must not contain a user name; use --etcd-user"));
         }
         let members = members.split(',').map(str::trim).filter(|member| !member.is_empty());
         let members = members.map(with_port).collect::<Option<Vec<String>>>();
-        let members = members.ok_or_else(|| wrong("each member must be specified as HOST:PORT"))?;
+        let members =
+            members.ok_or_else(|| wrong("each etcd member must be specified as HOST:PORT"))?;
         if members.is_empty() {
-            return Err(wrong("at least one member is required"));
+            return Err(wrong("at least one etcd member is required"));
         }
 
         let prefix = prefix.trim_matches('/');

@@ -104,9 +104,7 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
         // enable` later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded(
-            "etcd did not respond to the authentication request in time",
-        )),
+        Err(_) => Err(Status::deadline_exceeded("etcd authentication request timed out")),
     };
 
     state.send_replace(match result {

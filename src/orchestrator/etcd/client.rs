@@ -264,9 +264,8 @@ impl EtcdClient {
     {
         let channel = &self.members[index].1;
         let token = timeout_at(until, self.authentication.token(channel)).await;
-        let token = token.map_err(|_| {
-            (MemberFailure::NotDone, "authentication did not finish in time".to_owned())
-        })?;
+        let token =
+            token.map_err(|_| (MemberFailure::NotDone, "authentication timed out".to_owned()))?;
 
         // Never report a failed authentication as `Lost`. The request itself was not sent yet, so
         // it cannot have taken effect.
@@ -351,7 +350,7 @@ fn explained(status: &Status) -> String {
 
     match text.as_str() {
         text if text.contains(BAD_CERTIFICATE) => {
-            format!("{text}; pass the CA of etcd's certificate with --etcd-ca")
+            format!("{text}; pass the etcd CA certificate with --etcd-ca")
         }
         text if text.contains("broken pipe") || text.contains("connection reset") => format!(
             "{text}; if etcd uses TLS, the URL must start with etcds:// and --etcd-certificate \

@@ -32,11 +32,11 @@ pub(crate) async fn run(
             drop(view);
             match forget_all(&records, nodes).await {
                 Ok(0) => {}
-                Ok(nodes) => tracing::info!(nodes, "removed group nodes that have left the fleet"),
+                Ok(nodes) => tracing::info!(nodes, "removed departed nodes from their node groups"),
                 // Log only at debug level, because `tradewind check` already reports why the store
                 // accepts no writes.
                 Err(error) => {
-                    tracing::debug!(%error, "failed to remove nodes that have left the fleet")
+                    tracing::debug!(%error, "failed to remove departed nodes from their node groups")
                 }
             }
 

@@ -234,12 +234,13 @@ async fn rollback(
     let wanted = entries.into_iter().find(|entry| entry.filed.record.version.get() == to);
     let Some(body) = wanted.map(|entry| entry.filed.record.body.clone()) else {
         let detail = format!(
-            "version {to} of rule {id} is not in the history; see `tradewind rule history`"
+            "version {to} of rule {id} not found in the history; see `tradewind rule history`"
         );
         return problem::response(StatusCode::NOT_FOUND, "no_such_version", &detail);
     };
     if body.is_retired() {
-        let detail = format!("version {to} is a deletion; use `tradewind rule delete {id}`");
+        let detail =
+            format!("the rule was deleted in version {to}; use `tradewind rule delete {id}`");
         return problem::response(StatusCode::CONFLICT, "not_done", &detail);
     }
 

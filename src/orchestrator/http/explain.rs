@@ -120,11 +120,11 @@ fn with_fleet(found: ExplainedRequest, ledger: &Ledger, fleet: &FleetState) -> E
 /// Returns a note if the explanation of a rule or site does not hold at every node.
 fn differences_between_nodes(ledger: &Ledger, active: &ActiveRules, id: &RuleId) -> Option<String> {
     let why = if ledger.record(id)?.body.data().and_then(rollout_of).is_some() {
-        "is in a rollout, so nodes use different versions of it"
+        "is in a rollout, so its version differs between nodes"
     } else if active.get(id)?.nodes != NodeSelector::default() {
         "applies only to the nodes selected by its `nodes` field"
     } else if has_rivals_at_home(active, id) {
-        "is not used in a region that is the `home` of another matching rule for this host"
+        "is overridden in regions where another matching rule for this host has its `home`"
     } else {
         return None;
     };

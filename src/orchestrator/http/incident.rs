@@ -159,13 +159,13 @@ pub(super) async fn drain(
         }
     };
     if let Err(why) = regions.check_another_serves(region) {
-        return not_done(&format!("{why}; put another region in service first"));
+        return not_done(&format!("{why}; return another region to service first"));
     }
 
     // Write the rule that drains the region.
     let Some(id) = drain_rule_id(region) else {
         return not_done(
-            "this region's name cannot be used in a rule; drain its nodes individually",
+            "this region name is not valid in a rule; drain the region's nodes individually",
         );
     };
     let data = json!({ "drain": { "region": region, "message": message } });

@@ -24,7 +24,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     let followers = write_node_states(shared, view.ledger.position(), &mut text);
 
     for (name, help, reading) in [
-        ("tradewind_followers", "Nodes with an open stream.", followers as u64),
+        ("tradewind_followers", "Nodes with an open update stream.", followers as u64),
         ("tradewind_ledger_revision", "The ledger's revision.", view.ledger.head().revision.0),
         ("tradewind_live_rules", "Live rules in the ledger.", view.ledger.live_count() as u64),
         (
@@ -42,13 +42,13 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
 
     // Write the counters.
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
-    let bytes =
-        "Total size of rule deltas in bytes, counted once regardless of the number of nodes.";
-    let conflicting = "Overrides that conflicted with a newer version in the ledger.";
+    let bytes = "Total size of rule deltas in bytes, counted once per delta, not per node.";
+    let conflicting =
+        "Rule overrides from nodes that conflicted with a newer version in the ledger.";
     for (name, help, count) in [
         ("tradewind_commits_total", "Commits since the process started.", commits),
         ("tradewind_frame_bytes_total", bytes, frame_bytes),
-        ("tradewind_refused_writes_total", "Writes that were refused.", refused_writes),
+        ("tradewind_refused_writes_total", "Rule writes refused.", refused_writes),
         ("tradewind_overrides_adopted_total", "Overrides adopted.", adopted),
         ("tradewind_override_conflicts_total", conflicting, conflicts),
     ] {
@@ -140,7 +140,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
 
     let tokens = shared.cluster.token.ending().into_iter().chain(write_groups(shared, text));
     let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
-    let help = "Expiry time of each token in use that is due for renewal, as a Unix timestamp.";
+    let help = "Expiry time of each active token due for renewal, as a Unix timestamp.";
     samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
 }
 

@@ -52,7 +52,8 @@ pub(super) async fn requests(
 
     let detail = format!(
         "the orchestrator failed to read from the peer port of {node} at {address}: {why}; allow \
-         it to access that port, or run `tradewind tap` on a machine that can reach the node"
+         the orchestrator to reach that port, or run `tradewind tap` on a machine that can reach \
+         the node"
     );
     problem::response(StatusCode::BAD_GATEWAY, "node_unreachable", &detail)
 }

@@ -69,7 +69,7 @@ impl CachedHosts {
         let named: Vec<String> = uncached.into_iter().take(MAX_NAMED_HOSTS).collect();
         (!named.is_empty()).then(|| {
             let hosts = named.join(", ");
-            format!("no rule or site has a cache for {hosts}{more}; check the spelling")
+            format!("no rule or site enables caching for {hosts}{more}; check the spelling")
         })
     }
 }

@@ -148,7 +148,7 @@ impl State {
 }
 
 fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) -> Finding {
-    let mut text = format!("rule {rule} never matches: rule {by} handles all its requests");
+    let mut text = format!("rule {rule} never matches: it is shadowed by rule {by}");
     let (severity, next) = match unenforced_kinds {
         Some(kinds) => {
             text.push_str(&format!(", without its {kinds}"));
@@ -157,7 +157,7 @@ fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) 
         None => (
             Severity::Warning,
             NextStep::advise(
-                "change the conditions of one of them, or",
+                "change the conditions of one of the rules, or",
                 format!("tradewind rule delete {rule}"),
             ),
         ),

@@ -28,8 +28,8 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 const CLOSED_REMEDY: &str = "exempt the rule using the filter's `when` or the site's match.ports, or restrict access by \
      IP address only";
 const BYPASS_REMEDY: &str = "if the target authenticates clients itself, limit the other rule to `scheme: http`; \
-     otherwise delete the passthrough rule, or copy the other rule's `access` setting to it, if \
-     there is one";
+     otherwise delete the passthrough rule, or copy the other rule's `access` setting (if any) to \
+     the passthrough rule";
 
 #[derive(Clone, Default)]
 pub(crate) struct PassthroughIndex(pub(super) Entries);
@@ -238,8 +238,8 @@ fn closed<'e>(
         site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None), carried))?;
 
     let text = format!(
-        "nodes close connections for {} because the {} of site {} needs an HTTP request, which \
-         nodes cannot see with {}",
+        "nodes close connections for {} because the {} of site {} must inspect HTTP requests, \
+         which is not possible with {}",
         passing.id,
         closing.name,
         site.id,

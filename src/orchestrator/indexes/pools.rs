@@ -109,8 +109,8 @@ impl PoolIndex {
 
         let warning = |(id, name): (&RuleId, PoolName)| {
             let text = format!(
-                "pool {name} is empty because no rule adds targets to it; check the name against \
-                 the pools in `tradewind rule list`"
+                "pool {name} is empty because no rule adds targets to it; check the pool name in \
+                 `tradewind rule list`"
             );
             (id.clone(), text)
         };
@@ -199,7 +199,7 @@ impl State {
                 other.region, rule.region
             );
             let next = format!(
-                "make their source definitions match; compare `tradewind rule get {other_id}` \
+                "align the definitions of the two rules; compare `tradewind rule get {other_id}` \
                  with `tradewind rule get {id}`"
             );
             let problem = Finding::new(Severity::Warning, ProblemKind::HomesDiffer, text, next);
@@ -278,14 +278,14 @@ impl<'a> PoolFault<'a> {
             }
             PoolFault::Unknown(name) => {
                 let text = format!(
-                    "{rules}: no rule adds targets to pool {name}, so its traffic goes to \
-                         other targets"
+                    "{rules}: no rule adds targets to pool {name}, so the pool's traffic is sent \
+                     to other targets"
                 );
                 Finding::new(Severity::Warning, ProblemKind::PoolUnknown, text, compare())
             }
             PoolFault::TooLarge(names, count) => {
                 let text = format!(
-                    "{rules}: {count} targets including pool {}, but each node uses only \
+                    "{rules}: {count} targets (including pool {}), but each node uses at most \
                      {TARGETS_PER_RULE}, preferring those in its own region",
                     listed(names)
                 );

@@ -32,7 +32,8 @@ pub(crate) struct PortIndex(pub(super) OrdMap<RuleId, Vec<PortClaim>>);
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum PortError {
     #[error(
-        "rule {0} uses port {1}, which none of its nodes listens on; {UNKNOWN_REMEDY}, or pass \
+        "rule {0} uses port {1}, but none of the rule's nodes listens on that port; \
+         {UNKNOWN_REMEDY}, or pass \
          --force to write it anyway"
     )]
     Unknown(RuleId, String),
@@ -73,7 +74,10 @@ impl PortIndex {
     pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
         let mut claims = self.claims();
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
-            let text = format!("rule {rule} uses port {port}, which none of its nodes listens on");
+            let text = format!(
+                "rule {rule} uses port {port}, but none of the rule's nodes \
+                listens on that port"
+            );
             Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
                 .with_rule(rule)
         });

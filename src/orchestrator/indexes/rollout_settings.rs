@@ -43,7 +43,7 @@ impl FromStr for RolloutSetting {
         let (prefix, stages) = text.trim().split_once('=').unwrap_or((text.trim(), ""));
         let is_known = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-._".contains(&b);
         if !prefix.bytes().all(is_known) {
-            return Err(format!("invalid prefix {prefix:?}: a rule id cannot start with it"));
+            return Err(format!("invalid prefix {prefix:?}: not a valid rule id prefix"));
         }
 
         let stages = match stages {

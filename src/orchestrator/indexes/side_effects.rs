@@ -139,11 +139,11 @@ impl RuleConflict {
             ),
             RuleConflict::IdleMirror { from, to } if from == to => format!(
                 "the mirror of rule {from} has no effect because a rule cannot mirror to itself; \
-                 mirror to another rule whose targets should receive the copies"
+                 mirror to a different rule"
             ),
             RuleConflict::IdleMirror { from, to } => format!(
                 "the mirror of rule {from} has no effect because rule {to} does not exist; create \
-                 that rule, or fix or remove the mirror"
+                 the rule or correct the mirror"
             ),
         }
     }

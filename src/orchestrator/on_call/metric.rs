@@ -28,7 +28,7 @@ pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String)
         series(&wholes, now),
         text,
     );
-    let help = "How long a finding that is part of another problem has been open.";
+    let help = "How long a sub-problem of a larger problem has been open.";
     samples("tradewind_problem_part_open_seconds", "gauge", help, series(&parts, now), text);
 
     let counts = Severity::ALL.map(Severity::as_str).map(|severity| {

@@ -66,8 +66,8 @@ pub(crate) enum SilenceError {
     #[error("a silence requires a name and a reason of at most {MAX_TEXT_BYTES} bytes each")]
     BadText,
     #[error(
-        "the limit of {MAX_SILENCES} silences has been reached; remove some, or silence a whole \
-         problem kind"
+        "the limit of {MAX_SILENCES} silences has been reached; remove some, or silence all \
+         problems of one kind"
     )]
     TooMany,
 }
@@ -81,7 +81,8 @@ impl OnCall {
             if error.kind() != ErrorKind::NotFound {
                 let kept = path.with_extension("json.unreadable");
                 let _ = std::fs::rename(&path, &kept);
-                tracing::warn!(%error, kept = %kept.display(), "failed to read the problem journal; starting without it and its silences");
+                tracing::warn!(%error, kept = %kept.display(), "failed to read the problem \
+                    journal; starting with no problem history or silences");
             }
             OnCallFile::default()
         });

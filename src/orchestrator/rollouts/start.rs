@@ -41,7 +41,7 @@ pub(crate) struct RolloutPlan {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotStaged {
     #[error(
-        "the old and new versions of rule {0} together are too large for a rollout; apply the \
+        "the old and new versions of rule {0} together exceed the rollout size limit; apply the \
          change in smaller steps or with --now"
     )]
     RuleTooLarge(RuleId),

@@ -121,7 +121,10 @@ impl CertificateCalls {
             return Err(status::with_next(&wildcard(), next));
         }
         if has_no_hook && chosen == Some(Challenge::Dns) {
-            let why = format!("{name}: the DNS challenge requires a program that adds TXT records");
+            let why = format!(
+                "{name}: the DNS challenge requires a hook program to create TXT \
+                records"
+            );
             return Err(status::with_next(&why, next));
         }
         Ok(())
@@ -246,7 +249,7 @@ impl CertificateService for CertificateCalls {
         let connection = request.extensions().get::<GrpcConnectInfo>();
         let peer = connection.and_then(|connection| connection.peer.as_ref());
         if !self.cluster.token.is_certified_node(peer) {
-            let detail = "a node certificate is required to fetch these keys";
+            let detail = "a node certificate is required to fetch certificate encryption keys";
             return Err(Status::permission_denied(detail));
         }
 

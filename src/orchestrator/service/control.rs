@@ -177,9 +177,9 @@ impl ControlCalls {
     ) -> Result<T, Status> {
         let store = self.shared.records.store.clone();
         let done = tokio::task::spawn_blocking(move || work(&store)).await;
-        done.map_err(|_| Status::internal("failed to read the archive"))?.map_err(|error| {
+        done.map_err(|_| Status::internal("failed to read the rule archive"))?.map_err(|error| {
             tracing::error!(%error, "archive operation failed");
-            Status::internal("failed to read the archive")
+            Status::internal("failed to read the rule archive")
         })
     }
 }

@@ -72,7 +72,8 @@ impl FleetService for FleetCalls {
             Some(WantedDocument::Outline(known)) => fleet_document::outline(&shared, known),
         };
         let made = tokio::task::spawn_blocking(make).await;
-        let made = made.map_err(|_| Status::internal("failed to build the fleet document"))?;
+        let made =
+            made.map_err(|_| Status::internal("failed to build the fleet status document"))?;
 
         // The document is JSON, so the conversion to UTF-8 loses nothing.
         let document = String::from_utf8_lossy(&made).into_owned();

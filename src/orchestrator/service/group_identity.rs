@@ -36,7 +36,8 @@ impl Identities {
 
         let identity = token.identity(public_key, issued);
         if identity.revocation().is_some_and(|id| self.written(&id).is_some()) {
-            let why = format!("{identity} was revoked; restart it with an empty data directory");
+            let why =
+                format!("{identity} was revoked; restart the node with an empty data directory");
             return Err(self.refuse_group_token(&why));
         }
         Ok(identity)
@@ -62,8 +63,8 @@ impl Identities {
         self.check_group_token(&token, caller)?;
         if token.region != node.region {
             return Err(self.refuse_group_token(&format!(
-                "the token is for region {:?}, but {node} is in {:?}; use a token for its region, \
-                 or start it with an empty data directory",
+                "the token is for region {:?}, but {node} is in {:?}; use a token for the node's \
+                 region, or start the node with an empty data directory",
                 token.region, node.region
             )));
         }
@@ -166,7 +167,7 @@ fn write_prefixes(wanted: Vec<String>) -> Result<Vec<String>, Status> {
 
     if wanted.iter().any(|prefix| prefix.is_empty() || prefix.starts_with(GROUP_PREFIX)) {
         let detail =
-            "each prefix must be a non-empty prefix of a valid rule id; use '*' to allow all rules";
+            "each prefix must be a valid, non-empty rule id prefix; use '*' to allow all rules";
         return Err(Status::invalid_argument(detail));
     }
 

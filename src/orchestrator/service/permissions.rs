@@ -129,6 +129,6 @@ async fn check_hosts<T: Send + 'static>(
     let view = records.view();
     match tokio::task::spawn_blocking(move || check(&view.hosts)).await {
         Ok(checked) => checked.map_err(Status::permission_denied),
-        Err(_) => Err(Status::internal("failed to compare the rules' hosts")),
+        Err(_) => Err(Status::internal("failed to check host permissions for the rules")),
     }
 }

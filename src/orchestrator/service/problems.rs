@@ -69,8 +69,8 @@ impl ProblemService for ProblemCalls {
             Some(Ok(())) => Ok(Response::new(TestNotificationResponse {})),
             Some(Err(error)) => Err(status::with_next(&error.to_string(), Undelivered::NEXT)),
             None => Err(status::with_next(
-                "this orchestrator has no notification webhook configured",
-                "start it with --notify URL",
+                "no notification webhook is configured on this orchestrator",
+                "start the orchestrator with --notify URL",
             )),
         }
     }

@@ -278,7 +278,7 @@ impl RuleService for RuleCalls {
             "" => None,
             token => Some(token.parse().map_err(|_| {
                 Status::invalid_argument(
-                    "invalid page_token: it must come from an earlier response",
+                    "invalid page_token: expected a token from a previous response",
                 )
             })?),
         };
@@ -356,7 +356,7 @@ impl RuleService for RuleCalls {
 }
 
 fn read_history<T>(read: Result<Result<T, StoreError>, JoinError>) -> Result<T, Status> {
-    let failed = || Status::internal("failed to read the history");
+    let failed = || Status::internal("failed to read the rule history");
     read.map_err(|_| failed())?.map_err(|error| {
         tracing::error!(%error, "failed to read a rule's history");
         failed()

@@ -129,7 +129,7 @@ impl FollowSession {
     async fn follow(&mut self) -> Result<(), Status> {
         let hello = timeout(TIMES.open_stream, self.receive_hello()).await;
         let mut hello = hello.map_err(|_| {
-            Status::deadline_exceeded("the node did not send its hello message in time")
+            Status::deadline_exceeded("timed out waiting for the node's hello message")
         })??;
         self.apply_certificate(&mut hello)?;
 
@@ -265,7 +265,8 @@ impl NodeStream {
         let (stream, is_new) =
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
         if shared.fleet.followers().is_contested(&node, shared.clock.now()) {
-            tracing::warn!(%node, "two nodes are using this name; start one of them with a different --id");
+            tracing::warn!(%node, "duplicate node name; start one of the two nodes with a \
+                different --id");
         }
         shared.fleet.refusals.forget(&node);
         let announcement = || Some(FromNode::Hello(Box::new(hello.clone())));
@@ -415,4 +416,4 @@ const TOO_MANY_NODES: &str = "this orchestrator has reached its maximum number o
 const RESERVED_CONNECTIONS: usize = 256;
 const OTHER_NAME: &str = "the node's name does not match its certificate";
 const OTHER_CLUSTER: &str =
-    "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";
+    "the node belongs to another fleet; correct its --orchestrator, or empty its --data directory";

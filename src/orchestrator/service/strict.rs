@@ -90,8 +90,8 @@ async fn check(
     let reading =
         timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + MESSAGE_PREFIX_BYTES))
             .await;
-    let reading = reading
-        .map_err(|_| Status::deadline_exceeded("the request was not fully received in time"))?;
+    let reading =
+        reading.map_err(|_| Status::deadline_exceeded("timed out receiving the request"))?;
     let (bytes, held) = reading.map_err(|error| {
         let detail = error.to_string();
         match error {

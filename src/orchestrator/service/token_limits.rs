@@ -94,7 +94,7 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
         caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
     if issuers.len() > MAX_ISSUERS {
         return Err(Status::permission_denied(format!(
-            "a token can have at most {MAX_ISSUERS} issuers in its chain; ask {} to issue it",
+            "a token's issuer chain is limited to {MAX_ISSUERS} issuers; ask {} to issue the token",
             issuers[0].name
         )));
     }
@@ -143,8 +143,10 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
         return Ok(());
     }
 
-    let detail =
-        format!("{identity} can only grant access to rules that start with {}", own.join(", "));
+    let detail = format!(
+        "{identity} can only grant access to rules whose ids start with {}",
+        own.join(", ")
+    );
     Err(Status::permission_denied(detail))
 }
 
@@ -177,7 +179,8 @@ fn hosts_and_pools(
 fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
     let CreateTokenRequest { hosts, write, role, .. } = request;
     if role == Role::Purger.as_str() && hosts.is_empty() {
-        let detail = "a purger token requires --host; list its hosts, or pass '*' for all hosts";
+        let detail = "a purger token requires --host; list the allowed hosts, or pass '*' for all \
+            hosts";
         return Err(Status::invalid_argument(detail));
     }
 
@@ -247,8 +250,8 @@ fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         && let Some(foreign) = wanted.iter().find(|pattern| !identity.has_port(pattern))
     {
         let detail = format!(
-            "{identity} cannot grant access to port {foreign} because its own token does not \
-             include it"
+            "{identity} cannot grant access to port {foreign} because the port is outside its own \
+             token's scope"
         );
         return Err(Status::permission_denied(detail));
     }
@@ -278,8 +281,8 @@ fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     let Some(Caller::Known(identity)) = caller else { return Ok(wanted.clone()) };
     if let Some(foreign) = wanted.iter().find(|pattern| !identity.has_pool(pattern)) {
         let detail = format!(
-            "{identity} cannot grant access to pool {foreign} because its own token does not \
-             include it"
+            "{identity} cannot grant access to pool {foreign} because the pool is outside its own \
+             token's scope"
         );
         return Err(Status::permission_denied(detail));
     }

@@ -97,7 +97,7 @@ impl Identities {
             followers.iter().any(|node| node.stream.is_some() || node.last_seen.is_some());
         if issuer.name != LOCAL && !has_report && followers.iter().any(|node| !node.shut_down) {
             return Err(Status::unavailable(
-                "no node has connected since this orchestrator started, so its revocation list \
+                "no node has connected since this orchestrator started, so the revocation list \
                  may be incomplete; wait for a node to connect, or create the token on the \
                  orchestrator's machine",
             ));
@@ -213,8 +213,8 @@ impl Identities {
         }
 
         Err(Status::resource_exhausted(format!(
-            "{team} has reached the limit of {MAX_TEAM_TOKENS} valid derived tokens; wait for \
-             some to expire, and use a shorter --valid"
+            "{team} has reached the limit of {MAX_TEAM_TOKENS} unexpired derived tokens; wait for \
+             some to expire, then use a shorter --valid"
         )))
     }
 

@@ -80,7 +80,7 @@ fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> 
     }
 
     Err(io::Error::other(
-        "the store changed during every copy attempt; back up to a faster disk or stop the \
+        "the store was modified during every backup attempt; back up to a faster disk or stop the \
          orchestrator first",
     ))
 }

@@ -56,10 +56,10 @@ impl EditConflict {
 
         let text = format!(
             "rule {id} was edited on both sides of a partition: {in_force} is active and {lost} \
-             is not; run `tradewind rule discard {id}` to accept this"
+             is not; run `tradewind rule discard {id}` to keep the active version"
         );
         let next = NextStep::advise(
-            "to restore the other edit",
+            "to restore the inactive edit",
             format!("tradewind rule rollback {id} --conflict"),
         );
         Finding::new(Severity::Warning, ProblemKind::RuleConflict, text, next).with_rule(id.clone())

@@ -20,7 +20,7 @@ pub enum StoreError {
     #[error("another orchestrator is already using {}", .0.display())]
     Locked(PathBuf),
     /// A newer release wrote the store, in the format that the text describes. Nothing was changed.
-    #[error("{path} was {1}; start that release or restore a backup", path = .0.display())]
+    #[error("{path} was {1}; run that release or restore a backup", path = .0.display())]
     Newer(PathBuf, String),
     /// The stored data is inconsistent. Nothing was changed.
     #[error(

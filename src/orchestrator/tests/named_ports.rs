@@ -31,7 +31,7 @@ async fn tcp_rule_cannot_share_its_port() {
     let before = position();
     for other in [tcp("ssh", "eu"), web("ssh"), tcp("internal", "eu")] {
         let refused = apply(&orchestrator, json!({ "other": other, "fine": web("default") })).await;
-        assert!(refused.unwrap_err().message().contains("cannot share the port"), "{other}");
+        assert!(refused.unwrap_err().message().contains("cannot share port"), "{other}");
     }
     assert_eq!(position(), before);
 
@@ -61,7 +61,10 @@ async fn unknown_port_is_reported_and_rejected_in_new_rules() {
     .await;
 
     let refused = apply(&orchestrator, json!({ "admin": web("spare-2") })).await.unwrap_err();
-    assert!(refused.message().contains("spare-2, which none of its nodes listens on"), "{refused}");
+    assert!(
+        refused.message().contains("spare-2, but none of the rule's nodes listens on"),
+        "{refused}"
+    );
     apply(&orchestrator, json!({ "admin": web("spare-1"), "early": tcp("gone", "eu") }))
         .await
         .unwrap();

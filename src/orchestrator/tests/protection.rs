@@ -175,7 +175,7 @@ async fn warns_about_removed_or_unused_protection() {
     elsewhere["nodes"] = json!({ "regions": ["ue"] });
     let warnings = apply(&orchestrator, json!({ "all": elsewhere })).await.unwrap();
     assert!(warnings.contains("removes authentication from requests for *.example"), "{warnings}");
-    assert!(warnings.contains("does not apply on any node"), "{warnings}");
+    assert!(warnings.contains("no known node matches"), "{warnings}");
     assert!(problems_by_kind(&orchestrator)["protection_unused"].starts_with("site all:"));
 }
 
@@ -289,7 +289,10 @@ async fn warns_when_site_protects_its_own_auth_service() {
     let together = json!({ "login": app("auth.a.example", ""), "staff": site("/a") });
     for write in [together, json!({ "staff": site("/b") })] {
         let warnings = apply(&orchestrator, write).await.unwrap();
-        assert!(warnings.contains("its own auth service (for auth.a.example)"), "{warnings}");
+        assert!(
+            warnings.contains("auth service's own rule login (for auth.a.example)"),
+            "{warnings}"
+        );
     }
     assert!(problems_by_kind(&orchestrator)["auth_service_protected"].starts_with("site staff:"));
 

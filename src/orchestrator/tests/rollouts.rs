@@ -239,7 +239,7 @@ async fn prefix_settings_select_rules_for_automatic_rollout() {
     assert_eq!(started.rules, ["shop-a"]);
     let state = state(&mut service, "shop-a").await;
     assert_eq!(state.stages, ["node", "fra"]);
-    assert_eq!(state.detail, "no connected node takes part in rollouts");
+    assert_eq!(state.detail, "no connected node participates in rollouts");
 
     let ledger = orchestrator.shared().records.view().ledger.clone();
     let in_stages: BTreeMap<&str, bool> = ledger

@@ -143,7 +143,7 @@ impl HttpDialer {
         }
 
         if found.is_empty() {
-            Err("the host does not resolve to any allowed address".into())
+            Err("the host name resolves to no allowed address".into())
         } else {
             Ok(found)
         }

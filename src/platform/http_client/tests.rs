@@ -265,7 +265,7 @@ async fn redirect_cannot_downgrade_tls_or_bypass_address_filter() {
     let dialer = HttpDialer { destination, ..HttpDialer::external(Some(&ca.file)).unwrap() };
     get(dialer.clone(), &format!("http://{plain}/")).await.unwrap();
     let why = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await.unwrap_err();
-    assert_eq!(why, "the host does not resolve to any allowed address");
+    assert_eq!(why, "the host name resolves to no allowed address");
 }
 
 #[tokio::test]

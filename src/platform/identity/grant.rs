@@ -262,10 +262,9 @@ impl GrantMessage {
 impl BadToken {
     pub fn as_str(self) -> &'static str {
         match self {
-            BadToken::Malformed => "the token is malformed; make sure that you copied all of it",
+            BadToken::Malformed => "the token is malformed; check that it was copied in full",
             BadToken::OtherCluster => {
-                "the token belongs to another fleet, or was issued with a cluster key that has \
-                 been replaced"
+                "the token belongs to another fleet, or was issued with a previous cluster key"
             }
             BadToken::Expired => "the token has expired",
             BadToken::Revoked => "the token was revoked",
@@ -276,7 +275,7 @@ impl BadToken {
                 "this is not a join token; create one with `tradewind join-token`"
             }
             BadToken::Exposed => {
-                "the token was sent in clear text; use https:// and replace the token"
+                "the token was sent in clear text; use https:// and rotate the token"
             }
         }
     }

@@ -211,7 +211,7 @@ impl std::fmt::Display for GroupRefusal {
             GroupRefusal::Token(bad) => f.write_str(bad.as_str()),
             GroupRefusal::Address(caller) => write!(
                 f,
-                "the token is not allowed from {caller}; create a token whose --from includes this \
+                "the token cannot be used from {caller}; create a token whose --from includes this \
                  address"
             ),
         }

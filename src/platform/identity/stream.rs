@@ -216,7 +216,7 @@ impl AsyncWrite for ServerStream {
 
 /// The error for a server that was certified by another cluster key.
 #[derive(Debug, thiserror::Error)]
-#[error("the server belongs to a different fleet than the client's token or certificate")]
+#[error("fleet mismatch between the server and the client's token or certificate")]
 pub struct OtherCluster;
 
 /// Whether an error or one of its causes is [`OtherCluster`].
@@ -231,8 +231,8 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
 /// The server name that the programs of a cluster request, in all releases.
 const CLUSTER_SERVER_NAME: &str = "tradewind";
 /// The error message for a server that answers a TLS handshake in clear text.
-const NO_TLS: &str = "the server does not use TLS, but this token or certificate belongs to a \
-    fleet that requires it";
+const NO_TLS: &str = "the server does not use TLS, but the fleet that issued this token or \
+    certificate requires TLS";
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). No HTTP method begins with this byte.
 const HANDSHAKE: u8 = 0x16;
 /// The time that a new connection has to complete its TLS handshake.

@@ -106,7 +106,7 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
     } else {
         let was_waiting = WAITING.locked().remove(path).is_some();
         if was_waiting {
-            tracing::info!(%file, "wrote the file successfully after earlier failures");
+            tracing::info!(%file, "file write succeeded after earlier failures");
         }
     }
 }

@@ -43,10 +43,14 @@ impl Cut {
     fn text(self) -> &'static str {
         match self {
             Cut::KeepAlive => "closed an idle connection after the --keep-alive timeout",
-            Cut::Handshake => "closed a connection without a valid TLS handshake or PROXY header",
+            Cut::Handshake => {
+                "closed a connection that did not send a valid TLS handshake or \
+                PROXY header"
+            }
             Cut::HeadTimeout => "timed out waiting for the request headers",
             Cut::ProtocolError => {
-                "closed a connection because the peer violated the protocol or exceeded its limits"
+                "closed a connection because the peer violated the protocol or exceeded a \
+                 protocol limit"
             }
             Cut::ResetFlood => {
                 "closing a connection because the client is cancelling requests too quickly"
@@ -63,7 +67,7 @@ impl Cut {
             }
             Cut::TotalTimeout => "aborted a body or tunnel that exceeded timeouts.total",
             Cut::Revoked => {
-                "closed a connection or stream because its certificate is no longer accepted"
+                "closed a connection or stream because the peer's certificate is no longer accepted"
             }
             Cut::MaxConnections => {
                 "refused a connection because --max-connections or the open file limit was reached"
@@ -81,12 +85,11 @@ impl Cut {
             }
             Cut::HalfClosed => "closed an idle, half-closed connection to make room for a new one",
             Cut::Displaced => {
-                "aborted a request that was waiting for an unreachable target, because the node is \
+                "aborted a request waiting for an unreachable target because the node is \
                  at capacity"
             }
             Cut::Buffering => {
-                "stopped buffering a request body because buffered bodies reached an \
-                eighth of --max-memory"
+                "stopped buffering a request body because buffered bodies reached 1/8 of --max-memory"
             }
             Cut::DrainTimeout => {
                 "closed a connection that was still in use when --drain-timeout expired"

@@ -16,8 +16,7 @@ pub fn value(name: &str, kind: &str, help: &str, value: impl Display, out: &mut 
 /// Writes the number of requests under shared rate limits whose usage this process could not report
 /// to the nodes.
 pub fn usage_dropped(requests: u64, out: &mut String) {
-    let help = "Requests admitted by shared rate limits but dropped from usage reports because the \
-        report was full.";
+    let help = "Requests admitted by shared rate limits but omitted from a full usage report.";
     value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);
 }
 

@@ -115,7 +115,7 @@ impl Exporter {
                 collector = self.transport.url,
                 why = *self.transport.outcome.locked(),
                 "failed to export traces; check that --otlp uses the collector's OTLP/HTTP port \
-                 (usually 4318) and that any path is complete (…/v1/traces). Set \
+                 (usually 4318) and that the path, if set, is complete (…/v1/traces). Set \
                  OTEL_EXPORTER_OTLP_HEADERS for an API key, and --otlp-ca for a private CA"
             );
         }

@@ -119,7 +119,7 @@ impl NodeRefusals {
             let rule = by.as_ref().map_or(unnamed, RuleId::as_str);
             (format!("rule=\"{rule}\",cause=\"{}\"", cause.as_str()), count)
         });
-        let help = "Requests that the node refused, by the rule or site that refused them.";
+        let help = "Requests refused by the node, by rule or site.";
         metric_text::samples("tradewind_refused_requests_total", "counter", help, counts, out);
     }
 }

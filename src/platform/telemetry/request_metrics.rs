@@ -295,12 +295,7 @@ impl RequestMetrics {
         counters::status::write(name, "_none", &self.unrouted.sums().statuses, out);
 
         let name = "tradewind_unsuccessful_requests_total";
-        declare(
-            name,
-            "counter",
-            "Requests that were unsuccessful from the client's point of view.",
-            out,
-        );
+        declare(name, "counter", "Requests that failed from the client's perspective.", out);
         let counted =
             own.iter().map(|(id, rule)| (id.as_str(), rule.counters().outcomes().symptoms));
         for (rule, counts) in counted
@@ -379,7 +374,7 @@ impl RequestMetrics {
             (
                 "tradewind_connections_refused_total",
                 &self.refused_connections,
-                "Connections closed because too many were open.",
+                "Connections refused because the connection limit was reached.",
             ),
             (
                 "tradewind_proxy_headers_missing_total",
@@ -429,7 +424,7 @@ fn write_target_connections(sum: &ThreadMetrics, out: &mut String) {
     metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
 
     let name = "tradewind_target_connections_evicted_total";
-    let help = "Idle connections to targets that were closed because there were too many.";
+    let help = "Idle target connections closed because the idle connection limit was reached.";
     metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
 }
 
@@ -443,7 +438,8 @@ fn write_sticky(counts: &[SingleWriterCounter; 3], out: &mut String) {
 /// Writes the latencies and bytes of each target of these rules.
 fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut String) {
     let name = "tradewind_target_response_seconds";
-    let help = "Time from the request headers to the target's response headers.";
+    let help =
+        "Time from receiving the request headers to receiving the target's response headers.";
     declare(name, "histogram", help, out);
     for (labels, exchanges) in target_series(rules, options.histograms_by_rule) {
         exchanges.write(name, &labels, out);

@@ -259,8 +259,8 @@ impl std::fmt::Display for CertificateError {
             }
 
             CertificateError::NoKey => f.write_str(
-                "has no private key; add the key to the same file, or to a file with the same name \
-                 and the extension .key",
+                "has no private key; add the key to the same file, or to a .key file with the \
+                 same base name",
             ),
             CertificateError::EncryptedKey(path) => {
                 let path = path.display();
@@ -279,8 +279,8 @@ impl std::fmt::Display for CertificateError {
             ),
             CertificateError::OtherKey(path) => write!(
                 f,
-                "does not match the private key in {}; use the key that the certificate was \
-                 requested with",
+                "does not match the private key in {}; use the key from the certificate's signing \
+                 request",
                 path.display()
             ),
 
@@ -293,8 +293,8 @@ impl std::fmt::Display for CertificateError {
                  RSA, P-256, P-384, P-521 or Ed25519 key"
             ),
             CertificateError::NoNames => f.write_str(
-                "has no DNS name among its subject alternative names, and clients ignore the \
-                 common name; request a certificate that lists the hosts as subject alternative \
+                "has no DNS subject alternative name (clients ignore the common name); request a \
+                 certificate that lists the hosts as subject alternative \
                  names",
             ),
             CertificateError::TooLarge => write!(

@@ -54,9 +54,9 @@ pub(crate) enum Command {
     Node(Box<NodeArguments>),
     /// Create or update rules in a single commit
     Apply(ApplyArguments),
-    /// Show what `apply` would change; exit code 3 if there is a difference
+    /// Show what `apply` would change; exit code 3 if there are changes
     Diff(DiffArguments),
-    /// Check rules without an orchestrator or a node
+    /// Validate rules offline, without an orchestrator or a node
     Validate(RulePaths),
     /// Print the JSON Schema of rule files, for editors
     Schema,
@@ -70,7 +70,7 @@ pub(crate) enum Command {
     /// Show and change rules
     #[command(subcommand)]
     Rule(RuleCommand),
-    /// Undo a commit, or return all rules to an earlier revision
+    /// Undo a commit, or restore all rules to an earlier revision
     Rollback(RollbackArguments),
     /// Show and control rollouts, which apply new versions of rules in stages
     #[command(subcommand)]
@@ -88,7 +88,7 @@ pub(crate) enum Command {
     Get(GetArguments),
     /// Show the state of each node and node group
     Status(StatusArguments),
-    /// Show how many nodes have the newest commit, or the newest version of a rule
+    /// Show how many nodes have the latest commit, or the latest version of a rule
     Propagation {
         /// The rule id
         #[arg(add = completion::rules())]
@@ -122,9 +122,9 @@ pub(crate) enum Command {
     Notify(NotifyCommand),
     /// Show live fleet traffic, updated every second
     Top(TopArguments),
-    /// List the targets of all rules, with their state and their traffic
+    /// List the targets of all rules, with their state and traffic
     Targets(TargetsArguments),
-    /// Show a live sample of requests, without their queries, cookies and credentials
+    /// Show a live sample of requests, omitting query strings, cookies and credentials
     Tap(TapArguments),
     /// Take a node or a region out of service: it keeps serving, but reports that it is not ready
     Drain(DrainArguments),
@@ -135,7 +135,8 @@ pub(crate) enum Command {
     /// Run benchmarks, including comparisons with other proxies
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Create a token for a user or program, or a shared cluster token; --show prints yours
+    /// Create a token for a user or program, or a shared cluster token; --show prints your
+    /// current token
     Token(TokenArguments),
     /// List issued tokens with their holders, limits and issuers
     Tokens(FleetArguments),
@@ -162,16 +163,16 @@ pub(crate) enum Command {
     },
     /// Check that a node or an orchestrator is ready, for container health checks
     Healthcheck {
-        /// A node's peer port
+        /// The peer port of the node to check
         #[arg(long, env = "TRADEWIND_NODE")]
         node: Option<String>,
-        /// An orchestrator's HTTP port
+        /// The HTTP port of the orchestrator to check
         #[arg(long)]
         orchestrator: Option<String>,
     },
     /// Print completions for a shell
     Completion {
-        /// The shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
     /// Print the version

@@ -19,8 +19,8 @@ pub(crate) struct NoteArguments {
 /// For commands that may write protecting rules.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WriteArguments {
-    /// Write rules and sites with authentication or other protection even if a node is too old to
-    /// enforce it
+    /// Write rules and sites with authentication or other access restrictions even if a node is
+    /// too old to enforce them
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -23,8 +23,8 @@ use crate::console::output::Format;
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FleetArguments {
-    /// The URL of an orchestrator's gRPC port, or a name from `tradewind fleet list`. The command
-    /// uses the first URL that responds (repeatable) [default: the current fleet]
+    /// The URL of an orchestrator's gRPC port, or a name from `tradewind fleet list`. The first
+    /// reachable URL is used (repeatable) [default: the current fleet]
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
     /// A file containing a personal token or the shared cluster token
@@ -56,8 +56,7 @@ pub(crate) struct ClientArguments {
 struct ClientFlags {
     #[command(flatten)]
     fleet: FleetArguments,
-    /// Send the command to this node instead of the orchestrator: the URL of its peer port, or its
-    /// name
+    /// Send the command to this node instead of the orchestrator: a peer port URL or a node name
     #[arg(long, env = "TRADEWIND_NODE", add = completion::nodes())]
     node: Option<String>,
 }
@@ -125,7 +124,7 @@ impl FleetDestination {
             let why = failure.summary();
             for node in nodes {
                 if let Ok(token) = self.credential.at(node).await {
-                    tracing::warn!(why, "starting without an orchestrator");
+                    tracing::warn!(why, "starting without an orchestrator connection");
                     return OrchestratorClient::unconnected(&self.urls, token.as_deref());
                 }
             }
@@ -238,7 +237,8 @@ impl FleetArguments {
 
         // Use the saved cluster. `--token-file` takes precedence over its token.
         let Some(cluster) = saved.clusters.get(name) else {
-            let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
+            let cause =
+                format!("{name} is not a URL (such as {ORCHESTRATOR}) or a saved fleet name");
             return Err(CommandFailure::usage(cause).next("tradewind fleet list"));
         };
 
@@ -401,7 +401,7 @@ impl ClientArguments {
         }
 
         if nodes.is_empty() {
-            let failure = CommandFailure::failed("no node is connected to the orchestrator");
+            let failure = CommandFailure::failed("no nodes are connected to the orchestrator");
             return Err(failure.next("tradewind status"));
         }
         Ok(nodes)

@@ -116,7 +116,7 @@ const FLAGS: [(&str, &str); 13] = [
         "acme acme-contact acme-rules acme-ask acme-ask-ca acme-dns-hook acme-profile \
          acme-account acme-account-key-file acme-ca acme-unchecked",
     ),
-    ("Load balancers in front", "proxy-protocol trusted-proxies"),
+    ("Downstream load balancers", "proxy-protocol trusted-proxies"),
     ("Targets", "allow-target target-ca target-certificate target-key-exchange"),
     (
         "Fleet and control ports",

@@ -85,7 +85,10 @@ impl SettingsReader<'_> {
 
         // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
-            self.wrong.push(format!("{name}: expected a string, a number or a list of these"));
+            self.wrong.push(format!(
+                "{name}: expected a string, a number, or a list of strings or \
+                numbers"
+            ));
             return;
         };
         let many = matches!(argument.get_action(), ArgAction::Append);

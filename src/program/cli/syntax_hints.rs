@@ -16,8 +16,8 @@ const RULE_SYNONYMS: [(&str, &str); 4] =
 const COMMAND_HINTS: [(&[&str], &str); 7] = [
     (
         &["dashboard", "ui", "web"],
-        "open the HTTP port of an orchestrator in a browser, by default http://127.0.0.1:7401/, \
-         or the peer port of a node",
+        "open an orchestrator's HTTP port (default http://127.0.0.1:7401/) or a node's peer port \
+         in a browser",
     ),
     (
         &["undo", "revert"],
@@ -32,7 +32,7 @@ const COMMAND_HINTS: [(&[&str], &str); 7] = [
         &["problems", "problem", "alerts", "alert", "incidents"],
         "run `tradewind check`; add --since 1d to include past problems",
     ),
-    (&["mute", "unmute", "snooze"], "tradewind silence add, list or remove"),
+    (&["mute", "unmute", "snooze"], "run `tradewind silence` with add, list or remove"),
     (&["nodes", "node list", "node ls", "node status"], "tradewind status"),
     (&["target", "backends", "upstreams", "endpoints"], "tradewind targets"),
 ];
@@ -168,7 +168,7 @@ mod tests {
             ("backends", "tradewind targets"),
             ("problems", "tradewind check"),
             ("alerts", "tradewind check"),
-            ("mute shop", "tradewind silence add"),
+            ("mute shop", "run `tradewind silence` with add"),
             ("token create bob --role writer", "tradewind token bob --role writer"),
             ("token revoke bob", "tradewind revoke bob"),
         ] {

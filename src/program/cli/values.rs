@@ -55,10 +55,10 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
     };
 
     if ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
-        return Err(format!("other machines cannot connect to this address; {example}"));
+        return Err(format!("this address is not reachable from other machines; {example}"));
     }
     if text.parse::<SocketAddr>().is_ok_and(|at| at.port() == 0) {
-        return Err(format!("other machines cannot connect to port 0; {example}"));
+        return Err(format!("port 0 cannot be advertised; {example}"));
     }
 
     // Check the syntax of a host name and of its optional port.

@@ -154,8 +154,8 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
              `tradewind token NAME`"
         }
         Some(None) => {
-            "the server rejected the cluster token from your login or from --token-file. Log in \
-             with the correct token. To use a different fleet, check `tradewind fleet list` and \
+            "the server rejected the cluster token (saved login or --token-file); log in with a \
+             valid token. To switch fleets, see `tradewind fleet list` and \
              run `tradewind logout`"
         }
     }

@@ -106,9 +106,7 @@ impl Http {
             }
 
             if text.len() > MAX_LINE_BYTES {
-                return Err(
-                    self.unreachable(&io::Error::other("a line in the response is too long"))
-                );
+                return Err(self.unreachable(&io::Error::other("response line too long")));
             }
         }
 
@@ -127,8 +125,8 @@ impl Http {
         let cause = format!("failed to connect to {}", self.base);
         let next = if is_other_cluster(error) {
             format!(
-                "check the address and the token. If the node is still provisional, it does not \
-                 have a fleet certificate yet; to find out, run: curl '{}/readyz?verbose'",
+                "check the address and the token. A provisional node has no fleet certificate \
+                 yet; to check the node's state, run: curl '{}/readyz?verbose'",
                 self.base
             )
         } else {
@@ -176,7 +174,7 @@ impl Http {
             return Ok(status);
         }
 
-        let cause = format!("the response from {} is not a node status", self.base);
+        let cause = format!("unexpected response from {}: expected a node status", self.base);
         Err(CommandFailure::failed(cause).next(PEER_PORT_ADVICE))
     }
 
@@ -271,7 +269,7 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> 
     match uri.as_ref().and_then(http::Uri::scheme_str) {
         Some("http") => Ok(()),
         Some("https") => {
-            let cause = format!("cannot connect to {url}: HTTPS requires a token for that fleet");
+            let cause = format!("cannot connect to {url}: HTTPS requires a fleet token");
             let next = "run `tradewind login TOKEN` or pass --token-file FILE; no request was sent";
             Err(CommandFailure::usage(cause).next(next))
         }

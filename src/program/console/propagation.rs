@@ -33,7 +33,7 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
     if !state.unconfirmed.is_empty() {
         let nodes = state.unconfirmed.join(", ");
         text.push(format!(
-            "unconfirmed at {nodes}: delivered by a neighbour, but not yet confirmed to be active"
+            "unconfirmed on {nodes}: delivered by a neighbour, activation not yet confirmed"
         ));
     }
 

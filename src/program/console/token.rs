@@ -33,9 +33,7 @@ pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
     if !token.chars().all(|char| matches!(char, ' '..='~' | '\t')) {
         let cause = format!("{} must contain only a token", path.display());
         return Err(CommandFailure::configuration(cause)
-            .evidence(
-                "a token must be a single line of ASCII characters, because it is sent in a header",
-            )
+            .evidence("a token must be a single line of ASCII characters")
             .next(
                 "remove the extra content, or create a new token with `tradewind token --out FILE`",
             ));

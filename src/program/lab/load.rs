@@ -335,7 +335,7 @@ impl LoadClientPool {
         let result = if !(200..300).contains(&answer.status) {
             Err(format!("{} {}", answer.status, String::from_utf8_lossy(answer.body)).into())
         } else if expected.is_some_and(|expected| expected != length) {
-            Err(format!("unexpected response length of {length} bytes").into())
+            Err(format!("unexpected response length: {length} bytes").into())
         } else {
             Ok(read(answer))
         };

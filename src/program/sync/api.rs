@@ -284,7 +284,7 @@ impl Lines {
             }
 
             if self.read.len() > MAX_DOCUMENT_BYTES {
-                return Err(ApiRequestError::lost("a line in the response is too long"));
+                return Err(ApiRequestError::lost("response line too long"));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {

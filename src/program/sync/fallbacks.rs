@@ -226,7 +226,7 @@ impl Gaps {
 
         let previous = change.previous_rule();
         let new = change.new_rule();
-        let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
+        let needs = |id: &RuleId| format!("it depends on rule {id}, which was rejected");
 
         // Keep a stored site or protecting route. The refused rule may be its replacement, so
         // removing it could leave requests unprotected.
@@ -305,7 +305,7 @@ fn keep_used(changes: &mut [PlannedWrite<'_>]) {
         .collect();
     for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {
         if services.contains(&change.write.id) {
-            change.keep("a rule that was refused still uses this auth service".to_owned());
+            change.keep("a rejected rule still uses this auth service".to_owned());
         }
     }
 

@@ -103,8 +103,7 @@ impl SyncHealth {
         all.extend(state.warnings.values().flatten().cloned());
 
         if all.len() > MAX_WARNINGS {
-            let cause =
-                format!("{} more warnings are not shown", all.split_off(MAX_WARNINGS - 1).len());
+            let cause = format!("{} more warnings omitted", all.split_off(MAX_WARNINGS - 1).len());
             all.push(SyncFailure { cause, next: SEE_LOG.to_owned() });
         }
         all

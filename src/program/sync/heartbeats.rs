@@ -86,7 +86,7 @@ impl HeartbeatSender {
 
         match acknowledgement {
             Acknowledgement::Unsupported => Err(CommandFailure::failed(
-                "this orchestrator's version does not support heartbeats; rules are still being \
+                "this orchestrator version does not support heartbeats; rules are still being \
                  updated",
             )),
             Acknowledgement::NotOwner => Ok(()),

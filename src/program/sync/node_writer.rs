@@ -94,7 +94,7 @@ impl NodeWriter {
     /// Switches to writing at the nodes until `client` reaches an orchestrator again.
     pub(super) fn begin_outage(&mut self, client: &OrchestratorClient, refused: BTreeSet<RuleId>) {
         tracing::warn!(
-            "no orchestrator is reachable; writing pools directly to a node and \
+            "no orchestrator reachable; writing pools directly to a node and \
             postponing route changes"
         );
         self.held = None;
@@ -112,7 +112,7 @@ impl NodeWriter {
     pub(super) fn end_outage(&mut self) -> bool {
         let has_ended = self.reconnecting.try_join_next().is_some();
         if has_ended {
-            tracing::info!("an orchestrator is reachable again");
+            tracing::info!("orchestrator connection restored");
         }
         has_ended
     }
@@ -279,5 +279,5 @@ async fn in_time(
     request: impl Future<Output = Result<Value, CommandFailure>>,
 ) -> Result<Value, CommandFailure> {
     let response = timeout(limit, request).await;
-    response.unwrap_or_else(|_| Err(CommandFailure::failed("the node did not respond in time")))
+    response.unwrap_or_else(|_| Err(CommandFailure::failed("timed out waiting for the node")))
 }

@@ -221,7 +221,7 @@ impl PrefixWriter {
             && (nodes.end_outage() || is_first)
             && let Err(failure) = nodes.read(&self.mark.id).await
         {
-            tracing::warn!(why = failure.summary(), "failed to read rules from any node in --node");
+            tracing::warn!(why = failure.summary(), "failed to read rules from any --node address");
         }
 
         // Write at the orchestrator, and fall back to a node if it stops answering.
@@ -549,8 +549,8 @@ impl PrefixWriter {
             ),
         };
 
-        let next = "use a different --prefix for each source, or pass --take-over if these rules \
-            are no longer managed";
+        let next = "use a different --prefix for each source, or pass --take-over if no other \
+            source manages the existing rules";
         Err(NotWritten::Refused(CommandFailure::usage(cause).next(next)))
     }
 

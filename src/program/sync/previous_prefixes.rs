@@ -156,7 +156,7 @@ impl PreviousPrefix<'_> {
 
         let cause = format!(
             "this source also has routes under the older prefix {text}, which take precedence and \
-             may point to targets that no longer exist"
+             may have stale targets"
         );
         let next = format!(
             "switch back to --prefix {text}, or delete the rules listed by `tradewind rule list \

@@ -174,7 +174,7 @@ impl Releases {
                 Some(lowest) => (lowest < format).then(|| {
                     format!(
                         "the fleet only supports rule format {lowest}; run `tradewind status` to \
-                         see the versions"
+                         see which versions are running"
                     )
                 }),
                 None => dry_run(format, prefix).await?,
@@ -216,7 +216,7 @@ impl Releases {
             return Some("it needs tcp");
         }
         if self.lacks(CLIENT_HEADERS_FORMAT) && rule.uses_groups_of_when() {
-            return Some("a template uses a capture group from its filter's `when`");
+            return Some("a template uses a capture group from the filter's `when` condition");
         }
         if self.lacks(PASSTHROUGH_FORMAT) && Passthrough::of(rule).is_some() {
             return Some("it needs passthrough");
@@ -225,7 +225,7 @@ impl Releases {
             return Some("it needs groupHeaders");
         }
         let is_unknown = self.lacks(PEERS_FORMAT) && checks_peers(rule);
-        is_unknown.then_some("it needs clientCertificate or peerAddress")
+        is_unknown.then_some("the rule uses clientCertificate or peerAddress")
     }
 
     /// Encodes a rule in a form that the whole fleet supports. If `targetTls` is dropped, nodes
@@ -325,7 +325,7 @@ impl Releases {
         let cause = "no rules were changed because --pools requires the current version on the \
             orchestrator and all nodes";
         CommandFailure::failed(cause).evidence(failure.summary()).next(
-            "upgrade them, remove decommissioned nodes with `tradewind forget`, or run sync \
+            "upgrade the fleet, remove decommissioned nodes with `tradewind forget`, or run sync \
              without --pools",
         )
     }

@@ -117,21 +117,19 @@ impl Bypass {
     /// The reason as a part of a sentence.
     pub(crate) fn explanation(self) -> &'static str {
         match self {
-            Bypass::Method => "its method is neither GET nor HEAD",
+            Bypass::Method => "the method is not GET or HEAD",
             Bypass::Body => "it has a body",
             Bypass::Upgrade => "it is an upgrade request",
             Bypass::Grpc => "it is a gRPC call",
-            Bypass::Override => "a header overrides its URL or its method",
+            Bypass::Override => "a header overrides the URL or method",
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
-            Bypass::Signed => {
-                "its signature covers a part of the request that the cache would modify"
-            }
-            Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
+            Bypass::Signed => "caching would invalidate the request signature",
+            Bypass::ConnectionAuth => "it uses connection-bound authentication",
             Bypass::SessionCookie => "it has a cookie listed in `sessionCookies`",
-            Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
+            Bypass::Disabled => "no cache memory is allocated on this node (`--cache-memory`)",
             Bypass::Provisional => "the node is provisional and does not receive purges",
-            Bypass::HandedOver => "purges are now received by the new process after a hot restart",
-            Bypass::PurgesBehind => "the parent has not yet applied all purges",
+            Bypass::HandedOver => "this process no longer receives purges after a hot restart",
+            Bypass::PurgesBehind => "the parent cache has not yet applied all purges",
         }
     }
 }

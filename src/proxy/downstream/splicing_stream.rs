@@ -88,7 +88,7 @@ impl AsyncWrite for SplicingStream {
         // hyper has written all its data. If bytes are left in a pipe, their placeholder was
         // dropped, for example after a deadline. They must not become part of another response.
         if pending_downloads(&self.client).is_some() {
-            return Poll::Ready(Err(io::Error::other("a spliced response is incomplete")));
+            return Poll::Ready(Err(io::Error::other("incomplete spliced response")));
         }
         Pin::new(&mut self.socket).poll_flush(cx)
     }

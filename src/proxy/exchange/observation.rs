@@ -170,15 +170,15 @@ fn ejection_cost(rule: &ActiveRule, index: usize) -> FailoverCost {
 fn evidence(rule: &ActiveRule, index: usize, fault: AttemptFault) -> &'static str {
     let target = &rule.upstreams[index].known;
     if target.endpoint.learned.paths.is_blocked() {
-        return "is unreachable through any relay";
+        return "is not reachable through any relay";
     }
 
     let last_error = *target.last_error.locked();
     match (fault, last_error) {
         (AttemptFault::Unreachable | AttemptFault::NoResponse, Some(error)) => error.as_str(),
         (AttemptFault::Unreachable | AttemptFault::NoResponse, None) => "does not respond",
-        (AttemptFault::TimedOut, _) => "does not respond in time",
-        (AttemptFault::CutShort, _) => "does not respond before its clients give up",
+        (AttemptFault::TimedOut, _) => "is timing out",
+        (AttemptFault::CutShort, _) => "is not responding before clients disconnect",
         (AttemptFault::Unavailable { .. }, _) => {
             "responds with 502, 503, 504 or gRPC status UNAVAILABLE"
         }
@@ -198,7 +198,7 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
         failures = ejected.failures,
         pause_ms = millis(ejected.pause),
         for_all_rules = ejected.is_for_all_rules,
-        "ejected a target; other targets are preferred until a trial request succeeds"
+        "target ejected; other targets are preferred until a trial request succeeds"
     );
 }
 

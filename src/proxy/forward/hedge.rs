@@ -47,7 +47,7 @@ pub(crate) fn exclusion(
     visit: Visit,
 ) -> Option<&'static str> {
     if !matches!(parts.method, Method::GET | Method::HEAD) {
-        Some("the method is neither GET nor HEAD")
+        Some("the method is not GET or HEAD")
     } else if sends_data {
         Some("the request has a body or is an upgrade request")
     } else if may_end_sign_in(parts) {
@@ -55,12 +55,12 @@ pub(crate) fn exclusion(
     } else if rule.policy.retry.attempts < 2 {
         Some("retry.attempts is 1")
     } else if rule.upstreams.len() < 2 {
-        Some("there is no second target")
+        Some("the rule has only one target")
     } else if matches!(rule.policy.balance, Balance::First | Balance::Hash(_))
         || visit.target.is_some()
         || connection_auth::is_used(&parts.headers)
     {
-        Some("the request has affinity to one target")
+        Some("the request is pinned to one target")
     } else {
         None
     }

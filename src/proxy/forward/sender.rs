@@ -173,7 +173,7 @@ impl<'r> Sender<'r> {
         if let Some(parent) = self.cut_off_parent.take() {
             self.avoid_parent(
                 &parent,
-                "the parent cannot connect to the target, which is reachable over another path",
+                "the parent cache cannot connect to the target, but another path works",
             );
         }
 

@@ -10,7 +10,7 @@ use crate::transport::failure::RequestFailure;
 pub(crate) fn render(exchange: &Exchange, failure: RequestFailure) -> Response<ProxyBody> {
     exchange.recorder.fails(failure);
     if failure == RequestFailure::Internal {
-        tracing::error!("request failed because of a bug in the proxy");
+        tracing::error!("internal proxy error");
     }
 
     let as_json = reply::wants_json(&exchange.parts.headers);

@@ -267,8 +267,11 @@ impl Dependency {
             Dependency::Keys(_, source) => source.fault(),
             Dependency::Service(rule, watch) => {
                 let cause = match routes.route(rule) {
-                    None => "no such rule is active",
-                    Some(route) if route.payload.upstreams.is_empty() => "that rule has no targets",
+                    None => "the auth service rule is missing or inactive",
+                    Some(route) if route.payload.upstreams.is_empty() => {
+                        "the auth service rule \
+                        has no targets"
+                    }
                     Some(route) => {
                         return outage(&route.payload, now).or_else(|| freeze(watch, now));
                     }
@@ -296,7 +299,7 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     }
 
     let cause = match used().count() {
-        1 => format!("its target {first} is failing"),
+        1 => format!("target {first} is failing"),
         count => format!("all {count} targets are failing, including {first}"),
     };
     Some((AuthFault::ServiceDown, cause))

@@ -204,7 +204,7 @@ impl RoutesState {
                     let insert = || self.insert(&change.id, change.version, rule, change.created);
                     let inserted = match catch_unwind(AssertUnwindSafe(insert)) {
                         Ok(inserted) => inserted.map_err(|refused| refused.reason),
-                        Err(_) => Err("internal error while compiling the rule".to_owned()),
+                        Err(_) => Err("internal error compiling the rule".to_owned()),
                     };
                     rejected.extend(inserted.err().map(|why| (change.id, why)));
                 }

@@ -197,8 +197,8 @@ impl TargetName {
                         let name = &*self.key.0;
                         tracing::warn!(
                             name,
-                            "a target's host name no longer resolves; its last known addresses \
-                             are only used if no other target is available"
+                            "target host name no longer resolves; using its last known addresses \
+                             only as a last resort"
                         );
                     }
                     return;

@@ -37,12 +37,12 @@ impl PathToTarget<'_> {
         match self.via {
             None => warn!(
                 %url, ip, evidence,
-                "failed to connect to a target directly; trying the relays in its region"
+                "direct connection to target failed; trying relays in the target's region"
             ),
             Some(via) => {
                 warn!(
                     %url, ip, %via, evidence,
-                    "path to a target is failing; preferring other paths"
+                    "path to target is failing; preferring other paths"
                 )
             }
         }
@@ -63,7 +63,7 @@ impl PathToTarget<'_> {
         let ip = self.target.ip().map(display);
         match self.via {
             None => info!(%url, ip, "target is directly reachable again"),
-            Some(via) => info!(%url, ip, %via, "path to a target has recovered"),
+            Some(via) => info!(%url, ip, %via, "path to target recovered"),
         }
     }
 

@@ -142,9 +142,8 @@ impl TargetTls {
             tracing::warn!(
                 %name,
                 %why,
-                "failed to verify a target's certificate; add its CA (or the certificate itself, \
-                 if self-signed) with --target-ca or the targetTls filter, and set serverName if \
-                 it was issued for a different name"
+                "target certificate verification failed; trust the CA or self-signed certificate \
+                 with --target-ca or the targetTls filter. For a name mismatch, set serverName"
             );
         }
     }

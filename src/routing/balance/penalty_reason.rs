@@ -164,12 +164,16 @@ impl fmt::Display for PenaltyReason {
                  long as usual"
             ),
             PenaltyReason::Slower(factor) => {
-                write!(f, "it responds {factor:.1} times slower than usual for its rules")
+                write!(
+                    f,
+                    "it responds {factor:.1} times slower than is typical for the rules \
+                    that use it"
+                )
             }
             PenaltyReason::Reserve(factor) => write!(
                 f,
                 "it is at least {factor:.1} times slower than nearby targets, so it is only used \
-                 while they are busy"
+                 when those targets are busy"
             ),
             PenaltyReason::Queue => f.write_str(
                 "it is busy: its latency increases with the number of in-flight requests",

@@ -81,9 +81,9 @@ impl Unstored {
             }
             Unstored::RequestNoStore => "the request is marked no-store",
             Unstored::TooManyTags => "the response has more than 1,024 tags",
-            Unstored::TooLarge => "the response body exceeds 8 MiB or one eighth of --cache-memory",
+            Unstored::TooLarge => "the response body exceeds 8 MiB or 1/8 of --cache-memory",
             Unstored::NoMemory => {
-                "in-flight fetches and slow clients have used up the cache's memory; increase \
+                "in-flight fetches and slow clients have exhausted the cache memory; increase \
                  --cache-memory"
             }
             Unstored::Incomplete => "the response body was incomplete",

@@ -88,7 +88,7 @@ pub(crate) fn read(
             let error = InvalidValue::new("is empty, so the filter would never apply");
             findings.add(
                 &section.pointer_to("when"),
-                error.hint("omit it to apply the filter to all requests"),
+                error.hint("omit `when` to apply the filter to all requests"),
             );
         }
 
@@ -102,11 +102,9 @@ pub(crate) fn read(
 
         // Add the filter, unless it is misplaced or a duplicate.
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
-            let error = InvalidValue::new(format!(
-                "{} must apply to all connections of a single rule",
-                kind.name
-            ));
-            let hint = "add it to the rule that has the targets, without `when`";
+            let error =
+                InvalidValue::new(format!("{} cannot be used in a site or with `when`", kind.name));
+            let hint = "add the filter to the rule that defines the targets, without `when`";
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));

@@ -49,7 +49,7 @@ impl OriginPattern {
 
         let authority = authority.strip_suffix('/').unwrap_or(authority);
         if authority.contains('/') {
-            return Err(wrong("it must not include a path"));
+            return Err(wrong("a path is not allowed"));
         }
 
         let (is_pattern, host) = match authority.strip_prefix("*.") {

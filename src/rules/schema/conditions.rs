@@ -249,7 +249,7 @@ pub(crate) fn network(text: &str) -> Result<Network, InvalidValue> {
     if text.to_ascii_lowercase().starts_with("::ffff:") {
         let error = InvalidValue::new(format!("{} is an IPv4-mapped IPv6 address", quoted(text)));
         return Err(
-            error.hint("use the plain IPv4 form, which is how client addresses are compared")
+            error.hint("use plain IPv4 notation; client addresses are compared in that form")
         );
     }
     Network::parse(text).ok_or_else(wrong)
@@ -355,7 +355,7 @@ mod tests {
             ("clientAddress: []", "clientAddress", "would match every client"),
             ("peerAddress: []", "peerAddress", "would match every client"),
             ("peerAddress: [10.0.0.0/33]", "peerAddress/0", "10.0.0.0/8"),
-            ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "plain IPv4 form"),
+            ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "plain IPv4 notation;"),
             ("headerText: [{ name: a }]", "headerText/0", "requires one of exact, contains, regex"),
             ("headerText: [{ contains: a }]", "headerText/0/name", "is required"),
             ("headerText: [{ name: a, contains: '' }]", "headerText/0/contains", "present: true"),

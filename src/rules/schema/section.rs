@@ -218,7 +218,7 @@ impl<'a> Section<'a> {
     /// Reads a flag that must be `true` if it is present.
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
-        let error = InvalidValue::new("can only be true").hint("omit this key");
+        let error = InvalidValue::new("must be true if set").hint("omit this key");
         findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(error))
     }
 
@@ -548,7 +548,7 @@ fn text<'t>(tree: &'t Tree, at: &dyn Fn() -> String, findings: &mut Findings) ->
 
     let mut error = wrong_type("a string", tree);
     if matches!(tree, Tree::Number(_) | Tree::Flag(_)) {
-        error = error.hint("put it in quotes");
+        error = error.hint("quote the value");
     }
     findings.add(&at(), error);
     None

@@ -273,7 +273,9 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, InvalidV
         let error = wrong("must start with \"/\"");
         let meant = format!("/{text}");
         return Err(if variable::find(text).is_some() {
-            error.hint("omit it to keep the requested path, or build the path with pathTemplate")
+            error.hint(
+                "omit this key to keep the requested path, or build the path with pathTemplate",
+            )
         } else if text.contains("://") || !fits(&meant) {
             error
         } else {
@@ -411,9 +413,9 @@ fn label_of_name(label: &str) -> Result<(), &'static str> {
     if label.is_empty() {
         Err("a label is empty")
     } else if label.len() > LABEL_BYTES {
-        Err("a label is longer than 63 bytes")
+        Err("a DNS label is longer than 63 bytes")
     } else if label.starts_with('-') || label.ends_with('-') {
-        Err("a label begins or ends with a hyphen")
+        Err("a DNS label begins or ends with a hyphen")
     } else if !is_all(label, inner) {
         Err("only letters, digits, hyphens and dots are allowed")
     } else {

@@ -105,7 +105,7 @@ fn errors_in_multi_rule_file_include_rule_index() {
     let good = "{ id: a, data: { respond: {} } }";
     let bad = "{ id: b, data: { respond: { body: 1 } } }";
     let wanted = "/1/data/respond/body: wrong_type: expected a string, found the number 1 \
-                  (put it in quotes)";
+                  (quote the value)";
     assert_eq!(problems(&format!("- {good}\n- {bad}\n")), wanted);
     assert_eq!(problems(&format!("{good}\n---\n{bad}\n")), wanted);
     let wanted = "/1/id: duplicate: rule a is defined more than once";
@@ -190,7 +190,7 @@ fn malformed_document_error_includes_location() {
         (
             "a:\n- [*.example.com, b]",
             "document: syntax: invalid YAML: line 2, column 4: alias references unknown anchor \
-             (put it in quotes: \"*.example.com\")",
+             (quote the value: \"*.example.com\")",
         ),
         (
             "id:\u{a0}a\ndata: {}\n",

@@ -433,10 +433,8 @@ fn parse_parts(
     let rule = read_data(data, at.clone(), state, findings)?;
     let data = Bytes::from(message::encode(rule_data(), data));
     if data.len() > RULE_BYTES {
-        let detail = format!(
-            "a rule must not exceed {RULE_BYTES} bytes, but this one is {} bytes",
-            data.len()
-        );
+        let detail =
+            format!("the rule exceeds the limit of {RULE_BYTES} bytes ({} bytes)", data.len());
         findings.note(&at, ProblemCode::TooLarge, detail);
     }
 
@@ -475,10 +473,8 @@ fn read_version(tree: &Tree) -> Result<Version, InvalidValue> {
 /// Decodes the stored bytes of a rule into a document.
 fn stored_tree(bytes: &[u8]) -> Result<Tree, Problems> {
     if bytes.len() > RULE_BYTES {
-        let detail = format!(
-            "a rule must not exceed {RULE_BYTES} bytes, but this one is {} bytes",
-            bytes.len()
-        );
+        let detail =
+            format!("the rule exceeds the limit of {RULE_BYTES} bytes ({} bytes)", bytes.len());
         return Err(Problems::whole(ProblemCode::TooLarge, detail));
     }
     data_tree(&shown(bytes))

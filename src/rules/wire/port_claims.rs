@@ -151,8 +151,8 @@ impl fmt::Display for PortConflict {
         let PortConflict { port, owner, other } = self;
         write!(
             f,
-            "rules {owner} and {other} cannot share the port {port}, because {owner} forwards all \
-             connections on it as TCP"
+            "rules {owner} and {other} cannot share port {port}, because {owner} uses the whole \
+             port for TCP forwarding"
         )
     }
 }

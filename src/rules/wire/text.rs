@@ -107,7 +107,7 @@ fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
     let problems = syntax("YAML", line, column, shown.strip_suffix(&suffix).unwrap_or(&shown));
 
     match unquoted_wildcard(text, (line, column)) {
-        Some(word) => problems.hint(format!("put it in quotes: \"{word}\"")),
+        Some(word) => problems.hint(format!("quote the value: \"{word}\"")),
         None => problems,
     }
 }

@@ -18,7 +18,8 @@ pub fn request_unknown_fields(request: &str, bytes: &[u8]) -> Option<Problems> {
     let mut findings = Findings::default();
     for (at, number) in unknown_fields(request, "", bytes) {
         let error = InvalidValue::new(format!("field number {number} is not recognised"));
-        let error = error.code(ProblemCode::UnknownKey).hint("it may require a newer release");
+        let error =
+            error.code(ProblemCode::UnknownKey).hint("this field may require a newer release");
         findings.add(&at, error);
     }
     findings.finish(Some(())).err()

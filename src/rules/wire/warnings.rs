@@ -45,7 +45,8 @@ fn get_without_head(index: usize, methods: &[String], warnings: &mut Vec<Problem
     let has = |wanted: &str| methods.iter().any(|method| method == wanted);
     if has("GET") && !has("HEAD") {
         let at = format!("match/any/{index}/methods");
-        let mut warning = warning(&at, "GET does not include HEAD", Some("add HEAD"));
+        let mut warning =
+            warning(&at, "matching GET does not also match HEAD requests", Some("add HEAD"));
         warning.code = ProblemCode::NarrowMatch;
         warnings.push(warning);
     }
@@ -123,7 +124,11 @@ fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
             "use a different policy, or remove `hedge`",
         )
     } else if matches!(&data.targets[..], [only] if only.pool.is_empty()) {
-        ("there is no second target for a hedged request", "list each server as a separate target")
+        (
+            "hedging requires at least two targets, but the rule has only one",
+            "list each server as \
+            a separate target",
+        )
     } else {
         return;
     };
@@ -139,7 +144,7 @@ fn unknown_groups(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
             && data.site.is_none()
             && !data.targets.iter().any(|target| target.group == *group && target.pool == *pool)
         {
-            let detail = format!("no target has the group or pool {group}{pool}");
+            let detail = format!("no target belongs to group or pool {group}{pool}");
             let at = format!("filters/{index}/groupHeaders");
             warnings.push(warning(&at, detail, Some("check the name")));
         }
@@ -180,7 +185,7 @@ mod tests {
         for (given, cause) in [
             ("retry: { hedge: true, attempts: 1 }", "attempts"),
             ("retry: { hedge: true }, balance: { policy: first }", "policy"),
-            ("retry: { hedge: true }", "second target"),
+            ("retry: { hedge: true }", "two targets"),
         ] {
             assert!(warnings(&rule(given).data)[0].detail.contains(cause), "{given}");
         }

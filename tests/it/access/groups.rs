@@ -176,7 +176,7 @@ fn group_revocation_invalidates_tokens_and_disconnects_nodes() {
     let token = group_token(&cluster, &[]);
     let node = start(&cluster, "a", &token);
     let outside = group_token(&cluster, &["--from", "192.0.2.0/24"]);
-    assert!(refusal(&cluster, "b", &outside).contains("is not allowed from 127.0.0.1"));
+    assert!(refusal(&cluster, "b", &outside).contains("cannot be used from 127.0.0.1"));
     let file = cluster.file("token", &token);
     let said = cluster.run(&["status", "--token-file", &file]).stderr;
     assert!(String::from_utf8_lossy(&said).contains("this is a join token"), "it reads nothing");

@@ -61,7 +61,7 @@ fn group_node_keeps_generated_name_until_disk_is_wiped() {
     std::fs::remove_file(&one.token_file).unwrap();
     one.restart();
     assert_eq!(one.member(), name);
-    one.logs("needs a valid group token to renew");
+    one.logs("a valid group token is required to renew");
 
     one.stop();
     std::fs::remove_dir_all(&one.data).unwrap();
@@ -92,7 +92,7 @@ fn node_exits_on_invalid_token_or_conflicting_flag() {
     }
     refuses(&cluster, &expired, &[], "the token has expired");
     let elsewhere = group_token(&cluster, &["--from", "192.0.2.0/24"]);
-    refuses(&cluster, &elsewhere, &[], "is not allowed from 127.0.0.1");
+    refuses(&cluster, &elsewhere, &[], "cannot be used from 127.0.0.1");
     Node::start(&cluster, "same-region", &token, &["--region", "fra"]).member();
 
     // Neither needs an orchestrator.
@@ -128,7 +128,7 @@ fn node_notifies_systemd_while_waiting_for_orchestrator() {
     command.env("NOTIFY_SOCKET", &socket);
     node.process = Some(Process::of(command));
     let waiting = receive();
-    assert!(waiting.starts_with("STATUS=no orchestrator has issued a certificate"), "{waiting}");
+    assert!(waiting.starts_with("STATUS=still waiting for a certificate"), "{waiting}");
     assert!(waiting.contains("\nEXTEND_TIMEOUT_USEC=") && !waiting.contains("READY"), "{waiting}");
     cluster.start_orchestrator();
     while !receive().starts_with("READY=1") {}

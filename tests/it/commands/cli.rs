@@ -279,11 +279,11 @@ fn site_benchmark_rejects_misconfigured_proxy() {
     for name in ["tradewind", "copy"] {
         let lines: Vec<&str> = said.lines().filter(|line| line.starts_with(name)).collect();
         assert!(lines[0].ends_with(" 0"), "no request failed: {said}");
-        assert!(lines[2].contains("bytes of bodies per page view"), "{said}");
+        assert!(lines[2].contains("bytes per page view"), "{said}");
     }
     for (text, replacement, reason) in [
         ("[gzip]", "[zstd]", "expected content encoding gzip, got zstd"),
-        ("security: true", "remove: [server]", "strict-transport-security is missing"),
+        ("security: true", "remove: [server]", "missing header strict-transport-security"),
         ("1000000/s", "1/day", "429"),
     ] {
         let output = measure_site_beside_copy(text, replacement);
@@ -360,7 +360,7 @@ fn cli_rejects_https_url_without_connecting() {
         let output = run(&words);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
-            output.status.code() == Some(2) && said.contains("HTTPS requires a token"),
+            output.status.code() == Some(2) && said.contains("HTTPS requires a fleet token"),
             "{said}"
         );
     }
@@ -406,8 +406,7 @@ fn stricter_validation_only_warns_for_unchanged_rule() {
     let output = apply(api);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.success()
-            && said.contains("warning: api: accepted because the rule is unchanged"),
+        output.status.success() && said.contains("warning: api: unchanged rule accepted"),
         "{said}"
     );
     assert_eq!(apply(&api.replace("one", "two")).status.code(), Some(78));

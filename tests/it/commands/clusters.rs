@@ -110,7 +110,7 @@ fn cli_explains_wrong_port_or_missing_url_scheme() {
     let cases = [
         ("--orchestrator", format!("http://{}", fleet.http), "gRPC port"),
         ("--orchestrator", format!("http://{}", node.peer), "gRPC port"),
-        ("--orchestrator", fleet.grpc.to_string(), "neither a URL such as http://"),
+        ("--orchestrator", fleet.grpc.to_string(), "not a URL (such as http://"),
         ("--node", node.peer.to_string(), "expected a URL such as http://HOST:7500"),
         ("--node", format!("http://{}", fleet.http), "peer port"),
         ("--node", format!("http://{}", node.traffic), "peer port"),

@@ -37,5 +37,5 @@ data:
     };
     assert_eq!(row(&stable.to_string())[1..3], ["stable", "100.0"], "{shown}");
     assert_eq!(row(&canary.to_string())[1..3], ["canary", "0.0"], "{shown}");
-    assert!(shown.contains("\nset canary: none of its targets is available"), "{shown}");
+    assert!(shown.contains("\nset canary: no targets available"), "{shown}");
 }

@@ -78,7 +78,7 @@ fn diff_and_apply_list_rules_affected_by_site() {
         for command in [&["diff"][..], &["apply", "--dry-run"], &["apply"]] {
             let (_, text) = rules.with_file(command, &[site(hosts)]);
             assert!(text.contains(said), "{command:?}: {text}");
-            let is_warned = text.contains("warning: office: this site does not affect any rule");
+            let is_warned = text.contains("warning: office: this site does not apply to any rule");
             assert_eq!(is_warned, hosts == ["shop.exmaple"], "{command:?}: {text}");
         }
         assert!(!rules.apply(&[site(hosts)]).contains("affect"), "it is unchanged");
@@ -139,7 +139,7 @@ fn diff_reports_port_conflicts_between_tcp_rules() {
     let first = rules.0.rules_file("first.json", &tcp("orders", "db").to_string());
     for (port, conflicts) in [("ssh", true), ("db", true), ("smtp", false)] {
         let (_, text) = rules.with_file(&["diff", "-f", &first], &[tcp("other", port)]);
-        assert_eq!(text.contains("cannot share the port"), conflicts, "{text}");
+        assert_eq!(text.contains("cannot share port"), conflicts, "{text}");
     }
 
     for hosts in [&[][..], &["shop.example"]] {
@@ -172,7 +172,10 @@ fn shadowing_protected_rule_is_reported_as_error() {
 
     let (code, text) = rules.with_file(&["apply"], &[protected(rule("new", hosts))]);
     assert_eq!(code, 3, "{text}");
-    assert!(text.contains("new: rule old handles its requests without access control"), "{text}");
+    assert!(
+        text.contains("new: shadowed by rule old, which does not enforce access control"),
+        "{text}"
+    );
     let (code, text) = rules.run(&["check"]);
     assert_eq!(code, 3, "{text}");
     assert!(

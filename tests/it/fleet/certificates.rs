@@ -299,7 +299,7 @@ fn invalid_certificate_orders_fail_with_advice() {
 
     let check = fleet.run(&["check"]);
     let check = String::from_utf8(check.stderr).unwrap();
-    assert!(check.contains("there is no certificate for shop.example.com"), "{check}");
+    assert!(check.contains("no certificate available for shop.example.com"), "{check}");
 }
 
 /// Debian's `pebble` with its DNS mock.

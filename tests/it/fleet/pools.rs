@@ -70,7 +70,10 @@ fn multi_region_service_fails_only_when_all_pools_are_empty() {
 
     let explained = cluster.ok(&["explain", "http://shop.test/", "--node", "sin1"]);
     assert!(explained.contains("sin-shop"), "{explained}");
-    assert!(explained.contains(&format!("sin-pool adds to pool prod/shop: {url}")), "{explained}");
+    assert!(
+        explained.contains(&format!("sin-pool adds targets to pool prod/shop: {url}")),
+        "{explained}"
+    );
     let effective = cluster.ok(&["rule", "get", "fra-shop", "--effective"]);
     assert!(effective.contains(&url) && effective.contains("sin-pool"), "{effective}");
     assert_eq!(cluster.ok(&["rule", "conflicts"]), "no conflicting rules found");

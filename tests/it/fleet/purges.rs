@@ -151,8 +151,8 @@ fn purge_warns_when_unlikely_to_match() {
 
     for at in [["--orchestrator", &*url], ["--node", &*node]] {
         let said = warnings(&["http://shop.example/a", "http://eu.shpo.example/a"], at);
-        assert!(said.contains("has a cache for eu.shpo.example;"), "{said}");
-        assert!(warnings(&["--host", SHOP, "--tag", "a,b"], at).contains("as one tag"));
+        assert!(said.contains("enables caching for eu.shpo.example;"), "{said}");
+        assert!(warnings(&["--host", SHOP, "--tag", "a,b"], at).contains("as a single tag"));
         for host in [SHOP, "*.example", "*"] {
             assert_eq!(warnings(&["--host", host, "--tag", "a"], at), "");
         }
@@ -183,7 +183,7 @@ fn frozen_node_applies_missed_purge_after_orchestrator_restart() {
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();
         let said = ok(&["purge", "http://shop.example/a", "--wait", "--orchestrator", &url]);
-        assert!(said.contains("will be purged after reconnecting: 1 node (n1)"), "{said}");
+        assert!(said.contains("will apply the purge on reconnect): 1 node (n1)"), "{said}");
 
         fleet.orchestrator.take().unwrap().kill();
         fleet.start_orchestrator();

@@ -105,7 +105,7 @@ fn check_warns_about_exposed_private_key_until_replaced() {
     cluster.ok(&["certificate", "put", &first]);
     wait_until_served(tls, NAME, &first);
     let is_exposed = |cluster: &Cluster| {
-        text(&cluster.run(&["check"])).contains("may know the private keys of the uploaded")
+        text(&cluster.run(&["check"])).contains("may have the private keys of the uploaded")
     };
     assert!(!is_exposed(&cluster));
     assert!(cluster.ok(&["revoke", "a"]).contains("shop.example.com (upload)"));
@@ -153,7 +153,7 @@ fn invalid_certificate_upload_is_rejected_with_reason() {
     let cases: [(&[&str], &str); 7] = [
         (&[&issue(&cluster, "old", &[NAME], [2020, 2021], &key)], "has expired"),
         (&[&issue(&cluster, "early", &[NAME], [2099, 2100], &key)], "not valid yet"),
-        (&[&valid(&cluster, "nameless", &[])], "has no DNS name"),
+        (&[&valid(&cluster, "nameless", &[])], "has no DNS subject alternative name"),
         (&[&cluster.file("alone.pem", &pem)], "--key FILE"),
         (&[&cluster.file("cut.pem", &pem[..200])], "may be truncated"),
         (&[&good, "--key", &other_key], "does not match the private key"),
@@ -201,12 +201,15 @@ fn missing_certificate_escalates_to_error_when_handshakes_fail() {
         })
     };
     let explain = || cluster.ok(&["explain", "https://www.example.com/", "--node", "a"]);
-    check_begins("notice: there is no certificate for www.example.com at a", &|| {});
+    check_begins("notice: no certificate available for www.example.com at a", &|| {});
     assert!(explain().contains("the node has no certificate for www.example.com"));
 
     let visit = || assert!(connect(tls, "www.example.com", other.as_ref()).is_err());
-    let said = check_begins("error: there is no certificate for www.example.com at a", &visit);
-    assert!(said.contains("its TLS handshakes fail") && said.contains("--acme-rules"), "{said}");
+    let said = check_begins("error: no certificate available for www.example.com at a", &visit);
+    assert!(
+        said.contains("TLS handshakes for this host fail") && said.contains("--acme-rules"),
+        "{said}"
+    );
 
     let own = valid(&cluster, "www", &["www.example.com"]);
     cluster.ok(&["certificate", "put", &own]);

@@ -539,7 +539,7 @@ fn hot_restart_refuses_binary_that_cannot_enforce_protection() {
     let mut earlier_release = UnixStream::connect(node.socket()).unwrap();
     earlier_release.write_all(b"tradewind hand-over 1\n").unwrap();
     assert_eq!(earlier_release.read(&mut [0]).unwrap(), 0, "it gets no socket");
-    running.logs("cannot enforce the protection in rule one");
+    running.logs("cannot enforce the access restrictions in rule one");
     assert!(node.is_serving());
     let _same_release = node.start(1);
     assert_eq!(running.ended(DEADLINE), Some(0));

@@ -222,7 +222,7 @@ fn config_warnings_are_logged() {
     // Ends the process after the settings are read.
     let output = command.args(["--drain-delay", "soon"]).output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
-    assert!(log.contains("rules cannot select this region"), "{log}");
+    assert!(log.contains("region name cannot be used in a rule"), "{log}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn logs_explain_failed_request_and_report_ejection_once() {
     let healthy_sends = lines_with(&log, r#""rule":"healthy""#);
     assert!(healthy_sends.iter().any(|send| send["latency_ms"].as_f64() > Some(0.0)), "{log}");
 
-    let [ejection] = &lines_with(&log, "ejected a target")[..] else { panic!("{log}") };
+    let [ejection] = &lines_with(&log, "target ejected")[..] else { panic!("{log}") };
     assert_eq!(ejection["rule"], "dead");
     assert_eq!(ejection["failures"], 5);
     assert_eq!(ejection["evidence"], "refuses connections");

@@ -267,5 +267,5 @@ fn explain_reports_that_hedging_needs_second_target() {
     let rule = json!({ "id": "app", "data": { "targets": targets, "retry": { "hedge": true } } });
     let node = RulesNode::serving_with("n1", &rule.to_string(), &[], DEADLINE);
     let text = ok(&["explain", "http://a/", "--node", &format!("http://{}", node.peer)]);
-    assert!(text.contains("does not hedge, because no two targets"), "{text}");
+    assert!(text.contains("does not hedge, because hedging requires two targets"), "{text}");
 }

@@ -83,7 +83,7 @@ fn region_stays_drained_until_operator_undrains_it() {
     let (fra, mut sin) = (Node::join(&cluster, "fra1"), Node::join(&cluster, "sin1"));
     refused(&cluster, &["drain", "--region", "sinn", "--force"], "did you mean sin?");
     let drained = cluster.run(&["drain", "--region", "sin", "-m", "power work"]);
-    assert!(String::from_utf8_lossy(&drained.stderr).contains("no ready rule applies"));
+    assert!(String::from_utf8_lossy(&drained.stderr).contains("has no `ready` rule"));
     check_says(&cluster, "no ready rule applies at sin1");
 
     cluster.ok(&["apply", "-f", &ready_file(&cluster, &[]), "--prune", "--yes", "--wait=all"]);
@@ -123,7 +123,7 @@ fn region_drain_requires_operator_even_without_orchestrator() {
     let [by_hand, disguised] = [DRAIN, "shop"].map(|id| {
         cluster.file(id, &json!({ "id": id, "data": { "drain": { "region": "sin" } } }).to_string())
     });
-    refused(&cluster, &["apply", "-f", &disguised], "only in the rule with the id");
+    refused(&cluster, &["apply", "-f", &disguised], "only in the rule with id");
     let writer_is_refused = |cluster: &Cluster, place: &[&str], refusal: &str| {
         let commands =
             [["drain", "--region", "sin"], ["apply", "-f", &by_hand], ["rule", "delete", DRAIN]];

@@ -126,9 +126,9 @@ fn check_reports_region_without_relay_until_added() {
     let problem = wait_for_problem(&cluster, &fra, "relay_missing");
     assert!(problem.contains(expected) && problem.contains("restart sin1 with"), "{problem}");
     let explained = cluster.ok(&["explain", "http://shop.test/", "--node", "fra1"]);
-    assert!(explained.contains("no relay is known in the region"), "{explained}");
+    assert!(explained.contains("no relay available in the region"), "{explained}");
     assert!(explained.contains("--relay-listen") && !explained.contains("ejected"), "{explained}");
-    assert_eq!(fra_process.log().matches("no relay is known in the region").count(), 1);
+    assert_eq!(fra_process.log().matches("no relay available in the region").count(), 1);
     assert!(!sin_process.log().contains("through relays"), "{}", sin_process.log());
     assert!(!cluster.ok(&["status"]).contains("RELAY"));
 
@@ -209,7 +209,7 @@ fn check_reports_blocked_relay_port_until_opened() {
     let on_call = OnCall(|arguments: &[&str]| cluster.run(arguments));
     let problem =
         on_call.wait_for_problem("relay_unreachable", &["fra1 cannot", "sin1 is running"]);
-    let step = format!("allow TCP from these nodes to {}", sin.relay);
+    let step = format!("open the firewall for TCP from these nodes to {}", sin.relay);
     assert!(problem.next().starts_with(&step), "{problem:?}");
 
     ip(&format!("rule del {firewall}"));

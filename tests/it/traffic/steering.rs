@@ -359,7 +359,7 @@ fn check_and_dashboard_show_standby_in_use() {
     eventually(TIMEOUT, "check warns", || {
         http(fleet.nodes[0].traffic, "GET", "/", None)?;
         let printed = run(&["check", "--orchestrator", &fleet.url()]).stdout;
-        String::from_utf8_lossy(&printed).contains("requests go to the standby").then_some(())
+        String::from_utf8_lossy(&printed).contains("requests are sent to standby").then_some(())
     });
     eventually(TIMEOUT, "the rule has its label", || {
         http(fleet.nodes[0].traffic, "GET", "/", None)?;

@@ -152,8 +152,8 @@ impl Signer {
                 if is_new {
                     tracing::warn!(
                         %peer,
-                        "peer does not accept signed requests; it runs an older release or does \
-                         not recognise this address as its own (see --peer-advertise)"
+                        "peer does not accept signed requests; it runs an older release, or this \
+                         address does not match its advertised address (see --peer-advertise)"
                     );
                 }
                 return false;

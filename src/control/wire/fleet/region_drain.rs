@@ -62,8 +62,11 @@ impl RegionStates {
             format!("{} {state}", region.name)
         });
         let states: Vec<String> = states.collect();
-        let evidence =
-            if states.is_empty() { "there are no other regions".into() } else { states.join(", ") };
+        let evidence = if states.is_empty() {
+            "the fleet has no other regions".into()
+        } else {
+            states.join(", ")
+        };
 
         let cause = format!("cannot drain {name} because it is the last region in service");
         Err(DrainRefused { cause, evidence })

@@ -86,7 +86,10 @@ impl<'a> ListedTargets<'a> {
 fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
     let FleetFacts { overview, traffic, rules, now, .. } = *facts;
     let hanging = hanging(overview, traffic, rules, now).into_iter().map(|(address, since)| {
-        (address, ("does not respond before clients give up".to_owned(), Some(since)))
+        (
+            address,
+            ("does not respond before clients time out or disconnect".to_owned(), Some(since)),
+        )
     });
 
     let troubled = troubled_rules(traffic, rules, now);

@@ -113,9 +113,10 @@ impl PurgeFields {
             (0, 0) if self.urls.is_empty() => {
                 invalid("nothing to purge; specify a URL, or a host with a prefix, a tag or `all`")
             }
-            (0, 1..) => {
-                invalid("a host requires a prefix, a tag or `all`; URLs already include their host")
-            }
+            (0, 1..) => invalid(
+                "a host must be combined with a prefix, a tag or `all`; omit the host \
+                    when purging URLs",
+            ),
             (1.., 0) => invalid(
                 "a host is required to purge a prefix, a tag or `all`; use '*' for all hosts",
             ),
@@ -259,7 +260,7 @@ fn read_path(path: &str) -> Result<String, InvalidPurge> {
     let normal = matcher::normal(&encoded);
     if normal.split('/').any(|segment| segment == "..") {
         return invalid(format!(
-            "path {path:?} contains the segment \"..\", which nodes refuse; normalise the path \
+            "path {path:?} contains the segment \"..\", which is not allowed; normalise the path \
              first"
         ));
     }

@@ -54,7 +54,7 @@ fn invalid_purge_request_is_rejected_with_reason() {
         (json!({}), "nothing to purge"),
         (json!({ "url": "http://a.example/" }), "unknown field `url`"),
         (json!({ "all": true }), "a host is required"),
-        (json!({ "hosts": ["a.example"] }), "a host requires"),
+        (json!({ "hosts": ["a.example"] }), "a host must be combined with"),
         (json!({ "hosts": ["a.example:80"], "all": true }), "must not include a port"),
         (json!({ "urls": ["a.example/a"] }), "must start with http://"),
         (json!({ "urls": ["http:///a"] }), "invalid host"),

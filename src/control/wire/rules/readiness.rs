@@ -16,8 +16,8 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "rule {ready} lists rule {required} in ready.rules, but {required} has no health.active, so \
-     an idle node cannot tell whether its targets are healthy; configure targets with \
-     health.active in {required}, or remove it from ready.rules"
+     idle nodes cannot determine target health; add health.active to {required}, or remove the \
+     rule from ready.rules"
 )]
 pub struct NoHealthCheck {
     ready: RuleId,

@@ -65,7 +65,7 @@ impl Neighbourhood {
                 && has_replacement
                 && held.len() >= far
             {
-                debug!(peer = %old, "replacing a far neighbour as part of periodic rotation");
+                debug!(peer = %old, "replacing a distant neighbour (periodic rotation)");
                 self.demote(*old);
             }
         }

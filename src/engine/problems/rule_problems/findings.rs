@@ -91,7 +91,7 @@ fn group_next_step(group: &[RuleIncident<'_>]) -> NextStep {
     match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged) {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
             NextStep::advise(
-                "if that is not intended, undo this commit",
+                "if this is unintended, undo this commit",
                 format!("tradewind rollback {} --yes", change.after.revision.0),
             )
         }
@@ -116,7 +116,7 @@ impl RuleIncident<'_> {
             Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
             Symptom::Rejected => format!("get {rejected_with} from a target"),
             Symptom::Refused => "are refused".into(),
-            Symptom::Unfinished => "get a response that hangs until their clients give up".into(),
+            Symptom::Unfinished => "stall mid-response until the client disconnects".into(),
             Symptom::Redirected => "get a redirect from a target instead of a page".into(),
             Symptom::Empty => "get an empty page from a target".into(),
             Symptom::Slow => match slowest(self.watch) {
@@ -125,7 +125,7 @@ impl RuleIncident<'_> {
                 }
                 (_, usual) => format!("are much slower than the usual {usual:.0} ms"),
             },
-            _ => "get no response before their clients give up".into(),
+            _ => "get no response before the client disconnects".into(),
         }
     }
 
@@ -137,11 +137,11 @@ impl RuleIncident<'_> {
             // previous rule.
             (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
                 let command = format!("tradewind rule delete {}", change.id);
-                NextStep::advise("if that is not intended, delete the new rule", command)
+                NextStep::advise("if this is unintended, delete the new rule", command)
             }
             (Some(change), ..) => change.undo_step(),
             (None, Some(address), _) => NextStep::advise(
-                &format!("check the service at {address}, or look for a recent change"),
+                &format!("check the service at {address}, and review recent changes"),
                 history,
             ),
             (None, None, None) => self.next_at_location(),
@@ -159,7 +159,7 @@ impl RuleIncident<'_> {
             match (self.location.path_or_host(), self.location.origin(), self.location.server()) {
                 (Some(path), ..) => format!("check how the application handles {path}"),
                 (_, Some(origin), _) if is_answered => {
-                    format!("check whether the targets block or limit {origin}")
+                    format!("check whether the targets block or rate-limit {origin}")
                 }
                 (_, Some(origin), _) => {
                     format!(

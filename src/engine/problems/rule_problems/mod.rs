@@ -363,7 +363,7 @@ impl<'a> RuleFacts<'a> {
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
             let nodes = reported.node_names();
             let region = &reported.problem.region;
-            causes.clauses.push(format!("{nodes} cannot reach region {region} over relays"));
+            causes.clauses.push(format!("{nodes} cannot reach region {region} through relays"));
             causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
         }
@@ -372,8 +372,7 @@ impl<'a> RuleFacts<'a> {
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
             causes.clauses.push(format!("the requests exceed limits.maxInFlight of {by}"));
-            let advice =
-                "check whether the targets have slowed down, and otherwise raise the limit";
+            let advice = "check whether the targets have slowed down; if not, raise the limit";
             causes
                 .next
                 .get_or_insert_with(|| NextStep::advise(advice, format!("tradewind get {by}")));

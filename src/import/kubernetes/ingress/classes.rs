@@ -174,7 +174,7 @@ impl<'a> IngressClasses<'a> {
         for name in &self.chosen {
             let flag = format!("--ingress-class {name}");
             if self.is_live && self.object(name).is_none() {
-                let what = "no IngressClass matches both this name and --controller";
+                let what = "no IngressClass matches both this class name and --controller";
                 all.note(&flag, Note::fault(what, "create the IngressClass, or correct the flags"));
                 // Mark the input as incomplete, so that a mistyped flag does not delete the rules
                 // of the Ingresses that it was meant for.

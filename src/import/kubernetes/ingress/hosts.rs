@@ -160,7 +160,7 @@ impl IngressHost<'_> {
     pub(super) fn passthrough_note(&self, name: &str, ingress: &Ingress<'_>) -> Option<Note> {
         if name.is_empty() || !self.paths.iter().any(|(_, entry)| is_root(entry)) {
             let what = "ssl-passthrough requires a host with the path /";
-            return Some(Note::closing(what, "add that path, or remove the annotation"));
+            return Some(Note::closing(what, "add the path /, or remove the annotation"));
         }
 
         let (other, _) = self.paths.iter().find(|(other, _)| {
@@ -172,7 +172,7 @@ impl IngressHost<'_> {
             "ssl-passthrough would bypass the access restrictions of {}",
             other.object.source()
         );
-        Some(Note::closing(what, "move that Ingress to a separate host"))
+        Some(Note::closing(what, "move the restricted Ingress to a separate host"))
     }
 
     /// Returns a closing note if the Ingress could rewrite a request to a path that another Ingress

@@ -160,8 +160,7 @@ impl Global {
                 let what = format!(
                     "{location}: the controller may be listening only on a private address"
                 );
-                let instead = "remove the key if nodes are allowed to serve these routes on all their \
-                     addresses";
+                let instead = "remove the key if these routes may be exposed on all node addresses";
                 global.closing_notes.push(Note::closing(what, instead));
             } else if is_listed(&key, NODE_KEYS) {
                 if !is_off(&value) {

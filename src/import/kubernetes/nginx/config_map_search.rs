@@ -138,7 +138,7 @@ impl<'a> ConfigMaps<'a> {
         // there is one, assume the defaults of ingress-nginx.
         if wanted.is_some() && wanted != stored.map(|it| it.full_name()) && self.cluster.is_live() {
             global.note_for_new_routes =
-                Some(Note::closing(format!("{why}, and no earlier copy is available"), instead));
+                Some(Note::closing(format!("{why}, and no stored copy is available"), instead));
         } else if wanted.is_none() && stored.is_none() && !self.is_unreadable() {
             global = Global::without_config_map(DefaultHeaders::assumed());
         }
@@ -156,8 +156,8 @@ impl<'a> ConfigMaps<'a> {
         let what =
             format!("{why}, so sync is using its stored copy of {} ({keys})", stored.full_name());
         let instead = format!(
-            "{instead}. The ConfigMap must contain these keys, or the routes will lose those \
-             settings. The values are stored in rule {}sync.input",
+            "{instead}. Include these keys in the ConfigMap to keep their settings. The previous \
+             values are stored in rule {}sync.input",
             self.cluster.published.prefix
         );
         Note::fault(what, instead)

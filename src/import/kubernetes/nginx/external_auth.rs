@@ -79,7 +79,7 @@ impl ExternalAuth {
             let what = "auth-method: the auth service always receives GET requests";
             draft.note(Note::closing(
                 what,
-                "remove the annotation if the auth service also checks GET requests",
+                "remove the annotation if the auth service can authenticate GET requests",
             ));
         }
 

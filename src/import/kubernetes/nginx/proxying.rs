@@ -67,7 +67,7 @@ pub(super) fn balance(settings: &mut NginxSettings, draft: &mut Draft) {
     match settings.text("affinity").as_deref() {
         Some("cookie") => return session_cookie(settings).apply("affinity", draft),
         Some(other) => {
-            let what = format!("affinity {other} is ignored, as it is in ingress-nginx");
+            let what = format!("affinity {other} is ignored (ingress-nginx also ignores it)");
             draft.note(Note::advice(what, "use `affinity: cookie`"));
         }
         None => {}

@@ -55,7 +55,9 @@ pub(super) fn report_remaining(settings: NginxSettings, draft: &mut Draft) {
             Some((_, missing)) => missing.note(name),
             None if is_listed(name, NOT_PROTECTING) => omitted::note(name, name),
             None if is_listed(name, INCOMPLETE) => Note::closing(
-                format!("{name} has no effect on its own, although it implies authentication"),
+                format!(
+                    "{name} implies authentication, but no authentication method is configured"
+                ),
                 "add auth-type or auth-tls-secret, or remove the annotation",
             ),
             None => ignored(name),
@@ -69,6 +71,6 @@ pub(super) fn report_remaining(settings: NginxSettings, draft: &mut Draft) {
 
 /// The note for a setting that had no effect in ingress-nginx.
 pub(super) fn ignored(name: &str) -> Note {
-    let what = format!("ignoring {name}, which ingress-nginx does not recognise either");
+    let what = format!("ignoring unknown annotation {name} (also unknown to ingress-nginx)");
     Note::new(what, "no action is needed unless the name is misspelt")
 }

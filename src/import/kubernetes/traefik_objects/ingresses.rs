@@ -60,7 +60,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> RouterAnnotation
                 AnnotationEffect::Untranslated(note) if note.closes => unknown.push(key.clone()),
                 AnnotationEffect::Untranslated(note) => all.note(&ingress.source(), note),
                 AnnotationEffect::RequiresHttps => {
-                    let what = format!("{key} is ignored, as it is in Traefik");
+                    let what = format!("{key} is ignored (Traefik also ignores it)");
                     all.note(&ingress.source(), Note::advice(what, "add a redirect to HTTPS"));
                 }
                 AnnotationEffect::Nothing => {}

@@ -165,8 +165,7 @@ fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> 
         if let [file] = &files[..] {
             settings[kind]["users"] = json!(secrets::lines(file));
         } else {
-            let what =
-                format!("{kind}: Secret {secret} with an htpasswd file was not found in the input");
+            let what = format!("{kind}: htpasswd Secret {secret} not found in the input");
             all.note(&object.source(), Note::new(what, "import that Secret too"));
         }
     }

@@ -240,7 +240,7 @@ fn node_uses_version_of_its_rollout_stage_or_falls_back() {
     let refused = staged_data(Some(old), refused, &["n1"]);
     let (status, uses_new, why) = activate(&refused, None);
     assert_eq!((status, uses_new), (Some(201), Some(false)));
-    assert!(why[0].contains("new version in the rollout: the target"), "{why:?}");
+    assert!(why[0].contains("new rule version in the rollout: the target"), "{why:?}");
     let again = activate(&refused, Some(Changed::Everything));
     assert_eq!(again, (Some(201), Some(false), why), "it goes on to say so");
 

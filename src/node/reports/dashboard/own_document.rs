@@ -155,7 +155,7 @@ impl FleetPage {
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check that the node is running and reachable".to_owned();
-                let row = row(name, &known.region, "silent", "not responding to this node");
+                let row = row(name, &known.region, "silent", "unreachable from this node");
                 return NodeEntry { needs_attention: true, next, ..row };
             }
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
@@ -257,8 +257,8 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
     if view.is_provisional {
         let text = "this node is provisional, so it has no neighbours, cannot use relays and does \
             not accept writes";
-        let next =
-            "start an orchestrator or make one reachable; the node will then join automatically";
+        let next = "start an orchestrator or restore connectivity to one; the node will then join \
+             automatically";
         problems.push(Finding::new(
             Severity::Warning,
             ProblemKind::Provisional,
@@ -270,7 +270,7 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
     if !matches!(rules_file, "none" | "ok") {
         let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = format!("failed to load the rules file: {why}");
-        let next = "fix the file; the last valid rules remain active until then".to_owned();
+        let next = "fix the rules file; the last valid rules remain active".to_owned();
         problems.push(Finding::new(Severity::Warning, ProblemKind::RulesFileInvalid, text, next));
     }
 

@@ -89,7 +89,7 @@ async fn keeps_old_account_key_until_rollover_succeeds() {
         replaced_and_revoked(&orchestrator, &authority).await;
 
         let text = problem(orchestrator.shared(), "acme_account").await;
-        assert!(text.contains("account key, which may be exposed"), "{text}");
+        assert!(text.contains("possibly compromised ACME account key"), "{text}");
         assert_eq!(authority.state().keys, before);
 
         authority.state().key_changes = KeyChanges::Work;

@@ -76,10 +76,7 @@ pub(crate) fn propagation(
         (revision, _) => Revision(revision),
     };
     if revision > head.revision {
-        return Err(Status::out_of_range(format!(
-            "the ledger is only at revision {}",
-            head.revision
-        )));
+        return Err(Status::out_of_range(format!("the latest rule revision is {}", head.revision)));
     }
 
     // Count only rejections of the rule versions that this revision wrote.

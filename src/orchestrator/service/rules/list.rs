@@ -23,7 +23,7 @@ pub(super) fn page(
     let ListRulesRequest { page_size, page_token, prefix, host } = request;
     if !page_token.is_empty() && RuleId::parse(page_token).is_none() {
         return Err(Status::invalid_argument(
-            "invalid page_token: it must come from an earlier response; omit it for the first page",
+            "invalid page_token: expected a token from a previous response; omit it for the first page",
         ));
     }
     let size = match *page_size as usize {

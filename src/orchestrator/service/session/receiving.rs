@@ -51,7 +51,7 @@ impl NodeStream {
 
                     let is_ledger = matches!(message.kind, Some(Kind::Ledger(_)));
                     if is_ledger && self.fetching().is_none() {
-                        return Err(Status::invalid_argument("received a ledger that was not requested"));
+                        return Err(Status::invalid_argument("received an unsolicited rule ledger"));
                     }
 
                     // A large message arrives in parts, which the reader assembles.
@@ -61,7 +61,7 @@ impl NodeStream {
 
                     if let FromNode::HandIn(overrides) = received {
                         if waiting.len() + overrides.len() > limits::OVERRIDES {
-                            return Err(Status::resource_exhausted("too many pending overrides"));
+                            return Err(Status::resource_exhausted("too many pending rule overrides"));
                         }
                         waiting.extend(overrides);
                     } else {
@@ -70,7 +70,7 @@ impl NodeStream {
                 }
                 _ = self.wait_until_unfenced(&mut changed), if !waiting.is_empty() => {}
                 () = self.idle_timeout() => {
-                    return Err(Status::aborted("closing the stream because the node has been idle for too long"));
+                    return Err(Status::aborted("closing the node's stream after an idle timeout"));
                 }
             }
 
@@ -147,7 +147,7 @@ impl NodeStream {
         let read = tokio::task::spawn_blocking(move || {
             offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
         });
-        let read = read.await.map_err(|_| Status::internal("failed to read the ledger"))?;
+        let read = read.await.map_err(|_| Status::internal("failed to read the rule ledger"))?;
         let ledger = read.map_err(|why| Status::invalid_argument(format!("the ledger {why}")))?;
 
         let Some(asked) = self.fetching().take() else { return Ok(()) };
@@ -159,7 +159,10 @@ impl NodeStream {
         // Close the stream if the node's ledger has changed since its hello. The sending loop would
         // otherwise start from an outdated head.
         if moved_on {
-            Err(Status::aborted("the node's ledger has changed since its hello; reconnect"))
+            Err(Status::aborted(
+                "the node's rule ledger has changed since its hello message; \
+                reconnect",
+            ))
         } else {
             Ok(())
         }
@@ -180,7 +183,8 @@ impl NodeStream {
             .into_iter()
             .partition(|offered| is_allowed_at(&self.shared, &offered.node, &offered.id));
         for offered in &forbidden {
-            let why = format!("its certificate does not allow it to write rule {}", offered.id);
+            let why =
+                format!("the node's certificate does not permit writes to rule {}", offered.id);
             self.shared.fleet.refusals.note(&offered.node, why.clone(), self.shared.clock.now());
             settled.push(refused(offered, why));
         }
@@ -201,11 +205,11 @@ impl NodeStream {
             // If the driver has decided nothing, close the stream so that the node submits its
             // overrides again.
             let adopted = adopted.map_err(|_| {
-                Status::unavailable("the overrides were not processed; submit them again")
+                Status::unavailable("the rule overrides were not processed; resubmit them")
             })?;
             if adopted.is_empty() {
                 return Err(Status::unavailable(
-                    "the overrides were not processed; submit them again",
+                    "the rule overrides were not processed; resubmit them",
                 ));
             }
             settled.extend(adopted);

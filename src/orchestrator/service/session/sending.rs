@@ -58,7 +58,7 @@ impl NodeStream {
 
             let now = self.shared.clock.now();
             if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
-                return Err(Status::aborted("this node has opened another stream"));
+                return Err(Status::aborted("superseded by a newer stream from the same node"));
             }
 
             // Send the next delta, unless the node's ledger has to be merged first.
@@ -149,7 +149,7 @@ impl NodeStream {
             return Ok(());
         }
 
-        tracing::debug!(node = %self.node, "requesting a node's ledger, which has unknown commits");
+        tracing::debug!(node = %self.node, "node has unknown commits; requesting its rule ledger");
         *self.fetching() = Some(signed.head);
         if view.fence.is_none() {
             let node = self.node.clone();

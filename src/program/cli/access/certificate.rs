@@ -46,7 +46,7 @@ pub(crate) struct AddArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct NameArguments {
-    /// The name, as shown by `certificate list`
+    /// The host name, as shown by `certificate list`
     name: String,
     #[command(flatten)]
     waiting: WaitArguments,
@@ -150,7 +150,8 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Co
     let name = &row.name;
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
-        let why = "the name was modified by an older orchestrator or by another command";
+        let why =
+            "the certificate entry was modified by an older orchestrator or by another command";
         return Err(CommandFailure::failed(format!("--{flag} no longer applies to {name}"))
             .evidence(why)
             .next(format!(

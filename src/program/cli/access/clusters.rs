@@ -85,7 +85,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailu
         }
     };
 
-    say!("logged in at {destination}; token saved to {}", saved.save()?.display());
+    say!("logged in to {destination}; token saved to {}", saved.save()?.display());
     say!("the current fleet is now {name}; to switch, run: tradewind fleet use NAME");
     Ok(())
 }

@@ -27,7 +27,7 @@ pub(crate) struct JoinTokenArguments {
     /// The name of the node: [a-z0-9-]{1,63}
     #[arg(long, required_unless_present = "group")]
     id: Option<String>,
-    /// Create a reusable token for joining this node group, for use in a launch template or
+    /// Create a reusable join token for this node group, for use in a launch template or
     /// Deployment. Anyone with the token can obtain the private keys of all the fleet's
     /// certificates
     #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "replace"])]
@@ -65,15 +65,15 @@ pub(crate) struct TokenArguments {
     prefix: Vec<String>,
     /// Restrict writes to rules for these hosts, such as '*.shop.example.com' (repeatable). '*'
     /// also allows maintenance rules and rules without hosts. With --prefix alone, the token can
-    /// use any host that is not used by a rule outside the prefix
+    /// use any host not claimed by a rule outside the prefix
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// Restrict the token to adding to and using these pools, such as prod/shop or 'prod/*'
+    /// Restrict the token to using, and adding targets to, these pools, such as prod/shop or 'prod/*'
     /// (repeatable). With only this flag, the token can only write rules that add targets to them.
     /// With --prefix or --host but no --pool, it cannot access any pool
     #[arg(long, value_name = "POOL")]
     pool: Vec<String>,
-    /// With --prefix or --host, the token's rules can use only these named ports, such as ssh or
+    /// With --prefix or --host, restrict the token's rules to these named ports, such as ssh or
     /// 'spare-*' (repeatable) [default: only the default listeners]
     #[arg(long, value_name = "NAME")]
     port: Vec<String>,
@@ -81,7 +81,7 @@ pub(crate) struct TokenArguments {
     #[arg(long, default_value = "90d")]
     valid: String,
     /// Save the token to this file, readable only by its owner. Without NAME, create a shared
-    /// cluster token there, unless the file already has one
+    /// cluster token unless the file already contains one
     #[arg(long)]
     out: Option<PathBuf>,
     /// Print your current token, for use with curl, grpcurl or the dashboard
@@ -196,7 +196,7 @@ async fn create(
     let is_shortened = |grant: Grant| !grant.identity.issuers.is_empty() && grant.valid < valid;
     if Grant::parse(&token).is_some_and(is_shortened) {
         eprintln!(
-            "note: this token expires at the same time as yours, at {}",
+            "note: this token cannot outlive your own token, so it expires at {}",
             output::time(expires)
         );
     }

@@ -24,14 +24,15 @@ pub(crate) struct KeysArguments {
 enum KeysCommand {
     /// Replace the cluster key and the fleet's CA; run this on an orchestrator's machine
     Rotate {
-        /// The directory containing cluster.key and authority.key: the orchestrator's --keys, or
-        /// its --data if that is not set [default: the local orchestrator's directory]
+        /// The directory containing cluster.key and authority.key: the orchestrator's --keys
+        /// directory if set, otherwise its --data directory [default: the local orchestrator's
+        /// directory]
         #[arg(long, env = "TRADEWIND_DATA")]
         data: Option<PathBuf>,
     },
     /// Reject all certificates and tokens signed by previous keys
     Retire {
-        /// Retire the keys even if certificates or tokens that they signed are still in use
+        /// Retire the keys even if certificates or tokens signed by them are still in use
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -94,18 +95,18 @@ async fn retire(client: &FleetArguments, yes: bool) -> Result<(), CommandFailure
     if !users.is_empty() && !yes {
         let cause = "certificates or tokens signed by a previous key are still in use";
         return Err(CommandFailure::failed(cause).evidence(users.join(", ")).next(
-            "wait for the nodes to renew their certificates and create new tokens for the other \
-             holders, or reject them now with: tradewind keys retire --yes",
+            "wait for the nodes to renew their certificates, and reissue the remaining tokens; to \
+             invalidate the old credentials now, run: tradewind keys retire --yes",
         ));
     }
 
     match connected.retire_keys().await? {
         0 => say!("no previous keys to retire"),
-        1 => say!(
-            "retired a previous key; certificates and tokens that it signed are no longer valid"
-        ),
+        1 => {
+            say!("retired a previous key; certificates and tokens signed by it are no longer valid")
+        }
         count => say!(
-            "retired {count} previous keys; certificates and tokens that they signed are \
+            "retired {count} previous keys; certificates and tokens signed by them are \
          no longer valid"
         ),
     }

@@ -73,7 +73,7 @@ fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
     } else if revoked.is_unknown {
         format!("revoked the name {name}")
     } else {
-        format!("revoked the tokens of {name}; there is no node with this name")
+        format!("revoked the tokens of {name}; no node found with this name")
     }];
 
     if revoked.drained > 0 {
@@ -119,9 +119,7 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
     let mut text = String::new();
     if !ended.is_empty() {
         let table = tokens::table(ended);
-        text += &format!(
-            "\n\nthese tokens derive from the tokens of {name} and were also revoked:\n{table}"
-        );
+        text += &format!("\n\ntokens derived from those of {name} were also revoked:\n{table}");
         text += "\nreleases up to 0.2.0 do not record issuers; revoke tokens created with those \
          releases by name";
     }
@@ -129,8 +127,8 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
     if !left.is_empty() {
         let table = tokens::table(left);
         text += &format!(
-            "\n\n{name} created these tokens, which were NOT revoked; revoke each holder whose \
-             token {name} may have kept:\n{table}"
+            "\n\n{name} created these tokens, which were NOT revoked; revoke any that {name} may \
+             have kept a copy of:\n{table}"
         );
     }
 
@@ -141,9 +139,7 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if revoked.is_unknown {
         let mut warning = if revoked.is_node {
-            format!(
-                "{name} is not currently in its group; either it has left, or the name is misspelt"
-            )
+            format!("{name} not found in its group; the node has left or the name is misspelt")
         } else {
             format!(
                 "no node or token named {name} was found; its tokens may have expired or been \
@@ -170,7 +166,7 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
     if drain && !revoked.is_node {
         warnings.push(format!("--drain only applies to nodes, and node {name} was not found"));
     } else if drain && revoked.drained == 0 {
-        warnings.push(format!("{name} may still report that it is ready: {DRAIN_BY_ADDRESS}"));
+        warnings.push(format!("{name} may still report ready: {DRAIN_BY_ADDRESS}"));
     }
 
     warnings
@@ -185,7 +181,7 @@ fn check_known(group: &str, known: &[GroupRow]) -> Result<(), CommandFailure> {
     }
 
     let evidence = if names.is_empty() {
-        "there are no groups with known nodes".to_owned()
+        "no groups with known nodes found".to_owned()
     } else {
         format!("known groups: {}", names.join(", "))
     };
@@ -206,7 +202,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
         connected.revoke_group(group, tokens_only, drain).await?;
     if drain && drained < nodes {
         let others = plural(nodes - drained, "node");
-        eprintln!("warning: {others} may still report being ready: {DRAIN_BY_ADDRESS}");
+        eprintln!("warning: {others} may still report ready: {DRAIN_BY_ADDRESS}");
     }
 
     let value = json!({
@@ -221,8 +217,8 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
                 format!("revoked the tokens of group {group}; none of its nodes is connected")
             }
             (_, true) => format!(
-                "revoked the tokens of group {group}; without a new one, the certificates of its \
-                 {running} expire within seven days"
+                "revoked the tokens of group {group}; without a new token, the certificates of \
+                 its {running} will expire within seven days"
             ),
             (_, false) => {
                 format!(
@@ -241,12 +237,13 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
             );
         } else if nodes > 0 && !tokens_only {
             let revoked = if certificates > 0 {
-                ", and the certificates that they serve are being revoked by the CA"
+                ", and their TLS certificates are being revoked by the CA"
             } else {
                 ""
             };
             lines.push(format!(
-                "the revoked nodes still accept clients, but they no longer receive rules or drains \
+                "the revoked nodes still serve clients, but they no longer receive rule updates \
+                 or drain commands \
                  and cannot use relays{revoked}; unless their region is already drained, run this \
                  command again with --drain --force, or replace them immediately"
             ));

@@ -11,7 +11,7 @@ use crate::console::output;
 pub(crate) async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     let tokens = client.connect().await?.tokens().await?;
     output::print(client.output, &json(&tokens), || {
-        if tokens.is_empty() { "no tokens are recorded".to_owned() } else { table(tokens) }
+        if tokens.is_empty() { "no tokens found".to_owned() } else { table(tokens) }
     })?;
     eprintln!("note: operator.token and tokens created by releases up to 0.2.0 are not listed");
     Ok(())

@@ -20,10 +20,9 @@ use crate::console::output;
 #[derive(Debug, Args)]
 pub(crate) struct PutArguments {
     /// A PEM file with the certificate chain, or a certbot or Kubernetes Secret directory. The
-    /// private key must be in the same file, or in a .key file with the same name in the same
-    /// directory
+    /// private key must be in the same file, or in an adjacent .key file with the same base name
     file: PathBuf,
-    /// The PEM file with the private key, if it has a different file name
+    /// The private key file (PEM), if its name differs from the certificate's
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     /// Serve the certificate only for this name (repeatable) [default: all its names]
@@ -35,12 +34,13 @@ pub(crate) struct PutArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArguments {
-    /// The name, as shown by `certificate list` [default: all names uploaded from the --from
+    /// The certificate name, as shown by `certificate list` [default: all names uploaded from
+    /// the --from
     /// source]
     #[arg(required_unless_present = "from")]
     name: Option<String>,
-    /// The source of the certificate to remove if the name has several, as shown in the FROM column
-    /// of `certificate list`. A value ending in a slash, such as kubernetes-secret/, matches all
+    /// Remove only the certificate from this source (the FROM column of `certificate list`). A
+    /// value ending in a slash, such as kubernetes-secret/, matches all
     /// sources with that prefix
     #[arg(long, value_name = "SOURCE")]
     from: Option<String>,
@@ -59,8 +59,8 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), CommandFailure> 
     let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
     if pair.lacks_issuer() {
         eprintln!(
-            "warning: the file does not include the issuer's certificate; unless the issuer is a \
-             root CA, many clients will refuse to connect, so upload the full chain"
+            "warning: the issuer's certificate is missing from the file; upload the full chain, \
+             or clients may fail to connect (unless the issuer is a root CA)"
         );
     }
 
@@ -114,8 +114,8 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFai
             None => format!("nodes no longer serve {what}"),
         }];
         if uploads.keys().any(|source| *source != MANUAL_SOURCE) {
-            let note = "a running `sync --secrets` will upload a Secret again as long as an object \
-             references it";
+            let note = "a running `sync --secrets` will re-upload any Secret that is still \
+                referenced by a Kubernetes object";
             lines.push(note.to_owned());
         }
         output::lines(lines)
@@ -133,7 +133,8 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
         "the fleet cannot renew the certificate for {name} because it was uploaded manually"
     );
     Err(CommandFailure::failed(cause).next(format!(
-        "update its file or Secret, or order a certificate through ACME: tradewind certificate add \
+        "update the certificate file or Secret, or order a certificate through ACME: tradewind \
+         certificate add \
          {name}"
     )))
 }
@@ -167,8 +168,9 @@ pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
         return Vec::new();
     }
 
-    let heading = "the private keys of these uploaded certificates are exposed, and the fleet cannot \
-                   replace them; reissue them with new keys, and revoke the old ones at their CA:";
+    let heading = "the private keys of these uploaded certificates are exposed and cannot be \
+        rotated automatically; reissue the certificates with new keys and revoke the old ones at \
+        their CA:";
     [heading.to_owned()].into_iter().chain(uploads.iter().map(|it| format!("  {it}"))).collect()
 }
 
@@ -224,18 +226,18 @@ impl<'a> States<'a> {
             parts.push(format!("not valid before {}", output::time(row.begins_ms)));
         } else if let Some((.., source)) = issued {
             parts.push(format!(
-                "not in use, because it is self-signed and the one from {source} is not"
+                "not in use: self-signed, so the CA-issued certificate from {source} takes precedence"
             ));
         } else if let Some((.., source)) = longer {
-            parts.push(format!("not in use, because the one from {source} expires later"));
+            parts.push(format!("not in use: the certificate from {source} expires later"));
         }
 
         // Add the problems of its private key.
         if row.digest.is_empty() {
-            parts.push("its private key cannot be decrypted; upload it again".to_owned());
+            parts.push("private key cannot be decrypted; upload the certificate again".to_owned());
         }
         if row.exposed {
-            parts.push("its private key may be exposed".to_owned());
+            parts.push("private key may be exposed".to_owned());
         }
 
         parts.join("; ")
@@ -272,7 +274,7 @@ fn chosen_uploads<'a>(
         }
         None if sources.len() > 1 => {
             let cause =
-                format!("nothing was removed because this name has {} certificates", sources.len());
+                format!("this name matches {} certificates; nothing was removed", sources.len());
             Err(CommandFailure::usage(cause)
                 .next(format!("add --from {}", sources.join(", or --from "))))
         }
@@ -293,8 +295,10 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailu
         [] => return Err(unusable(CertificateError::NoCertificate(Vec::new()).at(path))),
         [first, ..] => {
             let cause = format!("{} contains {} certificate files", path.display(), found.len());
-            let next =
-                format!("upload them one at a time: tradewind certificate put {}", first.display());
+            let next = format!(
+                "upload the certificates one at a time: tradewind certificate put {}",
+                first.display()
+            );
             return Err(CommandFailure::usage(cause).next(next));
         }
     };

@@ -31,10 +31,10 @@ pub(crate) struct CheckArguments {
     /// List problems from this period, such as 12h or 7d, including resolved ones
     #[arg(long, value_name = "DURATION")]
     since: Option<String>,
-    /// Show only problems of this rule
+    /// Show only problems affecting this rule
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
-    /// Keep running, and print each problem when it begins and when it ends
+    /// Keep running, and print each problem when it is detected and when it is resolved
     #[arg(long)]
     watch: bool,
     /// Exit with code 3 on warnings too, such as a target that is still out of service

@@ -72,8 +72,10 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
         Ok(known) => known,
         Err(_) if is_at_node && *force => region,
         Err(unknown) if is_at_node => {
-            return Err(unknown
-                .next("correct the name, or add --force if the region is unknown to this node"));
+            return Err(unknown.next(
+                "check the region name, or add --force to drain a region that this node has \
+                    not discovered",
+            ));
         }
         Err(unknown) => return Err(unknown),
     };
@@ -110,7 +112,8 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
     written?;
 
     if subject.client.fleet.output == Format::Table {
-        let effect = ": its ready rules now return 503, and keep-alive connections will close within a minute";
+        let effect = ": its `ready` rules now return 503, and keep-alive connections will close \
+            within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
         let flags = subject.client.node_flags();
         say!("to see the remaining traffic, run: tradewind status{flags}");
@@ -210,16 +213,16 @@ impl DrainDestination {
         let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
         if !inside.is_empty() {
             return Ok(Some(format!(
-                "the release running on {} does not support region drains, so clients may keep \
-                 connecting there; upgrade these nodes, or remove their addresses from DNS manually",
+                "region drains are not supported by the release on {}, so clients may keep \
+                 connecting; upgrade these nodes, or remove their addresses from DNS manually",
                 inside.join(", ")
             )));
         }
 
         Ok((!older.is_empty()).then(|| {
             format!(
-                "older nodes in other regions will reject the drain rule, but this does not affect \
-                 the drain of {region}"
+                "older nodes in other regions will reject the drain rule, which does not affect \
+                 draining {region}"
             )
         }))
     }
@@ -267,7 +270,7 @@ fn older_orchestrator(failure: &CommandFailure) -> Option<CommandFailure> {
 fn rule_id(region: &str) -> Result<RuleId, CommandFailure> {
     drain_rule_id(region).ok_or_else(|| {
         CommandFailure::usage(format!("the region name {region:?} cannot be used in rules"))
-            .next("drain its nodes one by one: tradewind drain NODE")
+            .next("drain the region's nodes individually: tradewind drain NODE")
     })
 }
 
@@ -284,8 +287,8 @@ fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
     let applies = rules.any(|rule| rule.nodes.selects(region, &rule.nodes.labels));
     if !applies {
         eprintln!(
-            "warning: no ready rule applies in region {region}, so draining it will not move any \
-             clients; add a ready rule and point your DNS or BGP health checks at it \
+            "warning: region {region} has no `ready` rule, so draining will not divert any \
+             clients; add one and point your DNS or BGP health checks at it \
              (docs/reference/rules.md#ready)"
         );
     }

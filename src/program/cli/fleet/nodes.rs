@@ -17,7 +17,7 @@ pub(crate) struct ForgetArguments {
     /// The name of the node
     #[arg(add = completion::nodes(), required_unless_present = "group")]
     pub(crate) name: Option<String>,
-    /// Remove this node group's lost nodes. Tokens and certificates are not revoked
+    /// Remove the lost nodes in this node group. Tokens and certificates are not revoked
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     pub(crate) group: Option<String>,
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub(crate) async fn drain(
         None => client.connect_to_write().await?.set_draining(name, draining, keep).await?,
     };
     if keep && !kept {
-        let cause = format!("{name} is out of service, but only until it restarts");
+        let cause = format!("{name} is out of service until its next restart");
         return Err(CommandFailure::failed(cause)
             .next("upgrade the node and the orchestrators to use --keep"));
     }

@@ -36,20 +36,20 @@ pub(crate) enum SilenceCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List the silences
+    /// List silences
     List(FleetArguments),
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PagingArguments {
-    /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a problem kind to
+    /// A problem id from `check --since 1h`, such as node_gone:fra1, or a problem kind to
     /// match all problems of that kind
     problem: Option<String>,
-    /// Match all problems of this rule
+    /// Match all problems affecting this rule
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
-    /// Match all problems of this node
+    /// Match all problems affecting this node
     #[arg(long, add = completion::nodes())]
     node: Option<String>,
 }
@@ -109,7 +109,7 @@ async fn add(
 
     let open = orchestrator.journal(Duration::ZERO).await?;
     if open.iter().flat_map(|it| &it.silence).all(|it| it.name != *name) {
-        lines.push("  it does not match any open problem".to_owned());
+        lines.push("  the silence matches no open problems".to_owned());
     }
     for problem in open {
         match &problem.silence {

@@ -66,7 +66,8 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
     let fields = arguments.fields()?;
     let request = fields.parse().map_err(|invalid| {
         CommandFailure::usage(invalid.to_string()).next(
-            "tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag TAG or --all",
+            "run tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag \
+             TAG or --all",
         )
     })?;
 
@@ -85,7 +86,9 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
 
     output::print(client.fleet.output, &response, || summary(request.purges.len(), &response))?;
     for tag in arguments.tag.iter().filter(|tag| tag.contains([',', ' '])) {
-        eprintln!("warning: {tag:?} was purged as one tag; repeat --tag to purge several");
+        eprintln!(
+            "warning: {tag:?} was treated as a single tag; repeat --tag to purge multiple tags"
+        );
     }
     for warning in texts(&response["warnings"]) {
         eprintln!("warning: {warning}");
@@ -158,11 +161,11 @@ fn summary(purges: usize, response: &Value) -> String {
 
     if count("withoutCache") > 0 {
         let older = plural(count("withoutCache"), "node");
-        lines.push(format!("skipped {older} running an older release without a cache"));
+        lines.push(format!("skipped {older} running an older release with no cache support"));
     }
     if count("absent") > 0 {
         lines.push(format!(
-            "unreachable, will be purged after reconnecting: {}",
+            "unreachable nodes (will apply the purge on reconnect): {}",
             nodes(progress, "absent")
         ));
     }

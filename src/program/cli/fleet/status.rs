@@ -101,7 +101,7 @@ fn fleet_text(fleet: &FleetStatus, all: bool) -> String {
     }
 
     let mut text = tables.join("\n\n");
-    text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));
+    text.push_str(&format!("\n\ncurrent rules revision: {}", fleet.revision));
     if fleet.epoch > 1 {
         text.push_str(&format!(" of epoch {}", fleet.epoch));
     }

@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> 
     drop(requests);
 
     // Print requests until the streams of all nodes have ended.
-    let mut last = CommandFailure::failed("all nodes closed their request streams");
+    let mut last = CommandFailure::failed("tap stream closed by all nodes");
     loop {
         tokio::select! {
             Some(request) = received.recv() => show(&request, arguments.client.fleet.output)?,

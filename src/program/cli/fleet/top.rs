@@ -129,7 +129,7 @@ fn text(document: &FleetDocument) -> String {
 
 fn traffic_summary(traffic: &Figures) -> String {
     if traffic.traffic_unknown {
-        return "traffic is unknown because no node is reporting stats".to_owned();
+        return "no traffic data: no nodes are reporting stats".to_owned();
     }
     if traffic.requests_per_second.is_none() {
         return "no traffic stats yet".to_owned();

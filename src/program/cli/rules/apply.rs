@@ -51,8 +51,8 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     // With `--node`, write at that node instead of the orchestrator.
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
-            let cause = "--rollout requires an orchestrator, because a node cannot compare its \
-             results with other nodes";
+            let cause = "--rollout requires an orchestrator, because a single node cannot compare \
+                metrics across the fleet";
             return Err(CommandFailure::usage(cause).next("omit --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
@@ -124,7 +124,7 @@ fn confirm_deletions(
     }
 
     for write in gone.iter().take(MAX_LISTED_DELETIONS) {
-        eprintln!("{}   v{}   not in the files", write.id, write.expected.unwrap_or(0));
+        eprintln!("{}   v{}   not in the rule files", write.id, write.expected.unwrap_or(0));
     }
     if gone.len() > MAX_LISTED_DELETIONS {
         eprintln!(
@@ -199,7 +199,7 @@ fn written_text(response: &Value) -> String {
         let state = one["state"].as_str().unwrap_or("?");
         let mut why = one["why"].as_str().map_or(String::new(), |why| format!(": {why}"));
         if one["endedRollout"] == true {
-            why.push_str("; this ends its rollout");
+            why.push_str("; this ends the rule's rollout");
         }
         lines.push(format!("{id}   v{}   {state} here (through {through}){why}", one["version"]));
     }

@@ -26,7 +26,7 @@ pub(crate) struct ApplyArguments {
     pub(crate) wait: WaitArguments,
     #[command(flatten)]
     pub(crate) rollout: StagingArguments,
-    /// Apply only if the rule is currently at this version; 0 means that it must not exist.
+    /// Apply only if the rule is currently at this version; 0 means the rule must not exist.
     /// Requires a single rule
     #[arg(long)]
     pub(crate) if_version: Option<u64>,
@@ -50,7 +50,7 @@ pub(crate) struct GetArguments {
     /// Show an earlier version from the orchestrator's history
     #[arg(long, value_name = "VERSION")]
     pub(crate) version: Option<u64>,
-    /// Include the settings of the sites that apply to the rule, and show where each comes from
+    /// Include settings inherited from sites, and show the source of each
     #[arg(long, conflicts_with = "version")]
     pub(crate) effective: bool,
 }
@@ -82,9 +82,9 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List the stored versions of a rule, or the commits of all rules
+    /// List the stored versions of a rule, or the commit history for all rules
     History {
-        /// The rule [default: all rules]
+        /// The rule id [default: all rules]
         #[arg(add = completion::rules())]
         id: Option<String>,
         /// How far back to list: a duration such as 12h or 7d, a date or time such as 2026-05-31 or
@@ -102,7 +102,7 @@ pub(crate) enum RuleCommand {
         /// The version to restore [default: the latest version with different contents]
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
-        /// Restore the edit that lost a conflict after a network partition
+        /// Restore the version that was overridden in a conflict after a network partition
         #[arg(long, conflicts_with = "to")]
         conflict: bool,
         #[command(flatten)]
@@ -133,7 +133,7 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// Delete archived versions of a rule, and accept the result of its conflict
+    /// Delete archived versions of a rule, and accept the conflict resolution
     Discard {
         /// The rule id
         #[arg(add = completion::rules())]
@@ -146,7 +146,7 @@ pub(crate) enum RuleCommand {
     },
     /// List pairs of rules that match the same requests; the older rule takes precedence
     ///
-    /// If two sites have the same host, the protection of both applies. All other settings come
+    /// If two sites have the same host, the access restrictions of both apply. All other settings come
     /// from the older site.
     Conflicts(FleetOnlyArguments),
     /// Watch for rule changes and print them as they happen
@@ -173,7 +173,7 @@ pub(crate) struct ExplainArguments {
     /// A request header, as NAME: VALUE
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
-    /// The client address, for rules that depend on it
+    /// The client address, for rules that match or filter by client IP
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) from: Option<String>,
     /// The address of the CDN or proxy that forwards the request, for `peerAddress` [default: same

@@ -133,7 +133,7 @@ fn say_applied(applied: &AppliedCommit, dry_run: bool) {
         };
         let id = &rule.id;
         let to = rule.version;
-        let ended = if rule.ended_rollout { "; this ends its rollout" } else { "" };
+        let ended = if rule.ended_rollout { "; this ends the rule's rollout" } else { "" };
 
         match rule.outcome.as_str() {
             "unchanged" => say!("{id:longest$}   v{to}   unchanged"),
@@ -177,8 +177,8 @@ impl WaitArguments {
         if self.wait.is_none() {
             return Ok(());
         }
-        let cause =
-            "--wait requires an orchestrator, because a node only knows the state of its own rules";
+        let cause = "--wait requires an orchestrator, because a single node cannot track fleet-wide \
+             propagation";
         Err(CommandFailure::usage(cause).next("omit --node or --wait"))
     }
 }
@@ -186,7 +186,7 @@ impl WaitArguments {
 fn read_share(text: &str) -> Result<f64, CommandFailure> {
     let wrong = || {
         CommandFailure::usage(format!(
-            "--wait={text} is invalid: expected all or a percentage such as 90%"
+            "invalid --wait={text}: expected all or a percentage such as 90%"
         ))
     };
     match text {
@@ -273,7 +273,7 @@ impl Wait {
             return Ok(());
         }
         if state.connected == 0 {
-            let cause = "the change was saved, but no node is connected to apply it";
+            let cause = "the change was saved, but no nodes are connected to apply it";
             return Err(CommandFailure::not_met(cause).next("tradewind status"));
         }
 
@@ -281,7 +281,7 @@ impl Wait {
             state.rejections.iter().map(|one| one.node.as_str()).collect();
         if refusing.is_empty() || !state.waiting.is_empty() {
             let cause = format!(
-                "the change is not active on enough nodes after {:?}",
+                "timed out waiting for the change to reach enough nodes after {:?}",
                 self.effective_timeout()
             );
             return Err(CommandFailure::not_met(cause)

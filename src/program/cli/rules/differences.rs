@@ -45,7 +45,7 @@ pub(crate) struct DiffArguments {
 /// Which rules are deleted because no file has them.
 #[derive(Debug, Default, Args)]
 pub(crate) struct PruneArguments {
-    /// Also delete rules that are not in the files
+    /// Also delete rules that are not in the rule files
     #[arg(long)]
     pub(crate) prune: bool,
     /// With --prune, delete only rules with this id prefix
@@ -299,4 +299,4 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
 }
 
 /// Why `--prune` deletes a rule.
-pub(super) const NOT_IN_FILES: &str = "not in the files";
+pub(super) const NOT_IN_FILES: &str = "not in the rule files";

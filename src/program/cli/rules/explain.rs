@@ -198,7 +198,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         text.push_str(&format!("\n{}\n  next: {}", one_line(what), one_line(&or_dash(Some(next)))));
     }
     for set in explained.sets_out.iter().flatten() {
-        let why = "none of its targets is available, so its traffic goes to the other sets";
+        let why = "no targets available; traffic fails over to the other target sets";
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
     }
 
@@ -272,7 +272,8 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
             .into_owned();
     };
     if explained.action.as_deref() == Some("rejected") {
-        let why = "would protect the request, but this node rejects it and responds with 503";
+        let why = "restricts access for this request, but the rule was rejected by this node, \
+            which responds with 503";
         return format!("rule {} {why}", one_line(rule));
     }
 
@@ -281,12 +282,12 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
     lines.extend(own_response(explained));
     lines.extend(explained.sites.iter().map(|id| format!("the site {id} applies")));
     let protecting = explained.protected_by.iter();
-    lines.extend(protecting.map(|id| format!("the protection of {id} also applies")));
+    lines.extend(protecting.map(|id| format!("access restrictions from {id} also apply")));
 
     if explained.status.is_none() {
         lines.push(format!(
-            "note: this node runs an older release whose explanation ignores authentication and \
-             rate limits; to see them, run `tradewind rule get {rule} --effective`"
+            "note: this node runs an older release that omits authentication and rate limits from \
+             this output; to see them, run `tradewind rule get {rule} --effective`"
         ));
     }
 
@@ -302,7 +303,7 @@ fn own_response(explained: &ExplanationDocument) -> Option<String> {
         "redirect" => format!("redirects to {} with status {status}", one_line(&location)),
         "access" => format!("a filter refuses the request with status {status}"),
         "close" => "a filter closes the connection without a response".to_owned(),
-        "preflight" => format!("a filter responds to the preflight with status {status}"),
+        "preflight" => format!("a filter responds to the CORS preflight with status {status}"),
         "maintenance" if status == 503 => {
             "the host is in maintenance: the proxy responds with status 503".to_owned()
         }
@@ -328,7 +329,7 @@ mod tests {
             "rule": "shop", "version": 3, "targets": [target], "sites": ["office"], "settings": [filter],
         });
         let shown = text(&read(&response).unwrap(), &StatusDocument::default());
-        for part in ["rule shop v3", "site office", "ignores authentication", "100.0 %"] {
+        for part in ["rule shop v3", "site office", "omits authentication", "100.0 %"] {
             assert!(shown.contains(part), "{part}: {shown}");
         }
         assert!(!shown.contains('{'), "{shown}");

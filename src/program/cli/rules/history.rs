@@ -191,7 +191,7 @@ pub(super) async fn roll_back(
         // the deletion. A new rule that is still rolling out is deleted without asking, as `rollout
         // abort` would do.
         if write.data.is_none() && !is_staged && can_ask() {
-            ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
+            ask(&format!("Rule {id} was created by its last change. Delete the rule?"))?;
         }
         write
     };
@@ -324,7 +324,7 @@ fn find(
         versions.into_iter().partition(was_active);
     used.into_iter().chain(others).find(|one| is_wanted(one)).ok_or_else(|| {
         let what = if known.len() < 2 { "earlier" } else { "such" };
-        CommandFailure::failed(format!("the history of rule {id} has no {what} version"))
+        CommandFailure::failed(format!("rule {id} has no {what} version in its history"))
             .evidence(format!("available versions: {}", known.join(", ")))
     })
 }

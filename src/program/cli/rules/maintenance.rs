@@ -60,7 +60,7 @@ pub(crate) struct OnArguments {
     /// and others are sent as plain text
     #[arg(long, value_name = "FILE")]
     body_file: Option<PathBuf>,
-    /// When clients should try again, such as 10m
+    /// The Retry-After delay sent to clients, such as 10m
     #[arg(long, value_name = "DURATION")]
     retry_after: Option<String>,
     #[command(flatten)]
@@ -90,7 +90,7 @@ async fn on(arguments: &OnArguments) -> Result<(), CommandFailure> {
     let mut writes = Vec::new();
     for host in &arguments.hosts {
         let rule = maintenance::rule(host, &response).map_err(|problems| {
-            CommandFailure::configuration(format!("{host} cannot be put in maintenance"))
+            CommandFailure::configuration(format!("cannot enable maintenance mode for {host}"))
                 .evidence(problems.to_string())
         })?;
         writes.push(ClientWrite::new(rule.id, Some(rule.data)));
@@ -173,7 +173,7 @@ async fn off(
     if let Some(unknown) = hosts.iter().find(|off| !known.iter().any(|host| same_host(off, host))) {
         let list = known.iter().map(|host| host.as_str()).collect::<Vec<_>>().join(", ");
         let list = if list.is_empty() { "none".to_string() } else { list };
-        return Err(CommandFailure::failed(format!("{unknown} is not in maintenance"))
+        return Err(CommandFailure::failed(format!("{unknown} is not in maintenance mode"))
             .evidence(format!("in maintenance: {list}")));
     }
 
@@ -214,7 +214,7 @@ async fn list(arguments: &FleetArguments) -> Result<(), CommandFailure> {
 
     output::print(arguments.output, &json!(rows), || {
         if rows.is_empty() {
-            return "no host is in maintenance".to_string();
+            return "no hosts are in maintenance mode".to_string();
         }
 
         let word = |row: &Value, key: &str| row[key].as_str().unwrap_or_default().to_string();

@@ -39,7 +39,7 @@ pub(super) async fn check_after(
             .zip(taker.and_then(|it| RuleVersion::oldest(&it).outline()));
         if let Some(kinds) = outlines.and_then(|(rule, taker)| unenforced_protection(&rule, &taker))
         {
-            open.push(format!("  {id}: rule {by} handles its requests without {kinds}"));
+            open.push(format!("  {id}: shadowed by rule {by}, which does not enforce {kinds}"));
         }
     }
 
@@ -48,7 +48,7 @@ pub(super) async fn check_after(
     }
 
     let cause = format!(
-        "the rules were saved, but the protection of {} is not enforced",
+        "the rules were saved, but the access restrictions of {} are not enforced",
         plural(open.len(), "rule")
     );
     Err(CommandFailure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
@@ -86,7 +86,7 @@ const YOUNGEST: WallTime = WallTime(u64::MAX);
 
 fn warn(rule: &str, by: &str) {
     eprintln!(
-        "warning: {rule}: this rule never matches, because rule {by} handles all its requests; \
+        "warning: {rule}: this rule is shadowed by rule {by} and never matches; \
          change the match conditions of either rule"
     );
 }

@@ -49,7 +49,7 @@ pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), Co
 
 pub(super) fn targets_table(targets: &[PoolTarget]) -> String {
     if targets.is_empty() {
-        return "no rule adds a target to the pool".to_owned();
+        return "the pool has no targets".to_owned();
     }
 
     let rows = targets.iter().map(|it| {
@@ -68,7 +68,7 @@ pub(super) fn origins_text(targets: &[TargetEntry]) -> String {
     }
 
     let line = |((pool, rule), urls): (&(String, String), &Vec<String>)| {
-        let text = format!("rule {rule} adds to pool {pool}: {}", urls.join(", "));
+        let text = format!("rule {rule} adds targets to pool {pool}: {}", urls.join(", "));
         format!("\n{}", one_line(&text))
     };
     urls.iter().map(line).collect()

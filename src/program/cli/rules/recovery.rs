@@ -32,10 +32,10 @@ pub(crate) struct RecoverArguments {
     /// blocked again
     #[arg(long)]
     pub(crate) new_fleet: bool,
-    /// Continue even if nodes may have newer rules that they have not sent
+    /// Continue even if newer rules on some nodes may be lost
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Show the nodes and the changes, without recovering
+    /// Show the source nodes and the changes without performing the recovery
     #[arg(long, conflicts_with = "data")]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -92,7 +92,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
     let RecoverArguments { from, new_fleet, yes: accept_loss, client, .. } = arguments;
     if from.is_empty() && !new_fleet {
         let cause =
-            "no nodes are connected to a stopped orchestrator; specify the nodes with --from URL";
+            "recovering a stopped orchestrator requires source nodes; specify them with --from URL";
         return Err(CommandFailure::usage(cause));
     }
 

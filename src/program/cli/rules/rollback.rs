@@ -157,7 +157,7 @@ fn check_undoable(changed: &[RuleChangedSince], revision: u64) -> Result<(), Com
     let all = changed.len();
     let cause = format!("{count} of {all} rules have changed again since revision {revision}");
     let next = format!(
-        "run `tradewind rollback --to {}` to undo all changes since then, or `tradewind rule \
+        "run `tradewind rollback --to {}` to undo all later changes too, or `tradewind rule \
          rollback ID --to VERSION` to roll back a single rule",
         revision - 1
     );

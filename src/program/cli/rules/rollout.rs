@@ -15,7 +15,7 @@ use crate::console::output;
 pub(crate) enum RolloutCommand {
     /// Show rollouts that are in progress or ended in the last hour
     Status {
-        /// The name of a rollout, or of one of its rules [default: all rollouts]
+        /// A rollout name, or the id of a rule in the rollout [default: all rollouts]
         #[arg(default_value = "", hide_default_value = true, add = completion::rules())]
         name: String,
         #[command(flatten)]
@@ -31,7 +31,7 @@ pub(crate) enum RolloutCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct RolloutArguments {
-    /// The name of the rollout, or of one of its rules
+    /// The rollout name, or the id of a rule in the rollout
     #[arg(add = completion::rules())]
     name: String,
     #[command(flatten)]
@@ -71,7 +71,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), CommandFai
     let rollouts = arguments.connect().await?.rollouts(name).await?;
     output::print(arguments.output, &rollouts.iter().map(rollout_json).collect(), || {
         if rollouts.is_empty() {
-            return "no rollouts are in progress or ended in the last hour".to_string();
+            return "no active rollouts, and none ended in the last hour".to_string();
         }
 
         let rows = rollouts.iter().map(status_row);

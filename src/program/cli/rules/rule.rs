@@ -113,7 +113,7 @@ fn rollout_comment(rule: &FetchedRule, rollout: &Rollout) -> String {
     } else {
         let next = rule_data_to_json(&rollout.next).ok();
         let next = next.and_then(|next| to_yaml(&json!({ "data": next })).ok());
-        text.push_str("the new version is shown in this comment, followed by the old version:\n");
+        text.push_str("new version (commented out), followed by the old version:\n");
         text.push_str(&next.unwrap_or_default());
     }
 

@@ -216,7 +216,7 @@ fn parse(
         for (id, problems) in &state.tolerated {
             warnings.extend(problems.list().iter().map(|problem| {
                 format!(
-                    "{id}: accepted because the rule is unchanged, but the next change must fix \
+                    "{id}: unchanged rule accepted, but its next update must fix \
                  {problem}"
                 )
             }));
@@ -251,7 +251,7 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
         }
         Some(translation) => format!(
             "rewrite it as rules: {translation}. See \
-             docs/guides/migrating.md#terms-of-other-proxies for all features"
+             docs/guides/migrating.md#terms-of-other-proxies for the full mapping"
         ),
     };
     CommandFailure::configuration(cause).next(next)

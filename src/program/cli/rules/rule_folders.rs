@@ -61,7 +61,7 @@ impl RuleFolder {
         let was_read = |path: &Path| path.canonicalize().is_ok_and(|it| visited.contains(&it));
         for skipped in self.directories.iter().filter(|path| !was_read(path) && has_rules(path)) {
             eprintln!(
-                "warning: skipped the rules in {}; to use them, pass that directory or add \
+                "warning: skipped the rules in {}; to include them, pass that directory or add \
                  --recursive",
                 skipped.display()
             );
@@ -127,8 +127,8 @@ pub(super) fn check_deletions(
 
     let cause = "--prune would delete rules that are defined in skipped files; nothing was changed";
     Err(CommandFailure::configuration(cause).evidence(Vec::from_iter(conflicts).join("\n")).next(
-        "to keep the rules, add --recursive, and check that their files end in .yaml, .yml or .json; \
-         to delete them, remove their files or run `tradewind rule delete ID` first",
+        "to keep these rules, add --recursive and use .yaml, .yml or .json file names; to delete \
+         them, run `tradewind rule delete ID` or remove the files",
     ))
 }
 

@@ -70,8 +70,8 @@ impl SiteEffects {
     pub(super) fn warn(&self) {
         for (id, _) in self.after.iter().filter(|(_, effect)| effect.rules.is_empty()) {
             eprintln!(
-                "warning: {id}: this site does not affect any rule; compare its `match.hosts` and \
-                 `nodes` with those of your rules (see `tradewind rule list`)"
+                "warning: {id}: this site does not apply to any rule; check its `match.hosts` and \
+                 `nodes` against your rules (see `tradewind rule list`)"
             );
         }
     }

@@ -11,18 +11,17 @@ use crate::console::failure::CommandFailure;
 /// For `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct StagingArguments {
-    /// Apply new versions in stages, and roll them back if they fail more often or are slower
+    /// Apply new versions in stages, and roll back if the error rate or latency increases
     #[arg(long)]
     rollout: bool,
     /// The rollout stages. Each stage is node (a single node), a percentage such as 10%, a region
     /// name, or regions (one region after another) [default: node,10%,regions]
     #[arg(long, value_name = "STAGE,…", value_delimiter = ',', requires = "rollout")]
     stages: Vec<String>,
-    /// End a low-traffic stage after this time, provided that it has received enough requests for a
-    /// decision [default: 1m]
+    /// End a low-traffic stage after this time, once it has enough requests to evaluate [default: 1m]
     #[arg(long, value_name = "TIME", requires = "rollout")]
     stage_time: Option<String>,
-    /// What to do if a stage has too few requests for a decision: wait, or continue=30m or
+    /// What to do if a stage has too few requests to evaluate: wait, or continue=30m or
     /// revert=30m to act that long after the stage began [default: wait]
     #[arg(long, value_name = "ACTION", requires = "rollout")]
     if_unclear: Option<String>,

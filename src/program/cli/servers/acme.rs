@@ -29,8 +29,8 @@ pub(crate) struct AcmeArguments {
     /// `serve`
     #[arg(long, env = "TRADEWIND_ACME_RULES")]
     acme_rules: bool,
-    /// Order certificates on demand, for the server names that clients request. The application at
-    /// this URL receives URL?domain=NAME, and allows the order with any 2xx status
+    /// Order certificates on demand, for the server names that clients request. Each name is
+    /// checked with a request to URL?domain=NAME; any 2xx response allows the order
     #[arg(long, env = "TRADEWIND_ACME_ASK", value_name = "URL")]
     acme_ask: Option<String>,
     /// Verify the --acme-ask endpoint with the CAs in this PEM file [default: the public and system
@@ -44,7 +44,7 @@ pub(crate) struct AcmeArguments {
     /// The certificate profile, such as shortlived or tlsserver [default: chosen by the CA]
     #[arg(long, env = "TRADEWIND_ACME_PROFILE", value_name = "NAME")]
     acme_profile: Option<String>,
-    /// The key id of your account with the CA (external account binding); needs
+    /// The external account binding (EAB) key id from the CA; requires
     /// --acme-account-key-file
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT", value_name = "ID")]
     acme_account: Option<String>,
@@ -101,7 +101,7 @@ impl AcmeArguments {
         };
         if let Some(url) = self.acme_ask.as_ref().filter(|url| !is_http(url)) {
             let cause = format!(
-                "--acme-ask {url} is not a valid URL; expected one such as http://10.0.0.5:9000/allow"
+                "invalid --acme-ask {url}: expected a URL such as http://10.0.0.5:9000/allow"
             );
             return Err(CommandFailure::configuration(cause));
         }
@@ -248,7 +248,7 @@ mod tests {
                 "invalid base64 key",
             ),
             (&["--acme", "letsencrypt", "--acme-dns-hook", file], "program not found"),
-            (&["--acme", "letsencrypt", "--acme-ask", "shop"], "not a valid URL"),
+            (&["--acme", "letsencrypt", "--acme-ask", "shop"], "expected a URL"),
             (&["--acme", "letsencrypt", "--acme-ask-ca", file], "contains no certificate"),
         ] {
             let why = settings(words).unwrap_err();

@@ -68,4 +68,4 @@ pub(super) fn failure(error: JoinError) -> CommandFailure {
 
 const CREDENTIAL: &str = "tradewind.join-token";
 const ANOTHER_TOKEN: &str = "start the node with a new token from `tradewind join-token`";
-const CANNOT_JOIN: &str = "the node cannot join the fleet";
+const CANNOT_JOIN: &str = "failed to join the fleet";

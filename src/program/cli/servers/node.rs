@@ -49,7 +49,9 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
     let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;
     let passed = InheritedSockets::from_service_manager().map_err(|error| {
-        CommandFailure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+        CommandFailure::configuration(format!(
+            "cannot use the sockets passed in LISTEN_FDS: {error}"
+        ))
     })?;
 
     // The control tasks of a node share one thread; see `node/blocking.rs`.
@@ -127,11 +129,11 @@ async fn start(
     let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
     let running = started.map_err(|error| match error {
         NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
-        NodeError::NoRules => {
-            CommandFailure::configuration(format!("hot restart aborted: {error}"))
-                .evidence(format!("--data is {}", data.display()))
-                .next("use the data directory of the running process, which is still serving")
-        }
+        NodeError::NoRules => CommandFailure::configuration(format!(
+            "hot restart aborted: {error}"
+        ))
+        .evidence(format!("--data is {}", data.display()))
+        .next("use the same data directory as the running process; that process keeps serving"),
         other => CommandFailure::failed(format!("failed to start the node: {other}")),
     })?;
     Ok((running, before, restart_socket))
@@ -333,7 +335,7 @@ pub(super) fn node_options(
     if !region.is_empty() && !can_name_region(&region) {
         tracing::warn!(
             %region,
-            "rules cannot select this region in nodes.regions; region names may only contain \
+            "this region name cannot be used in a rule's nodes.regions; region names may only contain \
              letters, digits and -_./ and must start and end with a letter or digit"
         );
     }

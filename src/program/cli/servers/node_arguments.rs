@@ -21,8 +21,8 @@ pub(crate) struct NodeArguments {
     #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
     pub(crate) id: String,
     /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
-    /// token provides the node's name, region, certificate and orchestrator. A node that has joined
-    /// keeps its name. A node in a group rereads the file to renew its certificate [default: the
+    /// token provides the node's name, region, certificate and orchestrator. An already joined
+    /// node keeps its name. A node in a group rereads the file to renew its certificate [default: the
     /// systemd credential tradewind.join-token, if there is one]
     #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
     pub(crate) join: Option<String>,
@@ -47,8 +47,8 @@ pub(crate) struct NodeArguments {
         value_parser = listener
     )]
     pub(crate) peer_listen: Option<SocketAddr>,
-    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). The node discovers the other
-    /// orchestrators from it
+    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). Other orchestrators are
+    /// discovered automatically
     #[arg(
         long = "orchestrator",
         env = "TRADEWIND_ORCHESTRATOR",
@@ -57,7 +57,7 @@ pub(crate) struct NodeArguments {
     )]
     pub(crate) orchestrators: Vec<String>,
     /// The peer port of another node, used to discover the fleet. A node in a group fetches its
-    /// rules from there if it cannot join through an orchestrator (repeatable)
+    /// rules from this seed node if it cannot join through an orchestrator (repeatable)
     #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
     pub(crate) seeds: Vec<String>,
     /// The --relay-listen port of a node in another region, in addition to the relays provided by
@@ -84,8 +84,7 @@ pub(crate) struct NodeArguments {
     /// A rules file, reloaded when it changes; rules from other sources take precedence
     #[arg(long, env = "TRADEWIND_RULES")]
     pub(crate) rules: Option<PathBuf>,
-    /// A trusted cluster key, as 64 hexadecimal digits (repeatable) [default: the first key that
-    /// the node sees]
+    /// A trusted cluster key, as 64 hexadecimal digits (repeatable) [default: trust on first use]
     #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
     pub(crate) trust: Vec<String>,
     /// Enable hot restarts: a new process takes over the running node's listeners through this Unix socket
@@ -98,8 +97,8 @@ pub(crate) struct NodeArguments {
     /// Control traffic is not encrypted, so use this only on a trusted network
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// How nodes authenticate to each other with the shared token. With signed, they only sign
-    /// their requests. With compatible, they also send the token itself to nodes that do not
+    /// How nodes authenticate to each other with the shared token. `signed` only signs requests;
+    /// `compatible` also sends the token itself to nodes that do not
     /// support signatures [default: compatible, with a notice once all nodes accept signatures]
     #[arg(long, env = "TRADEWIND_PEER_AUTH", value_name = "compatible|signed")]
     pub(crate) peer_auth: Option<PeerAuth>,
@@ -119,11 +118,11 @@ pub(crate) struct CommonArguments {
     #[command(flatten)]
     pub(crate) traffic: TrafficArguments,
     /// The URL at which other nodes reach the peer port, for a node behind NAT: http://ADDRESS:PORT
-    /// [default: the source address of its connections to them]
+    /// [default: the source address of this node's outgoing peer connections]
     #[arg(long, env = "TRADEWIND_PEER_ADVERTISE")]
     pub(crate) peer_advertise: Option<String>,
-    /// Allow targets on the node's own machine in this network, such as 127.0.0.0/8. Not needed if
-    /// all ports of the node are on loopback (repeatable)
+    /// Allow targets on the local machine within this network, such as 127.0.0.0/8. Not needed
+    /// if the node listens only on loopback (repeatable)
     #[arg(
         long = "allow-target",
         env = "TRADEWIND_ALLOW_TARGET",
@@ -133,14 +132,14 @@ pub(crate) struct CommonArguments {
     pub(crate) allow_target: Vec<String>,
     #[command(flatten)]
     pub(super) access_log: AccessLogArguments,
-    /// On shutdown, how long the node reports that it is not ready before it refuses connections
+    /// On shutdown, how long the node fails readiness checks before it stops accepting connections
     #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
     pub(crate) drain_delay: String,
     /// How long in-flight requests may take to finish [default: 15s on shutdown, 5m after a hot
     /// restart]
     #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT")]
     pub(crate) drain_timeout: Option<String>,
-    /// The number of threads that serve clients; 0 means one per core
+    /// The number of worker threads for client traffic; 0 means one per core
     #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
     pub(crate) traffic_threads: usize,
 }

@@ -21,7 +21,8 @@ pub(crate) struct NotifyArguments {
     /// CAs]
     #[arg(long, env = "TRADEWIND_NOTIFY_CA", value_name = "FILE")]
     notify_ca: Option<PathBuf>,
-    /// How long a non-urgent error must last before it is posted. With 20s, all errors are posted
+    /// How long a non-urgent error must persist before a notification is sent. With 20s, all
+    /// errors are reported
     /// as quickly as urgent ones [default: 10m]
     #[arg(long, env = "TRADEWIND_NOTIFY_DELAY", value_name = "DURATION")]
     notify_delay: Option<String>,

@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
     begin_server_log();
     let inherited = InheritedSockets::from_service_manager().map_err(|error| {
         let cause =
-            format!("the sockets passed by the service manager (LISTEN_FDS) are unusable: {error}");
+            format!("cannot use the sockets passed by the service manager (LISTEN_FDS): {error}");
         CommandFailure::configuration(cause).next("pass only stream sockets (ListenStream=)")
     })?;
 
@@ -110,7 +110,8 @@ fn token_reconciler(
         return Ok(None);
     }
     if arguments.advertise.is_none() {
-        let cause = "--token-secret requires an advertised address to include in its tokens";
+        let cause =
+            "--token-secret requires an advertised address to embed in the generated tokens";
         return Err(CommandFailure::usage(cause).next("add --advertise HOST"));
     }
 

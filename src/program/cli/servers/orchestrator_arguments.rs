@@ -45,7 +45,7 @@ pub(crate) struct OrchestratorArguments {
     /// The directory that stores the rules and the cluster key
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
     pub(crate) data: PathBuf,
-    /// The host at which other machines reach this orchestrator. Creates the fleet's certificate
+    /// The host that other machines use to reach this orchestrator. Creates the fleet's certificate
     /// authority, and serves with TLS on all interfaces: see `tradewind join-token`
     #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
     pub(crate) advertise: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) struct OrchestratorArguments {
     /// Control traffic is not encrypted, so use this only on a trusted network
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Keep a valid token in an existing Secret of this pod's Kubernetes cluster. For nodes:
+    /// Keep a valid token in an existing Secret in this pod's Kubernetes cluster. For nodes:
     /// secret=NAMESPACE/NAME,group=NAME, optionally with region= and prefix=. For sync:
     /// secret=NAMESPACE/NAME,writer=NAME,prefix=TEXT, optionally with pool= and port=. The token is
     /// stored under `token`, or under key=. In the environment variable, separate multiple values

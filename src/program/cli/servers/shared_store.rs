@@ -22,7 +22,7 @@ pub(crate) struct EtcdArguments {
     /// The etcd user name; requires --etcd-password-file
     #[arg(long, env = "TRADEWIND_ETCD_USER", value_name = "NAME")]
     etcd_user: Option<String>,
-    /// A file with the user's password
+    /// A file with the etcd user's password
     #[arg(long, env = "TRADEWIND_ETCD_PASSWORD_FILE", value_name = "FILE")]
     etcd_password_file: Option<PathBuf>,
 }
@@ -56,11 +56,11 @@ impl EtcdArguments {
 /// `tradewind orchestrator move`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveArguments {
-    /// Copy the rules to this etcd cluster, which orchestrators can then share
+    /// Copy the rules to this etcd cluster, for use as a shared store
     #[arg(long, value_name = "URL", required_unless_present = "from", conflicts_with = "from")]
     to: Option<String>,
-    /// Move the rules from this etcd cluster back to the data directory. Other orchestrators that
-    /// use the cluster then refuse writes
+    /// Move the rules from this etcd cluster back to the data directory. Other orchestrators
+    /// using this cluster will then reject writes
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// The data directory of the stopped orchestrator

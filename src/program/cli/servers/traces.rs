@@ -9,7 +9,7 @@ use tradewind_platform::telemetry::tracer::TraceOptions;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceArguments {
-    /// Export traces to an OpenTelemetry collector: its URL for OTLP over HTTP, such as
+    /// Export traces to the OpenTelemetry collector at this OTLP/HTTP URL, such as
     /// http://127.0.0.1:4318 or https://otel.example.com:4318
     #[arg(long, env = "TRADEWIND_OTLP", value_name = "URL", hide_env_values = true)]
     otlp: Option<String>,

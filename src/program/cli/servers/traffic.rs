@@ -58,8 +58,8 @@ pub(crate) struct TrafficArguments {
         value_parser = https_redirect
     )]
     redirect_https: Option<HttpsRedirect>,
-    /// An address to listen on for requests that other nodes relay to targets reachable only from
-    /// this region (`via: region` in rules); may be the same as a --listen-tls address (repeatable)
+    /// The relay listen address, through which other nodes reach this region's private targets
+    /// (`via: region` in rules); may be the same as a --listen-tls address (repeatable)
     #[arg(
         long = "relay-listen",
         env = "TRADEWIND_RELAY_LISTEN",
@@ -68,8 +68,8 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_relay: Vec<SocketAddr>,
-    /// The IP address and port at which other regions reach --relay-listen, such as those of a TCP
-    /// load balancer; several nodes in a region may share one address [default: same as
+    /// The IP address and port that other regions use to reach --relay-listen, such as a TCP
+    /// load balancer's address; several nodes in a region may share one address [default: same as
     /// --relay-listen]
     #[arg(
         long,
@@ -78,13 +78,13 @@ pub(crate) struct TrafficArguments {
         value_parser = relay_address
     )]
     relay_advertise: Option<SocketAddr>,
-    /// Allow `via: region` requests to detour through a third region when the direct path is down
-    /// or slower, and let this relay carry detours for other nodes
+    /// Allow `via: region` requests to be rerouted through a third region when the direct path
+    /// is down or slower, and let this relay forward such requests for other nodes
     #[arg(long, env = "TRADEWIND_DETOURS", value_name = "on|off", default_value = "on", value_parser = ["on", "off"], hide_possible_values = true)]
     detours: String,
     /// A PEM file with a certificate chain and its key, or a directory of such files, including a
-    /// certbot or Kubernetes Secret directory. The key can also be in a file of the same name that
-    /// ends in .key. The client's server name (SNI) selects the certificate, and the first one is
+    /// certbot or Kubernetes Secret directory. The key can also be in a .key file with the same
+    /// base name. The client's server name (SNI) selects the certificate, and the first one is
     /// the default. Files are reloaded when they change (repeatable)
     #[arg(
         long = "certificate",
@@ -122,13 +122,13 @@ pub(crate) struct TrafficArguments {
     /// --certificate
     #[arg(long = "target-certificate", env = "TRADEWIND_TARGET_CERTIFICATE", value_name = "PATH")]
     target_certificate: Option<PathBuf>,
-    /// The TLS key exchange that is offered to https targets; `classic` is for middleboxes that drop the
+    /// The TLS key exchange offered to https targets; use `classic` with middleboxes that drop the
     /// larger post-quantum ClientHello
     #[arg(long, env = "TRADEWIND_TARGET_KEY_EXCHANGE", value_name = "KIND")]
     #[arg(value_parser = ["post-quantum", "classic"], default_value = "post-quantum")]
     target_key_exchange: String,
-    /// How long a client connection may be idle; set it longer than the idle timeout of a load
-    /// balancer in front of this node
+    /// The idle timeout for client connections; set it higher than that of any load balancer in
+    /// front of this node
     #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
     keep_alive: String,
     /// The maximum number of client connections; 0 means the default [default: based on the open
@@ -139,11 +139,13 @@ pub(crate) struct TrafficArguments {
     #[arg(long, env = "TRADEWIND_MAX_STREAMS", value_name = "N", default_value_t = DEFAULT_STREAMS)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_STREAMS)))]
     max_streams: u32,
-    /// The maximum number of idle connections to all targets; the least useful ones are closed first.
+    /// The maximum number of idle connections across all targets; those least likely to be
+    /// reused are closed first.
     /// 0 means no limit [default: 4096 or 256 per thread, plus the recent peak of concurrent requests]
     #[arg(long, env = "TRADEWIND_MAX_IDLE_TARGET_CONNECTIONS", value_name = "N")]
     max_idle_target_connections: Option<usize>,
-    /// The maximum number of concurrent requests; further ones get a 503. 0 means no limit
+    /// The maximum number of concurrent requests; excess requests are rejected with 503. 0 means
+    /// no limit
     #[arg(
         long,
         env = "TRADEWIND_MAX_REQUESTS",
@@ -151,16 +153,17 @@ pub(crate) struct TrafficArguments {
         default_value_t = shedding::DEFAULT_MAX_REQUESTS
     )]
     max_requests: u32,
-    /// Refuse requests with 503 while the node uses more than 90 % of this memory. 0 means no limit
+    /// The node's memory limit; requests are rejected with 503 while usage exceeds 90 % of it. 0
+    /// means no limit
     /// [default: the memory limit of the system]
     #[arg(long, env = "TRADEWIND_MAX_MEMORY", value_name = "SIZE")]
     max_memory: Option<String>,
     /// The memory available to the response cache (the `cache` filter). The cache shrinks while the
-    /// node uses more than 80 % of --max-memory. 0 turns it off [default: an eighth of
+    /// node uses more than 80 % of --max-memory. 0 disables the cache [default: an eighth of
     /// --max-memory]
     #[arg(long, env = "TRADEWIND_CACHE_MEMORY", value_name = "SIZE")]
     cache_memory: Option<String>,
-    /// The maximum size of a request body; a rule can set a lower one. 0 means no limit [default:
+    /// The maximum size of a request body; a rule can set a lower limit. 0 means no limit [default:
     /// no limit]
     #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
     max_request_body: Option<String>,
@@ -222,7 +225,7 @@ impl TrafficArguments {
         let cache = size_limit("--cache-memory", self.cache_memory.as_deref(), note);
         let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
         if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
-            note("--cache-memory must be smaller than --max-memory, which includes it".to_owned());
+            note("--cache-memory must be smaller than --max-memory".to_owned());
         }
 
         let idle = parse_duration(&self.keep_alive).ok().filter(|idle| !idle.is_zero());

@@ -38,7 +38,7 @@ pub(crate) struct KubernetesEntrances {
     #[arg(long, env = "TRADEWIND_MAP_LISTENER", value_name = "NAMESPACE/GATEWAY:PORT=NAME", value_delimiter = ',', value_parser = mapped_listener)]
     map_listener: Vec<((String, u16), NodePort)>,
     /// The ingress-nginx ConfigMap to apply to all served Ingresses [default: for nginx classes,
-    /// the ConfigMap with a standard name]
+    /// the ConfigMap with a well-known name]
     #[arg(long, env = "TRADEWIND_NGINX_CONFIG_MAP", value_name = "NAMESPACE/NAME", value_parser = object_name)]
     nginx_config_map: Option<(String, String)>,
     /// Ignore the ssl-passthrough annotation, as ingress-nginx does by default
@@ -82,7 +82,7 @@ pub(super) fn unambiguous<K: Clone + Ord>(
     };
 
     let [one, other] = [port, &ports[key]].map(|it| it.as_deref().unwrap_or(DEFAULT_PORT));
-    let cause = format!("{flag} maps the same name to both {one} and {other}");
+    let cause = format!("{flag} maps the same entry point or port to both {one} and {other}");
     Err(CommandFailure::usage(cause).next("remove one of the two values"))
 }
 
@@ -109,7 +109,7 @@ pub(super) fn mapped_tcp_service(text: &str) -> Result<(u16, NodePort), String> 
 
 fn node_port(name: &str) -> Result<NodePort, String> {
     if !is_port_name(name) {
-        return Err(format!("expected the name of a node's --port after =: {PORT_NAME_FORM}"));
+        return Err(format!("expected a node's --port name after the = sign: {PORT_NAME_FORM}"));
     }
     Ok((name != DEFAULT_PORT).then(|| name.to_owned()))
 }

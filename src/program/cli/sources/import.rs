@@ -31,7 +31,7 @@ pub(crate) struct ImportArguments {
     /// The prefix for the generated rule ids
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     prefix: String,
-    /// Exit with code 3 unless every route was translated without changes
+    /// Exit with code 3 unless every route was translated exactly
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
@@ -115,7 +115,9 @@ pub(super) fn report(import: &Import) {
         let step = if note.is_advice { "next" } else { "instead" };
         eprintln!("{}: {location}: {what}\n  {step}: {instead}", note.heading());
         if note.closes {
-            eprintln!("  until then the rule denies all requests; see its `access` filter");
+            eprintln!(
+                "  the rule denies all requests until this is resolved; see its `access` filter"
+            );
         }
     }
 }

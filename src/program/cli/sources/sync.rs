@@ -37,11 +37,11 @@ pub(crate) enum SyncCommand {
             value_name = "PATH"
         )]
         socket: String,
-        /// The Docker network in which nodes reach the containers; the label traefik.docker.network
+        /// The Docker network that nodes use to reach the containers; the label traefik.docker.network
         /// takes precedence
         #[arg(long, env = "TRADEWIND_DOCKER_NETWORK", value_name = "NAME")]
         network: Option<String>,
-        /// Use the published ports as targets, at this name or address of the Docker host
+        /// The Docker host's name or address; published ports on it are used as targets
         #[arg(
             long,
             env = "TRADEWIND_PUBLISHED_AT",
@@ -69,11 +69,11 @@ pub(crate) enum SyncCommand {
         /// this pod, or ~/.kube/config]
         #[arg(long, env = "KUBECONFIG", value_name = "FILE")]
         kubeconfig: Option<PathBuf>,
-        /// The controller name in the GatewayClass and IngressClass objects to follow
+        /// The controller name to match in GatewayClass and IngressClass objects
         #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
         controller: String,
-        /// Start writing only once no pod with these labels is ready, so that the old and the new
-        /// replicas of an upgrade do not undo each other's rules
+        /// Delay writes until no pod with these labels is ready, so that old and new replicas do
+        /// not overwrite each other's rules during an upgrade
         #[arg(long, env = "TRADEWIND_AFTER_PODS", value_name = "NAMESPACE/SELECTOR")]
         after_pods: Option<PredecessorPods>,
         #[command(flatten)]
@@ -91,13 +91,14 @@ pub(crate) struct SyncArguments {
     /// [default: docker- or kubernetes-]
     #[arg(long, env = "TRADEWIND_PREFIX", value_name = "TEXT")]
     prefix: Option<String>,
-    /// Run as one of several replicas that follow the same daemon or cluster
+    /// Run as one of several replicas that watch the same Docker daemon or cluster
     #[arg(long, env = "TRADEWIND_REPLICA")]
     replica: bool,
-    /// Take over a prefix from a daemon or cluster that no longer exists
+    /// Take over a rule id prefix from a Docker daemon or cluster that no longer exists
     #[arg(long)]
     take_over: bool,
-    /// Translate mirrors, so that a second backend gets copies of requests, including writes
+    /// Translate request mirroring, so that a second backend receives copies of requests,
+    /// including writes
     #[arg(long, env = "TRADEWIND_MIRRORS")]
     mirrors: bool,
     /// The heartbeat timeout: `tradewind check` reports an error if this process has not synced

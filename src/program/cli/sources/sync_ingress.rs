@@ -8,7 +8,7 @@ use crate::sync::kubernetes::{Publish, PublishedAddress, SyncTasks};
 
 #[derive(Debug, Args)]
 pub(crate) struct IngressArguments {
-    /// Publish the addresses of this Service, which exposes the nodes, in the status of served
+    /// Publish the addresses of this Service (the one exposing the nodes) in the status of served
     /// Ingresses and Gateways
     #[arg(
         long,
@@ -27,7 +27,8 @@ pub(crate) struct IngressArguments {
         value_parser = address
     )]
     publish_address: Vec<PublishedAddress>,
-    /// A GatewayClass of the controller that this fleet serves (repeatable) [default: all of them]
+    /// A GatewayClass that this fleet serves (repeatable) [default: all classes with this
+    /// controller name]
     #[arg(long, env = "TRADEWIND_GATEWAY_CLASS", value_name = "NAME", value_delimiter = ',')]
     pub(super) gateway_class: Vec<String>,
     /// Create a dedicated Service from this template for each Gateway that is not listed in
@@ -47,7 +48,7 @@ pub(crate) struct IngressArguments {
         requires = "gateway_services"
     )]
     gateway_ports: Option<PortRange>,
-    /// Read the Secrets that served objects reference: password hashes, CAs and certificates. All
+    /// Read referenced Secrets (password hashes, CAs and certificates). All
     /// nodes in the fleet then serve those certificates
     #[arg(long, env = "TRADEWIND_SECRETS")]
     secrets: bool,

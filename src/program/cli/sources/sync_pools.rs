@@ -11,7 +11,7 @@ use crate::console::http::check_url;
 #[derive(Debug, Args)]
 pub(crate) struct PoolArguments {
     /// Add each service's endpoints to a pool under this name. Services with the same name are
-    /// merged across all clusters or Docker hosts that use it
+    /// merged across all clusters or Docker hosts that share this pool name
     #[arg(long, env = "TRADEWIND_POOLS", value_name = "NAME", value_parser = pools)]
     pools: Option<String>,
     /// The region of the pods or containers. With --pools, nodes in that region prefer the routes
@@ -28,8 +28,8 @@ pub(crate) struct PoolArguments {
         requires = "region"
     )]
     via: Option<String>,
-    /// The peer port of a node to write pools to while no orchestrator is reachable. The first URL
-    /// that works is used (repeatable)
+    /// The peer port of a node to write pools to while no orchestrator is reachable. The first
+    /// reachable URL is used (repeatable)
     #[arg(
         long,
         env = "TRADEWIND_SYNC_NODE",

@@ -53,8 +53,7 @@ impl OrchestratorClient {
             (Ok(added), _) => Ok(added.into_inner().added),
             (Err(status), Some(challenge)) if status.message() == OLDER_RELEASE_NO_NAMES => {
                 let flag = challenge.as_str();
-                let cause =
-                    format!("{what}: this orchestrator's version does not support --{flag}");
+                let cause = format!("{what}: this orchestrator version does not support --{flag}");
                 Err(CommandFailure::failed(cause).next("upgrade all orchestrators"))
             }
             (Err(status), _) => Err(self.failed(what, &status)),
@@ -74,8 +73,8 @@ impl OrchestratorClient {
             return Ok(());
         }
 
-        let cause = "refusing to send the private key because the connection to the orchestrator \
-            is not encrypted";
+        let cause = "refusing to send the private key over an unencrypted connection to the \
+            orchestrator";
         Err(CommandFailure::usage(cause).next(
             "start the orchestrator with --advertise HOST, and use a token created with `tradewind \
              token NAME`",

@@ -127,7 +127,9 @@ impl OrchestratorClient {
         let mut client = self.fleet();
         let request = self.request(request);
         let answer = client.forget_node(request);
-        self.ask(&format!("failed to forget node {node}"), answer).await.map(|_| ())
+        self.ask(&format!("failed to remove node {node} from the node list"), answer)
+            .await
+            .map(|_| ())
     }
 
     /// Takes a node out of service or back in. Returns whether it stays drained after a restart.
@@ -220,7 +222,7 @@ impl FleetStatus {
         let outdated = (age_ms > OUTDATED_MS).then(|| ProblemEntry {
             severity: "warning".to_owned(),
             kind: Some("outdated_view".to_owned()),
-            text: format!("this node's view of the fleet is {} s old", age_ms / 1_000),
+            text: format!("this node's fleet state is stale ({} s old)", age_ms / 1_000),
             next: Some("run the command again, or query an orchestrator".to_owned()),
             ..ProblemEntry::default()
         });
@@ -327,6 +329,6 @@ mod tests {
         let problems =
             |age_ms: u64| FleetStatus::of_node(read(&json!({ "ageMs": age_ms })).unwrap()).problems;
         assert!(problems(OUTDATED_MS).is_empty());
-        assert_eq!(problems(OUTDATED_MS + 1)[0].text, "this node's view of the fleet is 5 s old");
+        assert_eq!(problems(OUTDATED_MS + 1)[0].text, "this node's fleet state is stale (5 s old)");
     }
 }

@@ -47,7 +47,7 @@ impl OrchestratorClient {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
         let answer = client.forget_group(self.request(request)).await;
-        self.about_group(&format!("failed to forget group {group}"), answer)
+        self.about_group(&format!("failed to remove the lost nodes of group {group}"), answer)
     }
 
     fn about_group<T>(
@@ -60,7 +60,7 @@ impl OrchestratorClient {
                 return self.failed(what, &status);
             }
             CommandFailure::failed(format!(
-                "{what}: this orchestrator's version does not support groups"
+                "{what}: this orchestrator version does not support node groups"
             ))
             .next("upgrade all orchestrators first")
         })

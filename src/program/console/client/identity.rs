@@ -31,7 +31,7 @@ impl OrchestratorClient {
         let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
         if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
             let cause =
-                "failed to create the token: this orchestrator's version does not support pools";
+                "failed to create the token: this orchestrator version does not support pools";
             return Err(
                 CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --pool")
             );
@@ -40,7 +40,7 @@ impl OrchestratorClient {
         if has_ports
             && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
         {
-            let cause = "failed to create the token: this orchestrator's version does not support \
+            let cause = "failed to create the token: this orchestrator version does not support \
                 named ports";
             return Err(
                 CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --port")

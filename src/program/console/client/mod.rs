@@ -97,7 +97,7 @@ impl OrchestratorClient {
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
         if token.is_some_and(|token| authorization(token).is_none()) {
-            let cause = "the token contains characters that are not allowed in a header";
+            let cause = "the token contains characters that are invalid in an HTTP header";
             return Err(CommandFailure::usage(cause));
         }
 
@@ -241,9 +241,11 @@ impl OrchestratorClient {
         let cause = format!("{what}: {}", status.message());
         let url = &self.connection.load().url;
         let failure = match status.code() {
-            tonic::Code::Unimplemented if status.message().is_empty() => CommandFailure::failed(
-                format!("{what}: this orchestrator is too old to support this request; upgrade it"),
-            ),
+            tonic::Code::Unimplemented if status.message().is_empty() => {
+                CommandFailure::failed(format!(
+                    "{what}: not supported by this orchestrator version; upgrade the orchestrator"
+                ))
+            }
             _ if is_not_grpc(status) => {
                 CommandFailure::failed(format!("{what}: {url} is not an orchestrator"))
                     .evidence(NOT_GRPC)

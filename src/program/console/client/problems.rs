@@ -24,7 +24,7 @@ impl OrchestratorClient {
     ) -> Result<Vec<ProblemEntry>, CommandFailure> {
         let request = self.request(proto::ListProblemsRequest { period_ms: millis(period) });
         let answer = self
-            .ask("failed to read the problem journal", self.problems().list_problems(request))
+            .ask("failed to read the problem history", self.problems().list_problems(request))
             .await?;
         Vec::from_wire(&answer.problems, "problems").map_err(malformed)
     }

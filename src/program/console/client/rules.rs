@@ -156,7 +156,7 @@ impl OrchestratorClient {
 
     pub(super) fn not_applied(&self, failed: &FailedWrite) -> CommandFailure {
         let what = if failed.may_be_made {
-            "the rules may or may not have been applied"
+            "outcome unknown: the rules may have been applied"
         } else {
             "the rules were not applied"
         };
@@ -276,7 +276,7 @@ impl OrchestratorClient {
                 Some(next) if !next.is_empty() => next,
                 None if since_ms.is_some() => {
                     let cause =
-                        "this orchestrator's version can only list changes from the last hour";
+                        "this orchestrator version can only list changes from the last hour";
                     return Err(CommandFailure::failed(cause)
                         .next("upgrade the orchestrator, or omit --since"));
                 }
@@ -367,7 +367,7 @@ impl RuleChangeStream {
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<FetchedRule>>, CommandFailure> {
         let message = self.stream.message().await;
         let message = message
-            .map_err(|status| self.client.failed("the rule watch was interrupted", &status))?;
+            .map_err(|status| self.client.failed("rule watch stream interrupted", &status))?;
         Ok(message.map(|message| message.rules.into_iter().map(stored).collect()))
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct ChangesArguments {
     /// Number of rule changes per second
     #[arg(long, default_value_t = 1_000.0)]
     changes: f64,
-    /// Number of rules to change per POST request; raise it if one request per rule is too slow
+    /// Number of rules to change per POST request; increase it if single-rule requests cannot keep up
     #[arg(long, default_value_t = 1)]
     batch: usize,
     /// Number of rules to change in rotation
@@ -47,13 +47,13 @@ pub(crate) struct ChangesArguments {
     /// Number of times to run all phases
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Requests per second to send to a rule that does not change
+    /// Requests per second to send to an unchanged rule
     #[arg(long, default_value_t = 2_000.0)]
     rate: f64,
-    /// Number of connections to send the requests on
+    /// Number of client connections
     #[arg(long, default_value_t = 64)]
     connections: usize,
-    /// Number of WebSockets to keep open through a second rule that does not change
+    /// Number of WebSockets to keep open through a second unchanged rule
     #[arg(long, default_value_t = 10_000)]
     websockets: usize,
     /// Number of WebSockets that send messages continuously
@@ -117,7 +117,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         HeldWebSockets::open(node.at, SOCKETS, (single, shared), arguments.talking).await?;
     let first = held.echo_all().await;
     let took = begun.elapsed().as_secs_f64();
-    say!("\n{count} WebSockets, {shared} of them over HTTP/2: {first} echoed within {took:.1} s");
+    say!("\n{count} WebSockets ({shared} over HTTP/2): {first} echoed within {took:.1} s");
 
     let clients = LoadClientPool::new(node.at, &requests);
     let before = load();
@@ -145,7 +145,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     if !calm.is_empty() && calm.len() < rounds.len() {
         print("calm", &calm);
     }
-    say!("load {before} before and {} after", load());
+    say!("load average: {before} before, {} after", load());
 
     // Fail if a request, a WebSocket or a change was lost.
     let sum =

@@ -22,13 +22,13 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Measure pushing one rule to many simulated nodes or, with --nodes, many updates to real
-    /// nodes
+    /// Measure propagation of one rule to many simulated nodes, or of many updates to real nodes
+    /// (--nodes)
     Fleet {
         /// Number of simulated nodes (followers) to run in this process
         #[arg(long, default_value_t = 1000)]
         followers: usize,
-        /// Number of rules to create before measuring
+        /// Number of rules to create before the benchmark starts
         #[arg(long, default_value_t = 100)]
         rules: usize,
         /// Number of pushes of each kind
@@ -40,7 +40,7 @@ pub(crate) enum BenchCommand {
     /// Measure latency with distant, faulty and busy targets, and compare it with nginx, HAProxy
     /// and Envoy
     Latency(LatencyArguments),
-    /// Benchmark requests through a node, and compare it with other installed proxies
+    /// Benchmark a node's request handling against other installed proxies
     Proxy(ProxyArguments),
     /// Measure the time from pushing a rule to the first request that uses it
     Push {
@@ -53,7 +53,7 @@ pub(crate) enum BenchCommand {
     },
     /// Measure how rule changes under load affect the requests and WebSockets of other rules
     Changes(ChangesArguments),
-    /// Run a mixed load for half an hour, and exit with code 1 if memory use, open files or threads
+    /// Run a mixed load for 30 minutes, and exit with code 1 if memory use, open files or threads
     /// grow
     Soak(SoakArguments),
     /// Measure the orchestrator's memory use, write latency and dashboard overhead with a large

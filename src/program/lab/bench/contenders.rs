@@ -24,7 +24,7 @@ use crate::lab::load::{AnyError, LoadClientPool, LoadProfile, LoadResults, Reque
 pub(super) enum Work {
     /// Requests over keep-alive connections, sent as fast as the proxy responds
     Keepalive,
-    /// The keepalive workload for all proxies concurrently on one core, to reveal small differences
+    /// The keepalive workload with all proxies sharing one core, to reveal small differences
     Together,
     /// Requests at a fixed rate, with latency measured from the scheduled send time
     Rate,
@@ -146,7 +146,7 @@ fn with_proxies(
         let address = if requests.tls.is_some() { peer.tls } else { Some(peer.at) };
         match address {
             Some(at) => contenders.push(Contender::new(&proxy.name, peer, at, &requests)),
-            None => say!("{:11}no TLS address is configured: SKIPPED", proxy.name),
+            None => say!("{:11}no TLS address configured: SKIPPED", proxy.name),
         }
     }
 
@@ -166,7 +166,7 @@ fn with_site(
     for proxy in setup.proxies {
         let name = &proxy.name;
         if !proxy.has_site() {
-            say!("{name:11}has no site configuration (see --show-config): SKIPPED");
+            say!("{name:11}no site configuration (see --show-config): SKIPPED");
             continue;
         }
 

@@ -56,7 +56,7 @@ pub(super) async fn run(
         "p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write acknowledged after \
         {answered:.1} ms"
     );
-    say!("load {} at the end", load());
+    say!("final load average {}", load());
 
     orchestrator.shutdown().await;
     Ok(())

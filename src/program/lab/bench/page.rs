@@ -38,10 +38,10 @@ pub(crate) struct PageArguments {
     /// Keep the fleet running until a signal arrives, so that you can open its dashboard
     #[arg(long)]
     keep: bool,
-    /// Do not send traffic summaries from the nodes, to compare with a fleet without telemetry
+    /// Disable node traffic summaries, for a baseline without telemetry
     #[arg(long)]
     no_summaries: bool,
-    /// The binary to run the orchestrator with, such as an earlier release [default: this binary]
+    /// The orchestrator binary, such as an earlier release [default: this binary]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
@@ -76,7 +76,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         nodes,
         Some(TrafficShape { regions, rules: count, sends_summaries: !no_summaries }),
     );
-    say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
+    say!("nodes      {nodes} in {regions} regions, {count} rules; dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("all nodes received all rules after {:.1} s", last / 1e3);
 
@@ -93,7 +93,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         say!("orchestrator {what:30} {share:5.1} % of a core");
     }
     say!(
-        "memory     {:.0} MB at most, {:.0} KiB a node",
+        "memory     {:.0} MB peak, {:.0} KiB per node",
         most_kib / 1e3,
         (most_kib - empty).max(0.0) / nodes as f64
     );

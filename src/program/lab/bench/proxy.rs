@@ -136,7 +136,7 @@ async fn measure(
     };
     say!(
         "\n{word}: {arrivals:.0?}, {connections} connections, {rounds} rounds of {requests} \
-         requests after each of {starts} starts, {each}load {before} to {after}"
+         requests per start, {starts} starts, {each}load average {before} to {after}"
     );
     print_tables(work, &all);
     if work == Work::Site {
@@ -181,7 +181,7 @@ fn print_transfers(all: &[ProxySeries], transfers: &[Transfer]) {
     say!("{}", content::summary());
     for (series, Transfer { text, compressed, images }) in all.iter().zip(transfers) {
         say!(
-            "{:22} sends {} bytes of bodies per page view, {compressed} for {text} of text",
+            "{:22} sends {} body bytes per page view, including {compressed} for {text} bytes of text",
             series.name,
             compressed + images
         );
@@ -190,7 +190,7 @@ fn print_transfers(all: &[ProxySeries], transfers: &[Transfer]) {
 
 /// Holds idle connections at each proxy in turn, and prints the memory per connection.
 async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyError> {
-    say!("\nidle: {connections} connections after a request each");
+    say!("\nidle: {connections} connections after one request each");
     say!("            KiB/connection at once   after {} s", SETTLING_TIME.as_secs());
     for Contender { name, peer, clients, .. } in contenders {
         drop(clients.hold(connections / 20 + 1).await?);

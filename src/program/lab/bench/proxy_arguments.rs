@@ -32,8 +32,8 @@ pub(crate) struct ProxyArguments {
     /// Number of rounds per workload
     #[arg(long, default_value_t = ROUNDS)]
     pub(super) rounds: usize,
-    /// Number of times to start all proxies and run the rounds; a process's memory layout can
-    /// change the results by up to 1 %
+    /// Number of times to restart all proxies and repeat the rounds; process memory layout can
+    /// skew results by up to 1 %
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     pub(super) starts: NonZeroUsize,
     /// Response size in bytes
@@ -54,14 +54,14 @@ pub(crate) struct ProxyArguments {
     /// Compare only with these built-in proxies (repeatable) [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     peer: Vec<String>,
-    /// Also compare with the proxy that this file describes; it replaces a built-in proxy of the
+    /// Also compare with the proxy defined in this file, which overrides a built-in proxy of the
     /// same name (repeatable)
     #[arg(long, value_name = "FILE")]
     peer_file: Vec<PathBuf>,
     /// Also write the CPU time of each round to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Print the configurations of the proxies in the format of --peer-file, and measure nothing
+    /// Print the proxy configurations in --peer-file format without running the benchmark
     #[arg(long, conflicts_with_all = [
         "work", "connections", "requests", "rounds", "starts", "size", "idle", "rules", "rate",
         "program", "json",

@@ -23,7 +23,7 @@ use crate::lab::load::{self as http, AnyError, LoadClientPool, RequestSet, reque
 /// Measures `pushes` pushes for each rule count in `rules`.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {
     // Measure pushes directly to the node.
-    say!("rules      from the push to the first request served by it, {pushes} pushes");
+    say!("rules      time from push to first request served, {pushes} pushes");
     say!("                  p50        p99       last   the push answered, p50");
     for count in rules {
         let text: String = (1..*count).map(filler).chain([READINESS_RULE.to_string()]).collect();
@@ -57,7 +57,7 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
         orchestrator.shutdown().await;
     }
 
-    say!("load {} at the end", load());
+    say!("final load average {}", load());
     Ok(())
 }
 

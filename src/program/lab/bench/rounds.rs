@@ -175,7 +175,7 @@ pub(super) fn print(all: &[ProxySeries], base: &str, upload: usize) {
     for series in all {
         let times = pooled(series.rounds.iter().map(|round| round.times.as_slice()));
         let [p99, p999] = [0.99, 0.999].map(|share| quantile(&times, share));
-        say!("{:22} all rounds together: p99 {p99:.3} ms, p99.9 {p999:.3} ms", series.name);
+        say!("{:22} all rounds combined: p99 {p99:.3} ms, p99.9 {p999:.3} ms", series.name);
     }
 }
 

@@ -24,7 +24,7 @@ use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpdatesArguments {
-    /// Start this many nodes, and measure updates with healthy streams, with four in five of them
+    /// Number of nodes to start. Updates are measured with healthy streams, with 80% of streams
     /// stalled, and without an orchestrator
     #[arg(long, value_parser = clap::value_parser!(u16).range(2..=200))]
     pub(super) nodes: Option<u16>,
@@ -34,7 +34,7 @@ pub(crate) struct UpdatesArguments {
     /// How long to run at each rate, in seconds
     #[arg(long, default_value_t = 10, requires = "nodes", value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// Measure this build of Tradewind instead
+    /// Tradewind binary to benchmark instead of the current one
     #[arg(long, requires = "nodes")]
     program: Option<PathBuf>,
 }
@@ -84,7 +84,7 @@ pub(super) async fn run(
         }
     }
 
-    say!("load {} at the end", load());
+    say!("final load average {}", load());
     Ok(())
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct DemoArguments {
 /// A command; those that change something are sent to the running demo.
 #[derive(Debug, Deserialize, Serialize, Subcommand)]
 pub(crate) enum DemoCommand {
-    /// Make a target slower: `demo slow 127.0.0.1:9001 300ms`
+    /// Add latency to a target: `demo slow 127.0.0.1:9001 300ms`
     Slow {
         /// The target's address
         target: String,
@@ -48,7 +48,7 @@ pub(crate) enum DemoCommand {
     },
     /// Keep streams open but send nothing: `demo silence orchestrator`, `demo silence sin3`
     Silence {
-        /// `orchestrator` for all streams, or a node's name for only that node's stream
+        /// `orchestrator` for all streams, or a node's name for a single stream
         what: String,
     },
     /// Stop a node abruptly to simulate a crash: `demo kill fra2`
@@ -56,7 +56,7 @@ pub(crate) enum DemoCommand {
         /// The node's name
         node: String,
     },
-    /// Start a node again: `demo restart fra2 [--empty-disk]`
+    /// Restart a node: `demo restart fra2 [--empty-disk]`
     Restart {
         /// The node's name
         node: String,

@@ -122,7 +122,7 @@ async fn verify(fleet: &DemoFleet) -> Result<(), CommandFailure> {
 
     let is_steered = becomes_true(|| fleet.local_share() >= 0.9).await;
     let share = 100.0 * fleet.local_share();
-    say!("steering   {share:.0} % of requests are answered in their own region");
+    say!("steering   {share:.0} % of requests are served in their local region");
     if !is_steered {
         return Err(CommandFailure::not_met("requests are not being routed to the nearest target"));
     }

@@ -272,7 +272,7 @@ impl DemoFleet {
                 _ if begun.elapsed() < patience => {}
                 _ => {
                     return Err(CommandFailure::not_met(
-                        "the rules did not reach every node in time",
+                        "timed out waiting for the rules to reach all nodes",
                     ));
                 }
             }
@@ -320,7 +320,7 @@ impl DemoFleet {
             DemoCommand::Slow { target, by } => {
                 let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
                 self.target(&target)?.slow(ms);
-                format!("{target} now responds {ms} ms slower")
+                format!("{target} now has {ms} ms of added latency")
             }
             DemoCommand::Cut { what } if self.0.links.cut(&what) => {
                 format!("link {what} now drops all traffic to relays")

@@ -255,8 +255,8 @@ async fn wait(
 
         let has_changed = files.reload();
         if files.are_rejected() {
-            let cause = "Traefik's configuration files are invalid, so the previous configuration \
-                is still in use";
+            let cause =
+                "Traefik's configuration files are invalid; keeping the previous configuration";
             health.record_failure(SyncActivity::Reloading, &CommandFailure::failed(cause));
         } else {
             health.record_success(SyncActivity::Reloading);

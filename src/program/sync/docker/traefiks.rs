@@ -131,7 +131,7 @@ impl Traefiks {
         };
         let Some(id) = held.iter().find(is_lost) else { return Ok(()) };
 
-        let cause = "no rules were changed because they depend on Traefik settings from a \
+        let cause = "rules left unchanged: they depend on Traefik settings from a \
             container or file that no longer exists";
         Err(CommandFailure::usage(cause).next(format!(
             "pass these settings with --traefik-config FILE, or delete rule {id} if no route needs \

@@ -50,7 +50,7 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
     let home = variable("HOME").map(|home| Path::new(&home).join(".kube/config"));
     match home.filter(|path| path.exists()) {
         Some(path) => kubeconfig::api(&path),
-        None => Err(CommandFailure::usage("no Kubernetes cluster is configured")
+        None => Err(CommandFailure::usage("no Kubernetes cluster configured")
             .next("pass --kubeconfig FILE")),
     }
 }
@@ -72,9 +72,8 @@ pub(super) async fn wait_until_started(api: &Api) {
 pub(super) fn failure(what: &str, refused: &ApiRequestError) -> CommandFailure {
     let next = match refused.status {
         _ if refused.is_of_plugin => {
-            "install the kubeconfig's exec plugin or sign in with it, then check that `kubectl get \
-             namespace kube-system` works for the user that runs `sync`; see the `sync` log for \
-             the plugin's output"
+            "check that the kubeconfig's exec plugin is installed and signed in: run `kubectl get \
+             namespace kube-system` as the `sync` user. The plugin's output is in the `sync` log"
         }
         Some(StatusCode::UNAUTHORIZED) => {
             "renew the kubeconfig or service account credentials, then restart `sync`"

@@ -165,8 +165,8 @@ impl<'a> CertificatePlan<'a> {
         if names.is_empty() {
             let certified = pair.names.join(", ");
             let why = format!(
-                "its certificate for {certified} does not match any host that the \
-                    referencing object is allowed to use"
+                "its certificate for {certified} matches none of the referencing object's \
+                 permitted hosts"
             );
             return self.add_fault(secret, &why);
         }
@@ -229,9 +229,9 @@ fn unserved_hosts(
 
 fn usable(content: Option<&Content>, now: WallTime) -> Result<&CertificatePair, &str> {
     match content {
-        None => Err("it does not exist"),
+        None => Err("not found"),
         Some(Err(why)) => Err(why),
-        Some(Ok(pair)) if pair.ends <= now => Err("its certificate has expired"),
+        Some(Ok(pair)) if pair.ends <= now => Err("the certificate has expired"),
         Some(Ok(pair)) => Ok(pair),
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn missing_address(
     for address in gateway.spec.addresses.iter() {
         let kind = address.r#type.as_deref().unwrap_or("IPAddress");
         if kind != "IPAddress" && (kind != "Hostname" || is_own && !address.value.is_empty()) {
-            let message = format!("requesting an address of type {kind} is not supported");
+            let message = format!("unsupported address type {kind}");
             return Some(GatewayObstacle::Refused(RouteCondition::fails(
                 "UnsupportedAddress",
                 message,
@@ -48,9 +48,7 @@ pub(super) fn missing_address(
              Service",
         ),
         (true, false) => ("AddressNotUsable", "the Gateway's Service has a different address"),
-        (false, true) => {
-            (NOT_ASSIGNED, "sync does not know any node address; see --publish-address")
-        }
+        (false, true) => (NOT_ASSIGNED, "no node address is available; see --publish-address"),
         (false, false) => {
             ("AddressNotUsable", "the nodes have a different address; see --gateway-services")
         }

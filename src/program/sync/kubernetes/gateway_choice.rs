@@ -8,7 +8,7 @@ use tradewind_import::kubernetes::{Gateways, RouteCondition};
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
 pub(super) const NOT_CHOSEN: (&str, &str) = (
-    "the Gateway is not served because it may be private",
+    "the Gateway is not served because it may be intended for internal use only",
     "pass --gateway for each Gateway that the fleet should serve (sync.gateways in the chart)",
 );
 
@@ -99,7 +99,7 @@ pub(super) fn shared_address(place: GatewayPlace) -> Option<RouteCondition> {
         }
         GatewayPlace::OwnAndShared => {
             let message = format!(
-                "routes already published at the shared address remain there until the Gateway is \
+                "routes already published at the shared address stay published until the Gateway is \
                  annotated with {SHARED_ADDRESS_ANNOTATION}: \"false\""
             );
             Some(RouteCondition { holds: true, reason: "StillPublished", message })

@@ -104,12 +104,11 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
     let context = named::<Context>(&files, |it| &it.contexts, current)?;
-    let context = context
-        .ok_or_else(|| wrong("current-context does not refer to an existing context"))?
-        .content;
+    let context =
+        context.ok_or_else(|| wrong("current-context refers to an unknown context"))?.content;
     let cluster = named::<Cluster>(&files, |it| &it.clusters, &context.cluster)?;
-    let cluster = cluster
-        .ok_or_else(|| wrong("the current context does not refer to an existing cluster"))?;
+    let cluster =
+        cluster.ok_or_else(|| wrong("the current context refers to an unknown cluster"))?;
     let user = named::<User>(&files, |it| &it.users, &context.user)?.unwrap_or_default();
 
     // Parse the server's URL.
@@ -202,7 +201,7 @@ impl KubeconfigSection<Value> {
         let failure = self.wrong(&match invalid.path.strip_prefix('.') {
             None => "not a valid kubeconfig".to_owned(),
             Some(key) if invalid.is_unknown => {
-                format!("unknown key {key}, which could affect the connection or the identity used")
+                format!("unknown key {key} may affect the connection or authentication")
             }
             Some(key) => format!("the value of {key} has the wrong type"),
         });
@@ -217,8 +216,7 @@ impl KubeconfigSection<Cluster> {
     fn configure_dialer(&self, dialer: &mut HttpDialer) -> Result<(), CommandFailure> {
         let Cluster { proxy_url, tls_server_name: name, .. } = &self.content;
         if !proxy_url.is_empty() {
-            let wrong =
-                || self.wrong("proxy-url must be a URL that begins with http:// or socks5://");
+            let wrong = || self.wrong("proxy-url must start with http:// or socks5://");
             dialer.destination = DialDestination::proxy(proxy_url).ok_or_else(wrong)?;
         }
 
@@ -282,8 +280,7 @@ impl KubeconfigSection<User> {
         }
 
         if auth_provider.is_some() {
-            let failure =
-                self.wrong("the user entry uses an auth-provider, which is not supported");
+            let failure = self.wrong("auth-provider in the user entry is not supported");
             return Err(
                 failure.next("use an exec plugin, or a token from `kubectl create token NAME`")
             );

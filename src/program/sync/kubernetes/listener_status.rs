@@ -70,7 +70,7 @@ impl<'a> ListenerStatusContext<'a> {
 
         let kinds = supported_kinds(spec, choices.route_kinds(gateway, spec));
         if kinds.len() < spec.allowed_routes.kinds.len() {
-            let message = "the listener does not support one of the route kinds in allowedRoutes";
+            let message = "allowedRoutes contains a route kind that the listener does not support";
             resolved = RouteCondition::fails("InvalidRouteKinds", message);
         }
 
@@ -78,7 +78,7 @@ impl<'a> ListenerStatusContext<'a> {
         let conflicted = conflict.map(|_| RouteCondition { holds: true, ..accepted.clone() });
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
-            let message = "this port accepts new routes only if it is listed in --listener-port or \
+            let message = "new routes on this port require it to be listed in --listener-port or \
                  --map-listener";
             RouteCondition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
         });
@@ -132,7 +132,7 @@ impl<'a> ListenerStatusContext<'a> {
 
         if let Some(reason) = conflict {
             let message = "the Gateway or an older ListenerSet already uses this port with a \
-                different protocol or with the same hostname";
+                different protocol or an identical hostname";
             return RouteCondition::fails(reason, message);
         }
 
@@ -146,9 +146,8 @@ impl<'a> ListenerStatusContext<'a> {
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
             return RouteCondition::fails(
                 if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },
-                "only HTTP, HTTPS and TLS passthrough are supported by default; for TCP, or TLS in \
-                 Terminate mode, run sync with --gateway-services or use --map-listener with a \
-                 named port",
+                "only HTTP, HTTPS and TLS passthrough are supported by default; TCP and TLS \
+                 Terminate listeners require --gateway-services, or --map-listener with a named port",
             );
         }
 

@@ -44,6 +44,6 @@ impl SyncOutcome {
 
         let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
         let is_unused = sources.all(|key| refused.get(&key).is_some_and(RuleRefusal::is_excluded));
-        is_unused.then(|| format!("all rules for port {port} were refused: {first}"))
+        is_unused.then(|| format!("all rules for port {port} were rejected: {first}"))
     }
 }

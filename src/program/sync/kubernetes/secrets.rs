@@ -173,7 +173,7 @@ impl SecretSync {
 
         let mut needed = BTreeSet::new();
         for secret in named {
-            let unread = || Err("it could not be read".to_owned());
+            let unread = || Err("read failed".to_owned());
             self.contents.entry(secret.clone()).or_insert_with(unread);
             needed.insert(("Secret".to_owned(), secret.0.clone(), secret.1.clone()));
         }
@@ -221,7 +221,7 @@ impl SecretSync {
             if pair.names.is_empty() && client.writable_format().await? < Some(NAMELESS_FORMAT) {
                 plan.add_fault(
                     secret,
-                    "its certificate has no DNS name, which nodes running older versions require",
+                    "nodes running older versions require a certificate with a DNS name",
                 );
                 continue;
             }

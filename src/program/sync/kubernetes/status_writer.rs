@@ -128,8 +128,8 @@ impl StatusWriter {
         }
 
         if count == MAX_REPEATS {
-            let what = "another process reverted this status update; if it is a sync for another \
-                fleet, use a different --controller for each fleet";
+            let what = "another process reverted this status update; if several fleets sync from \
+                this cluster, give each a different --controller";
             tracing::warn!(path = patch.path, "{what}");
         }
         self.recent.insert(key, StatusWrite { version, content, count, at: Instant::now() });

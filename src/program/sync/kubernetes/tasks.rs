@@ -177,8 +177,7 @@ impl RunningDuties {
                     "failed to write the anchor Service that protects the Gateway's Service \
                     from deletion: {why}"
                 ),
-                "allow sync to write the anchor Service, and do not replace the nodes' Service \
-                 until it can",
+                "grant sync write access to the anchor Service before replacing the nodes' Service",
             );
             let affected =
                 cluster.gateways().filter(|it| services.service_of(it, cluster).is_some());

@@ -36,7 +36,7 @@ impl Warnings {
         // already report them to `tradewind check` as a failure.
         for ((location, _), refusal) in &outcome.refused {
             let note = Note::new(
-                format!("the generated rule was refused: {refusal}"),
+                format!("the generated rule was rejected: {refusal}"),
                 "see `tradewind check`",
             );
             warnings.add(location, note);

@@ -82,7 +82,7 @@ impl Purging {
         }
 
         tracing::warn!(
-            "purges are arriving faster than they can be processed; clearing all cache entries \
+            "purge backlog too large; clearing all cache entries \
              for the affected hosts"
         );
         self.change(|stamps| stamps.shrink_to(SHRUNK_TABLE_BYTES));

@@ -230,7 +230,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
             let ConnectionService { client, pipeline } = &self.service;
             let frames = self.flow_control.message_frames();
             if self.keep_alive.poll(cx, frames, &client.activity).is_ready() {
-                cuts::note_client(Cut::Unresponsive, client.address(), "no response to a PING");
+                cuts::note_client(Cut::Unresponsive, client.address(), "PING timed out");
                 return Poll::Ready(ConnectionEnd::Abrupt);
             }
 

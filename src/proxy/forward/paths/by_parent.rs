@@ -136,7 +136,7 @@ impl Sender<'_> {
                 if !self.has_new_rules() {
                     self.avoid_parent(
                         &parent,
-                        "the parent is overloaded or does not have the rule or target",
+                        "the parent cache is overloaded or is missing the rule or target",
                     );
                 }
                 self.parent_failure(FailureCause::RelayRefused)

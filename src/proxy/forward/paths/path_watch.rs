@@ -183,7 +183,7 @@ impl<'a> PathWatch<'a> {
             let url = &path.target.address;
             tracing::debug!(
                 %url, via = %relay,
-                "marking a relay path as suspect because a request got no response"
+                "request got no response; marking the relay path as suspect"
             );
             return path.failed(PathFailure::NoAnswer, now);
         }

@@ -106,8 +106,7 @@ pub(super) fn look_up(
     // Continue only at a node, and only if the key does not depend on the user.
     let Some(node) = request.node else { return Ok(()) };
     if !identity.is_empty() {
-        let text = "cache entries depend on the authenticated user, which is only known for a real \
-             request";
+        let text = "cache entries are per user, and `explain` does not authenticate the request";
         trace.steps.push(request.step(source, text).with_result(StepResult::Depends));
         return Ok(());
     }
@@ -158,7 +157,7 @@ fn describe_key(source: &CacheKeyInputs<'_>, credentials: Credentials) -> String
         Credentials::None => "",
         Credentials::Cookie => "; the request has a cookie, so only shared responses are stored",
         Credentials::Authenticated => {
-            "; the request has credentials, so only shared responses are used"
+            "; the request has credentials, so only shared responses are served from the cache"
         }
     };
     format!("the cache key consists of {}{restriction}", parts.join(", "))
@@ -179,7 +178,7 @@ fn explain_entries(
     // Describe what the node knows about the key.
     if let Some((reason, at)) = node.cache.last_unstored(&key) {
         let text = format!(
-            "a response was not stored {} ago ({}): {}",
+            "last uncached response was {} ago ({}): {}",
             seconds(now.since(at)),
             reason.name(),
             reason.explanation()
@@ -199,7 +198,7 @@ fn explain_entries(
         let text = if entries.is_empty() {
             "this node has no cache entry for this key"
         } else {
-            "no cache entry matches the request's headers and credentials and the rule's targets"
+            "no cache entry matches this combination of headers, credentials and targets"
         };
         trace.steps.push(request.step(source, text));
         return Ok(());
@@ -252,7 +251,7 @@ fn describe_variants(entries: &[Arc<CacheEntry>]) -> String {
     names.sort_unstable();
     names.dedup();
 
-    let mut text = format!("this node has {} for the key", plural(entries.len(), "variant"));
+    let mut text = format!("this node has {} for this cache key", plural(entries.len(), "variant"));
     if !names.is_empty() {
         text.push_str(&format!(", selected by {}", names.join(", ")));
     }
@@ -279,14 +278,14 @@ fn describe_entry(
     };
 
     let mut text = format!(
-        "an entry of {} from {} is {} old and {state}",
+        "the cache entry ({}, from {}) is {} old and {state}",
         plural(entry.body().len(), "byte"),
         entry.target.address,
         seconds(freshness.age(now)),
     );
 
     if let Some(parent) = &entry.parent {
-        text.push_str(&format!("; it was fetched through parent {parent}"));
+        text.push_str(&format!("; fetched through parent cache {parent}"));
     }
 
     let tags: Vec<&str> = entry.terms.tags.iter().collect();

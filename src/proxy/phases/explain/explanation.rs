@@ -101,7 +101,7 @@ impl Explanation {
     pub(crate) fn summary(&self) -> String {
         let RequestVerdict { step, status, failure, .. } = &self.verdict;
         let outcome = match status {
-            None => "the request goes to a target".to_owned(),
+            None => "the request is forwarded to a target".to_owned(),
             Some(_) if *failure == Some(RequestFailure::Closed) => {
                 format!("no response: {}", step.cited())
             }

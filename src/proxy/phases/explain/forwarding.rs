@@ -66,8 +66,8 @@ fn rewrite_by_filter(
     // Refuse a path that could escape from the paths that the rule matches.
     check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
         let text =
-            "a target could interpret part of this path as `..` and escape the paths that the \
-             rule matches";
+            "a target could interpret part of this path as `..` and serve a path outside the \
+             rule's match";
         ExplainedStep::new("path", Some(request.route), text).refuses("invalid", failure)
     })?;
 
@@ -187,7 +187,7 @@ fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<Reque
     {
         let mut text = format!("the node reports `{}`", cause.as_str());
         if let Some(rule) = failed_rule {
-            text.push_str(&format!(", because the rule `{rule}` has no usable target"));
+            text.push_str(&format!(", because rule `{rule}` has no usable target"));
         }
         let verdict = step(text).responds("ready", StatusCode::SERVICE_UNAVAILABLE);
         return verdict.with_next("tradewind check");
@@ -244,10 +244,10 @@ pub(super) fn choose_target(
         let pools = pools.join(" or ");
         let text = match request.node {
             Some(_) => format!(
-                "no target is available: no rule adds a target to pool {pools}, or this node \
-                 rejected the rule that does"
+                "no target available: pool {pools} is empty, or this node rejected the rule that \
+                 populates it"
             ),
-            None => format!("no target is available: no rule adds a target to pool {pools}"),
+            None => format!("no target available: pool {pools} is empty"),
         };
         return step(text).refuses(TARGETS, RequestFailure::NoTarget).with_next("tradewind check");
     }
@@ -263,14 +263,14 @@ pub(super) fn choose_target(
             let text = match left_out.count() {
                 count if count == known.len() => format!("all targets are excluded: {why}"),
                 count => format!(
-                    "no target is available: balance.regions excludes {count} on this node, and \
+                    "no target available: balance.regions excludes {count} on this node, and \
                      the rest are failing health checks or have weight 0"
                 ),
             };
             return step(text).refuses(TARGETS, RequestFailure::NoAllowedTarget);
         }
 
-        let text = "no target is available: all targets are failing health checks or have weight 0";
+        let text = "no target available: all targets are failing health checks or have weight 0";
         return step(text.to_owned()).refuses(TARGETS, RequestFailure::NoTarget);
     }
 
@@ -318,7 +318,9 @@ pub(super) fn hedging(request: &RoutedRequest<'_>) -> Option<ExplainedStep> {
     let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
         (Some(reason), _) => format!("does not hedge, because {reason}"),
         _ if groups.len() == rule.upstreams.len() => {
-            "does not hedge, because no two targets have the same `group` or weight".to_owned()
+            "does not hedge, because hedging requires two targets with the same `group` or \
+             weight"
+                .to_owned()
         }
         (None, Some(delay)) => match hedging.obstacle() {
             Some(reason) => format!("does not currently hedge, because {reason}"),
@@ -354,8 +356,7 @@ fn with_sticky_cookie(request: &RoutedRequest<'_>, by_policy: String) -> String 
 
     if request.node.is_none() {
         format!(
-            "sends the request to {target}, selected by the cookie `{cookie}`, if the node is \
-             using that target"
+            "sends the request to {target}, selected by the cookie `{cookie}`, if that target is in use"
         )
     } else if rule.keeps_client(index, now) {
         format!("sends the request to {target}, selected by the cookie `{cookie}`")

@@ -79,9 +79,13 @@ fn why(found: &Explanation) -> String {
             return format!("rejected with status {status} before rule matching: {why}");
         }
         (_, None) => "no rule matches this request: 404",
-        ("maintenance", _) => "maintenance takes precedence over all other rules of the host",
-        ("rejected", _) => "this rule would protect the request, but this node rejected the rule",
-        _ => "the first match by host, path, method, scheme, headers, query, home and age",
+        ("maintenance", _) => "maintenance takes precedence over all other rules for the host",
+        ("rejected", _) => {
+            "this rule restricts access to the request, but was rejected by this node"
+        }
+        _ => {
+            "best match, ranked by host, path, method, scheme, headers, query, `home` and rule age"
+        }
     };
     text.to_owned()
 }

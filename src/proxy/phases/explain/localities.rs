@@ -83,10 +83,10 @@ fn text(locality: &ExplainedLocality) -> String {
     if cost.stall > 1.0 {
         text += ", and is stalled";
     } else if cost.total - cost.err > 1.5 * cost.est {
-        text += ", and more requests would queue";
+        text += ", and additional requests would be queued";
     }
     if cost.err >= 1.0 {
-        text += &format!(", plus {:.0} ms as an error penalty", cost.err);
+        text += &format!(", plus {:.0} ms error penalty", cost.err);
     }
 
     text

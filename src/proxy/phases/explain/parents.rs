@@ -33,7 +33,13 @@ pub(super) fn describe(
         let path = match of_target.for_key(hash::identity(&key.0), node.clock.now()) {
             Ok(parents) => {
                 let names = parents.iter().map(|it| format!("{} in {}", it.node, it.region));
-                format!("goes to the parent {}", names.collect::<Vec<_>>().join(", or else to "))
+                format!(
+                    "is forwarded to parent cache {}",
+                    names.collect::<Vec<_>>().join(
+                        ", or \
+                    else to "
+                    )
+                )
             }
             Err(reason) => format!("does not use a parent cache, because {}", explanation(reason)),
         };
@@ -54,14 +60,14 @@ fn explanation(reason: NoParent) -> &'static str {
     match reason {
         NoParent::Off => "the filter has `parent: none`",
         NoParent::NoneInRegion => {
-            "there is none in the regions allowed by `parent`, `via` and `balance.regions`; start \
+            "none is available in the regions allowed by `parent`, `via` and `balance.regions`; start \
              nodes there with --relay-listen"
         }
-        NoParent::OtherRegion => "`parent` specifies a region that cannot reach the target (`via`)",
-        NoParent::Unmeasured => "no parent has measured its latency to the target yet",
-        NoParent::Detour => "the nearest parent is too far from this node's path to the target",
+        NoParent::OtherRegion => "`via` does not allow the `parent` region to reach the target",
+        NoParent::Unmeasured => "no parent cache has measured its latency to the target yet",
+        NoParent::Detour => "routing through the nearest parent cache would add too much latency",
         NoParent::Unavailable => {
-            "the region's parents are unreachable, draining or refusing the target; see this \
+            "the region's parent caches are unreachable, draining or refusing the target; see this \
              node's log"
         }
     }

@@ -119,15 +119,17 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
         let client = limit.client(&received);
         let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
         let Some(wait) = wait else {
-            let text = format!("counts towards a limit of {rate}");
+            let text = format!("counts towards a rate limit of {rate}");
             trace.steps.push(request.step(filter.source, text));
             continue;
         };
 
         // The limit is reached, so refuse the request unless this is a dry run.
         let quota = rate_limit::quota(limit.limit, wait);
-        let text =
-            format!("the client has reached the limit of {rate} and must wait {} s", quota.wait);
+        let text = format!(
+            "the client has reached the rate limit of {rate} and must wait {} s",
+            quota.wait
+        );
         let step = request.step(filter.source, text);
         if !limit.is_dry_run {
             return Err(step.refuses("rateLimit", RequestFailure::Limited(quota)));
@@ -158,8 +160,8 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
         let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
             PendingVerification::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
                 (
-                    "verifies the client certificate, if there is one".into(),
-                    "the client has a valid certificate or none".into(),
+                    "verifies the client certificate, if one is presented".into(),
+                    "the client presents a valid certificate or no certificate".into(),
                 )
             }
             PendingVerification::Certificate if request.url.scheme == "http" => {
@@ -191,7 +193,7 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
                 let id = &service.id;
                 let known = request.node.map(|node| targets::targets(service, node.clock.now()));
                 if known.is_some_and(|known| !targets::is_any_available(&known)) {
-                    let text = format!("no target of the auth service `{id}` is available");
+                    let text = format!("auth service `{id}` has no available target");
                     return Err(unavailable(step(text)));
                 }
 
@@ -222,14 +224,14 @@ fn refusal(
             return unavailable(step("this node has no keys for the token's issuer".into()));
         }
         (AuthMethod::Forward(forward), _) => {
-            let text = format!("the auth service `{}` is not a rule with targets", forward.rule);
+            let text = format!("the auth service `{}` does not refer to a rule with targets", forward.rule);
             return unavailable(step(text));
         }
         (AuthMethod::Basic(_), AuthFailure::NoCredentials) => {
             ("needs a password".to_owned(), ANY_PASSWORD.to_owned())
         }
         (AuthMethod::Basic(_) | AuthMethod::Certificate(_), _) => (
-            "needs a password, but the `authorization` header does not contain Basic credentials"
+            "requires a password, but the `authorization` header does not contain Basic credentials"
                 .to_owned(),
             ANY_PASSWORD.to_owned(),
         ),

@@ -110,7 +110,7 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
         }
         None => {
             let (text, assumption) = if certificates.are_on_demand() {
-                ("so it asks the fleet to order one", "the fleet orders a certificate on demand")
+                ("so one is ordered on demand", "the fleet orders a certificate on demand")
             } else {
                 (
                     "so clients that verify certificates cannot connect",
@@ -137,10 +137,10 @@ fn before_routing(
 ) -> Flow {
     // Phase: acme::answer_challenge
     if parts.uri.path().starts_with(acme::PATH) {
-        let text = "the node responds to the ACME challenge itself if the fleet orders the host's \
-             certificate";
+        let text = "the node answers the ACME challenge if the fleet is ordering a certificate \
+            for this host";
         trace.steps.push(ExplainedStep::new("acme", None, text).with_result(StepResult::Depends));
-        trace.assume("the fleet does not order a certificate for this host".to_owned());
+        trace.assume("the fleet is not ordering a certificate for this host".to_owned());
     }
 
     // Phase: admission::admit
@@ -353,7 +353,8 @@ fn no_rule() -> Box<RequestVerdict> {
 }
 
 fn of_rejected(rule: RuleId, trace: Trace) -> Explanation {
-    let text = format!("`{rule}` would protect the request, but this node rejected that rule");
+    let text =
+        format!("rule `{rule}` restricts access to the request, but was rejected by this node");
     let verdict = ExplainedStep::new("match", None, text)
         .refuses("rejected", RequestFailure::ProtectionRejected);
     Explanation { rule: Some(rule), ..ending_with(*verdict.with_next("tradewind check"), trace) }
@@ -397,9 +398,8 @@ fn has_client_address(alternative: &Alternative) -> bool {
     })
 }
 
-const FORWARDED_CLIENT: &str = "unlike a real request from a trusted proxy, `explain` does not \
-    take the client's address from `X-Forwarded-For` or `Forwarded`; set `--from` to the address \
-    of the original client";
+const FORWARDED_CLIENT: &str = "`explain` does not read the client address from `X-Forwarded-For` \
+    or `Forwarded`, even for trusted proxies; pass the original client address with `--from`";
 const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. Without `--from`, \
     `clientAddress` never matches, per-address limits are never reached, and `peerAddress` only \
     matches if `--peer` is set";

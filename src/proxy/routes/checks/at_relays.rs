@@ -89,7 +89,11 @@ impl TargetCheck {
 
             path.failed(PathFailure::CheckFails(VERDICT_TTL), now);
             if is_lasting {
-                path.log_failure("the health check fails at this relay but passes at another", now);
+                path.log_failure(
+                    "the health check fails through this relay but passes through \
+                    another",
+                    now,
+                );
             }
         }
 

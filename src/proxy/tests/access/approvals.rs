@@ -124,7 +124,10 @@ fn incomplete_remember_by_setting_is_rejected() {
     for (remember_by, problem) in [
         (json!({ "cookies": ["a"], "identityHeader": "b" }), "no effect without `remember`"),
         (json!({ "cookies": [], "identityHeader": "b" }), "`cookies` or `headers` is required"),
-        (json!({ "cookies": ["a"] }), "in which the auth service returns the user"),
+        (
+            json!({ "cookies": ["a"] }),
+            "name the auth service response header that identifies the user",
+        ),
     ] {
         let filter = forward_auth(json!({ "rememberBy": remember_by }));
         let data = json!({ "filters": [filter], "respond": {} });

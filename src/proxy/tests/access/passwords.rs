@@ -70,7 +70,7 @@ fn overly_expensive_password_hash_is_never_computed() {
     let data = json!({ "respond": {}, "filters": [{ "basicAuth": { "users": users } }] });
     let text = json!({ "id": "one", "data": data }).to_string();
     let problems = rules_from_yaml_or_json(&text).unwrap_err().to_string();
-    assert!(problems.contains("takes too long to verify"), "{problems}");
+    assert!(problems.contains("is too expensive to verify"), "{problems}");
 
     let state = &mut ReadState::of_accepted_file();
     let stored = read_file(&text, &|_: &str| Err(String::new()), state).unwrap().remove(0);

@@ -322,7 +322,7 @@ fn explain_attributes_each_step_to_rule_or_site() {
     assert!(steps(PLAIN).iter().all(|step| !step.contains("basicAuth")));
 
     let summary = harness.explain(with_password, None).summary();
-    assert_eq!(summary, "if the password is correct: the request goes to a target");
+    assert_eq!(summary, "if the password is correct: the request is forwarded to a target");
     let refused = "401 Unauthorized: needs a password: `basicAuth` of the site `office`";
     assert_eq!(harness.summary("/admin"), refused);
 }
@@ -372,7 +372,7 @@ fn explain_has_no_side_effects() {
     assert!(
         harness
             .summary("/")
-            .starts_with("429 Too Many Requests: the client has reached the limit of 1/day")
+            .starts_with("429 Too Many Requests: the client has reached the rate limit of 1/day")
     );
     assert!(harness.limiter.refused().is_empty());
     let notes = |client| harness.explain(TestRequest { client, ..PLAIN }, None).trace.notes.len();
@@ -386,7 +386,11 @@ fn explain_adds_note_about_forwarding_headers() {
         [("x-forwarded-for: 10.1.1.1", true), ("forwarded: for=10.1.1.1", true), ("x-a: 1", false)]
     {
         let notes = harness.explain(TestRequest { headers, ..PLAIN }, None).trace.notes;
-        assert_eq!(notes.iter().any(|note| note.contains("trusted proxy")), is_noted, "{headers}");
+        assert_eq!(
+            notes.iter().any(|note| note.contains("trusted proxies")),
+            is_noted,
+            "{headers}"
+        );
     }
 }
 

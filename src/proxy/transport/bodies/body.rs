@@ -491,10 +491,10 @@ impl std::fmt::Display for BodyError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             BodyError::Exchange(error) => write!(f, "the body is incomplete: {error:?}"),
-            BodyError::Late => f.write_str("the exchange exceeded its timeout"),
+            BodyError::Late => f.write_str("the request timed out"),
             BodyError::Withheld => f.write_str("the request was closed without a response"),
             BodyError::TooLarge => f.write_str("the body exceeds the size limit"),
-            BodyError::Idle => f.write_str("the body exceeded its idle timeout"),
+            BodyError::Idle => f.write_str("idle timeout while reading the body"),
         }
     }
 }

@@ -146,7 +146,8 @@ pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
     })
 }
 
-const TOO_MANY_READINGS: &str = "its path is too long to check all possible interpretations";
+const TOO_MANY_READINGS: &str =
+    "the path is too long to check every way a target could interpret it";
 
 impl FilterSettings for AccessSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {

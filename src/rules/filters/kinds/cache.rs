@@ -94,7 +94,10 @@ fn describe(filter: &Filter) -> Option<String> {
         parts.push(format!("session cookies: {names}"));
     }
     if let Some(time) = settings.stale_while_revalidate {
-        parts.push(format!("revalidates in the background for {}", show_duration(time)));
+        parts.push(format!(
+            "serves stale responses while revalidating for up to {}",
+            show_duration(time)
+        ));
     }
     if let Some(time) = settings.error_ttl {
         parts.push(format!("caches errors for at most {}", show_duration(time)));
@@ -135,7 +138,7 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
 fn ttl(text: &str) -> Result<Duration, InvalidValue> {
     let ttl = duration(text)?;
     if ttl.is_zero() {
-        let hint = "omit it to cache only responses that specify their own lifetime";
+        let hint = "omit `ttl` to cache only responses that specify their own lifetime";
         return Err(InvalidValue::new("must be greater than zero").hint(hint));
     }
     Ok(ttl)

@@ -99,8 +99,10 @@ fn read(
 fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) -> Vec<String> {
     let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list(key) {
-        let error =
-            InvalidValue::new("is empty, so any certificate issued by the CAs would be accepted");
+        let error = InvalidValue::new(
+            "is empty, so any certificate issued by the listed CAs would be \
+                accepted",
+        );
         findings.add(
             &settings.pointer_to(key),
             error.hint("list the allowed names, or omit the key to allow any name"),

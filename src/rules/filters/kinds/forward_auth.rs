@@ -52,7 +52,7 @@ fn read(
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
     if settings.has_empty_list("copyCookies") {
         let error = InvalidValue::new("must list at least one cookie")
-            .hint("omit it to forward all cookies");
+            .hint("omit this key to forward all cookies");
         findings.add(&settings.pointer_to("copyCookies"), error);
     }
 
@@ -96,7 +96,7 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
 
     if !section.has("identityHeader") {
         let error = InvalidValue::new("is required").code(ProblemCode::Missing);
-        let hint = "set it to the header in which the auth service returns the user";
+        let hint = "name the auth service response header that identifies the user";
         findings.add(&section.pointer_to("identityHeader"), error.hint(hint));
     }
 
@@ -140,7 +140,7 @@ fn remembered(text: &str) -> Result<Duration, InvalidValue> {
     let time = parse_duration_for(text, |time| time <= MAX_REMEMBER_TIME)?;
     if time > MAX_REMEMBER_TIME {
         return Err(InvalidValue::new(
-            "is too long, because users remain authenticated for this duration after logging out",
+            "is too long: users would stay authenticated this long after logging out",
         )
         .hint("use at most 5m"));
     }

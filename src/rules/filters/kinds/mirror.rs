@@ -44,7 +44,13 @@ fn read(
     let omits_body = settings.flag("omitBody", findings).unwrap_or_default();
     if omits_body && size.is_some() {
         let error = InvalidValue::new("has no effect with omitBody").code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("maxBody"), error.hint("remove one of them"));
+        findings.add(
+            &settings.pointer_to("maxBody"),
+            error.hint(
+                "remove either `maxBody` or \
+            `omitBody`",
+            ),
+        );
     }
 
     let max_body = (!omits_body).then_some(size.unwrap_or(DEFAULT_MAX_BODY));

@@ -27,8 +27,8 @@ pub fn read_line(line: &str) -> Result<User, InvalidValue> {
     let user = read_accepted_line(line)?;
     if HashCost::of(&user.hash).is_some_and(|cost| !cost.is_allowed()) {
         let detail = format!(
-            "the hash of {} takes too long to verify; the maximum is cost {MAX_BCRYPT_COST} for \
-             bcrypt and {MAX_SHA_ROUNDS} rounds for SHA crypt",
+            "the password hash for {} is too expensive to verify (maximum: bcrypt cost \
+             {MAX_BCRYPT_COST}, SHA crypt {MAX_SHA_ROUNDS} rounds)",
             quoted(&user.name)
         );
         return Err(InvalidValue::new(detail).hint(USAGE));
@@ -49,15 +49,17 @@ pub(crate) fn read_accepted_line(line: &str) -> Result<User, InvalidValue> {
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
         let error = InvalidValue::new(format!(
-            "the password hash of {} is missing or redacted",
+            "the password hash for {} is missing or redacted",
             quoted(name)
         ));
-        return Err(error
-            .hint("fetch the rule with a token that has write access to it, or set a new hash"));
+        return Err(
+            error.hint("fetch the rule with a token that has write access, or set a new hash")
+        );
     }
 
     if !HASH_PREFIXES.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
-        let detail = format!("the hash of {} must be bcrypt, apr1 or SHA crypt", quoted(name));
+        let detail =
+            format!("the password hash for {} must be bcrypt, apr1 or SHA crypt", quoted(name));
         return Err(InvalidValue::new(detail).hint(USAGE));
     }
 
@@ -246,8 +248,8 @@ mod tests {
             ("secret", "NAME:HASH"),
             ("anna:…", "redacted"),
             ("anna:{SHA}x", "must be bcrypt"),
-            ("anna:$2y$18$a", "takes too long"),
-            ("anna:$6$rounds=999999999$a$b", "takes too long"),
+            ("anna:$2y$18$a", "is too expensive"),
+            ("anna:$6$rounds=999999999$a$b", "is too expensive"),
         ] {
             let error = read_line(line).unwrap_err();
             assert!(

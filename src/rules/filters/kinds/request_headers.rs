@@ -45,7 +45,13 @@ pub(super) fn read_edits(
     if edits.security {
         let error = InvalidValue::new("security headers apply only to responses")
             .code(ProblemCode::Conflict);
-        findings.add(&settings.pointer_to("security"), error.hint("move it to responseHeaders"));
+        findings.add(
+            &settings.pointer_to("security"),
+            error.hint(
+                "move `security` to \
+            responseHeaders",
+            ),
+        );
     }
 
     // Refuse edits of `Via` and `CDN-Loop`, which the proxy needs to detect forwarding loops.

@@ -46,7 +46,7 @@ fn read(
 
     let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();
     if map_paths && !settings.has("prefix") {
-        let detail = "requires `prefix`, because there is no path to map without it";
+        let detail = "requires `prefix` to be set";
         findings.note(&settings.pointer_to("mapPaths"), ProblemCode::Conflict, detail);
     }
 

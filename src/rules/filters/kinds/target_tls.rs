@@ -64,8 +64,12 @@ mod tests {
             (route, "{}", "insecureSkipVerify"),
             (route, "{ ca: ca.pem }", "PEM"),
             (route, key, "without any private key"),
-            (route, &format!("{any}, when: [{{ scheme: http }}]"), "all connections"),
-            ("site: {}", any, "all connections"),
+            (
+                route,
+                &format!("{any}, when: [{{ scheme: http }}]"),
+                "cannot be used in a site or with",
+            ),
+            ("site: {}", any, "cannot be used in a site or with"),
         ] {
             let rule =
                 format!("id: a\ndata: {{ {action}, filters: [{{ targetTls: {settings} }}] }}");

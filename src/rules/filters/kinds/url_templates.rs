@@ -29,9 +29,8 @@ pub(crate) fn read(
 /// Reads `host`, which is the same for every request.
 pub(crate) fn fixed_host(text: &str) -> Result<String, InvalidValue> {
     text::authority(text).map_err(|error| match variable::find(text) {
-        Some(_) => {
-            error.hint("omit it to keep the requested host, or build the host with hostTemplate")
-        }
+        Some(_) => error
+            .hint("omit this key to keep the requested host, or build the host with hostTemplate"),
         None => error,
     })
 }

@@ -278,9 +278,9 @@ impl<'l> CandidateField<'l> {
 
         // Otherwise say what the key is called, or where it belongs.
         let location_text = if self.field.name != location.key {
-            format!("the key is called {}", self.field.name)
+            format!("the correct key is {}", self.field.name)
         } else if route.is_empty() {
-            "it belongs at a higher level".to_owned()
+            "this key belongs at an outer nesting level".to_owned()
         } else {
             format!("it belongs in {route}")
         };

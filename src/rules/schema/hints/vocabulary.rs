@@ -205,7 +205,7 @@ const ADVICE: &[(&str, &str, &str)] = &[
         "conditions belong in allow or deny, \
       for example allow: [{ clientAddress: [10.0.0.0/8] }]",
     ),
-    ("Access", "default", "`allow` already refuses all other requests; omit this key"),
+    ("Access", "default", "`allow` already denies all other requests; omit this key"),
     ("BasicAuth", "user username password", USERS_ADVICE),
     (
         "ForwardAuth",
@@ -296,11 +296,16 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
     (
         "Access",
         "deny",
-        "`allow` already refuses all other requests; to deny specific requests, list conditions, \
+        "`allow` already denies all other requests; to deny specific requests, list conditions, \
          for example deny: [{ clientAddress: [192.0.2.0/24] }]",
     ),
     ("BasicAuth", "users", USERS_ADVICE),
-    ("RuleData", "site", "put the site's hosts and filters next to this key, and use site: {}"),
+    (
+        "RuleData",
+        "site",
+        "put the site's hosts and filters at the same level as `site`, and set \
+        site: {}",
+    ),
     (
         "RuleData",
         "retry",

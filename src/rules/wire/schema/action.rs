@@ -190,7 +190,7 @@ fn protocol(text: &str) -> Result<&'static str, InvalidValue> {
         return Ok(HTTP1);
     }
     let error = InvalidValue::new(format!("invalid protocol {}: expected {HTTP1}", quoted(text)));
-    Err(error.hint("omit it to use HTTP/2 if the target supports it"))
+    Err(error.hint("omit `protocol` to use HTTP/2 if the target supports it"))
 }
 
 /// Reads `via`, which selects how nodes of other regions reach a target.

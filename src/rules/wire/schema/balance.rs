@@ -50,7 +50,7 @@ pub(super) fn read(
     let has_bounded_load = section.flag("boundedLoad", findings).unwrap_or(false);
     if has_bounded_load && !section.has("hash") {
         let error = InvalidValue::new("requires policy: hash").code(ProblemCode::Conflict);
-        let hint = "remove it, or balance by load with policy: least_requests";
+        let hint = "remove `boundedLoad`, or balance by load with policy: least_requests";
         findings.add(&section.pointer_to("boundedLoad"), error.hint(hint));
     }
 
@@ -90,15 +90,15 @@ pub(super) fn check_regions(
         // Report the entry if it applies to no node, or allows no target. The targets of pools are
         // not known here.
         let error = if is_shadowed {
-            InvalidValue::new("never applies, because earlier entries apply to all of its nodes")
-                .hint("a node uses the first entry that matches it; move this entry up")
+            InvalidValue::new("is shadowed by earlier entries that match the same nodes")
+                .hint("the first matching entry wins; move this entry up")
         } else if has_pools {
             continue;
         } else if let Some(node) = from.iter().find(lacks_target) {
-            InvalidValue::new(format!("does not allow any target for nodes in {node}"))
+            InvalidValue::new(format!("excludes all targets for nodes in {node}"))
                 .hint(NO_TARGET_HINT)
         } else if from.is_empty() && !targets.iter().any(|target| allows(&target.region, target)) {
-            InvalidValue::new("does not allow a target for any node").hint(NO_TARGET_HINT)
+            InvalidValue::new("excludes all targets for all nodes").hint(NO_TARGET_HINT)
         } else {
             continue;
         };
@@ -189,7 +189,7 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
 
         entry.require("use", findings);
         if entry.has_empty_list("use") {
-            let error = InvalidValue::new("must list at least one step")
+            let error = InvalidValue::new("must list at least one group of regions")
                 .hint("use a list such as [[own], [any]]");
             findings.add(&entry.pointer_to("use"), error);
         }
@@ -301,13 +301,13 @@ mod tests {
     fn invalid_balance_settings_are_rejected() {
         for (balance, cause) in [
             ("regions: [{ use: [own, any] }]", "expected a list of lists"),
-            ("regions: [{ use: [] }]", "at least one step"),
+            ("regions: [{ use: [] }]", "at least one group of regions"),
             ("regions: [{ use: [[]] }]", "list must not be empty"),
             ("regions: [{ use: [[a], [b], [c], [d], [any]] }]", "at most 4"),
             ("regions: [{ from: [any], use: [[any]] }]", "not a region name"),
-            ("regions: [{ from: [fra, iad], use: [[own]] }]", "any target for nodes in iad"),
-            ("regions: [{ use: [[iad]] }]", "not allow a target for any node"),
-            ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "never applies"),
+            ("regions: [{ from: [fra, iad], use: [[own]] }]", "targets for nodes in iad"),
+            ("regions: [{ use: [[iad]] }]", "all targets for all nodes"),
+            ("regions: [{ use: [[any]] }, { from: [fra], use: [[own]] }]", "is shadowed"),
             ("sticky: { cookie: a }, policy: hash, hash: { clientIp: true }", "policy: hash"),
             ("boundedLoad: true", "requires policy: hash"),
             ("sticky: { cookie: 'a b' }", "not a valid cookie name"),

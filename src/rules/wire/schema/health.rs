@@ -96,7 +96,7 @@ fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &
     let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
         if is_hidden {
-            let hint = "fetch the rule with a token that has write access to it, or \
+            let hint = "fetch the rule with a token that has write access, or \
                         set a new value";
             findings
                 .add(&check.pointer_to(key), InvalidValue::new("the value is redacted").hint(hint));
@@ -110,7 +110,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
     if active.has_empty_list("statuses") {
         let error = InvalidValue::new("must list at least one status")
-            .hint("omit it to accept 2xx and 3xx");
+            .hint("omit this key to accept 2xx and 3xx");
         findings.add(&active.pointer_to("statuses"), error);
     }
 
@@ -153,7 +153,8 @@ fn header_value(text: &str) -> Result<String, InvalidValue> {
     text::bounded_value(text)?;
     text::header_value(text).map_err(|_| {
         InvalidValue::new(
-            "a header value may only contain visible ASCII characters and spaces between them",
+            "a header value may only contain visible ASCII characters and spaces, and must not \
+             begin or end with a space",
         )
     })
 }
@@ -214,8 +215,10 @@ fn service_name(text: &str) -> Result<String, InvalidValue> {
         Ok(text.to_owned())
     } else {
         let error = InvalidValue::new(format!("{} is not a valid service name", quoted(text)));
-        Err(error
-            .hint("use the full name, such as shop.v1.Cart, or omit it to check the whole server"))
+        Err(error.hint(
+            "use the full name, such as shop.v1.Cart, or omit this key to check the whole \
+                server",
+        ))
     }
 }
 
@@ -258,7 +261,7 @@ mod tests {
         for (fields, message) in [
             ("health: { active: { path: /, statuses: [200-299] } }", "such as [2xx, 401]"),
             ("health: { active: { path: /, statuses: [1xx] } }", "from 200 to 599"),
-            ("health: { active: { path: /, statuses: [] } }", "omit it"),
+            ("health: { active: { path: /, statuses: [] } }", "omit this key"),
             ("health: { active: { path: /, port: 0 } }", "65535"),
             ("health: { active: { tcp: true, statuses: [200] } }", "sends no request"),
             ("health: { active: { grpc: {}, statuses: [200] } }", "only passes on SERVING"),

@@ -164,7 +164,7 @@ fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
             let error = InvalidValue::new("has no effect in a site").code(ProblemCode::Conflict);
             findings.add(
                 &data.pointer_to(key),
-                error.hint("move it to the rules that have the targets"),
+                error.hint("move this setting to the rules that define the targets"),
             );
         }
     }

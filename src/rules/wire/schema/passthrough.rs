@@ -52,7 +52,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
 fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static str)> {
     Some(match (carried, rule.hosts.is_empty()) {
         (Carried::Tls, true) => (
-            "passthrough requires match.hosts to match against the server name (SNI)",
+            "passthrough requires match.hosts for server name (SNI) matching",
             "list the hosts whose targets terminate TLS themselves",
         ),
         (Carried::Tcp, false) => (
@@ -93,7 +93,7 @@ fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'stat
 fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(String, &'static str)> {
     let name = carried.filter();
     if filter.settings::<Passthrough>().is_some_and(|other| other.carried != carried) {
-        return Some((format!("cannot be combined with {name}"), "remove one of them"));
+        return Some((format!("cannot be combined with {name}"), "remove one of the two filters"));
     }
 
     match kind_of(filter)?.with_passthrough {
@@ -106,15 +106,21 @@ fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(Strin
             copies.then(|| ("a TCP connection has no headers".to_owned(), "remove copyFields"))
         }
         WithPassthrough::HealthChecks => {
-            let detail =
-                format!("has no effect with {name}, because nodes do not verify the target");
-            rule.health.active.is_none().then_some((detail, "keep it only for health.active"))
+            let detail = format!(
+                "has no effect with {name}, because nodes do not verify the target's \
+                    certificate"
+            );
+            rule.health.active.is_none().then_some((
+                detail,
+                "remove this filter unless you \
+                configure health.active",
+            ))
         }
         WithPassthrough::ByAddress | WithPassthrough::Handshake | WithPassthrough::Refused => {
             Some((
                 format!(
-                    "requires an HTTP request, but with {name} nodes only see the address and \
-                     the server name"
+                    "requires an HTTP request, but with {name} nodes only see the client address \
+                     and server name"
                 ),
                 "only address-based access and rateLimit filters apply; handle everything \
                  else at the target",

@@ -18,7 +18,8 @@ pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<Po
     for key in data.other_keys(&["pool", "targets"]) {
         let error = InvalidValue::new("a rule with `pool` can only have targets")
             .code(ProblemCode::Conflict);
-        let hint = "move this to the rules that use the pool through targets: [{ pool: NAME }]";
+        let hint = "move this setting to the rules that reference the pool with targets: [{ pool: \
+            NAME }]";
         findings.add(&data.pointer_to(key), error.hint(hint));
     }
 
@@ -61,7 +62,7 @@ pub(super) fn add_entry(
         let error = InvalidValue::new("an entry with `pool` can only have `weight` and `priority`");
         let hint = match key {
             "group" => "remove `group`; targets are already grouped by pool",
-            _ => "set this on the targets in the rules that add to the pool",
+            _ => "set this key on the individual targets, in the rules that populate the pool",
         };
         findings.add(&target.pointer_to(key), error.code(ProblemCode::Conflict).hint(hint));
     }

@@ -55,7 +55,7 @@ pub(super) fn check_ready(
     for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
         let allowed = KINDS.iter().filter(|kind| kind.allowed_in == AllowedIn::AllRules);
         let allowed = allowed.map(|kind| kind.name).collect::<Vec<_>>().join(" and ");
-        let detail = format!("has no effect in a rule with ready, which only supports {allowed}");
+        let detail = format!("has no effect in a rule with `ready`, which only supports {allowed}");
         findings.note(&at, ProblemCode::Conflict, detail);
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
         findings.note(
             &data.pointer_to(key),
             ProblemCode::Conflict,
-            "has no effect in a rule with drain",
+            "has no effect in a rule with `drain`",
         );
     }
 }
@@ -83,7 +83,7 @@ pub(in crate::wire) fn check_drain_id(
 ) {
     let Action::Drain(Drain { region, .. }) = action else { return };
     if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
-        let error = InvalidValue::new(format!("is valid only in the rule with the id {expected}"));
+        let error = InvalidValue::new(format!("is valid only in the rule with id {expected}"));
         let hint = format!("create this rule with `tradewind drain --region {region}`");
         findings.add(&pointer_to(at, "drain"), error.code(ProblemCode::Conflict).hint(hint));
     }
@@ -146,7 +146,7 @@ mod tests {
         let id = "tradewind.drain.sin";
         assert_eq!(problems(id, "drain: { region: SIN, message: power work }"), "");
         for (id, invalid, cause) in [
-            ("shop-drain", "drain: { region: sin }", "only in the rule with the id"),
+            ("shop-drain", "drain: { region: sin }", "only in the rule with id"),
             (id, "drain: { region: fra }", "tradewind.drain.fra"),
             (id, "drain: {}", "is required"),
             (id, "drain: { region: sin }, hostHeader: target", "has no effect"),

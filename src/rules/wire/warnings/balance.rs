@@ -25,10 +25,11 @@ pub(super) fn check(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     let has_levels = balance.regions.iter().any(|entry| entry.r#use.len() > 1)
         || data.targets.iter().any(|it| it.priority.unwrap_or(0) > 0 || !it.pool.is_empty());
     if !balance.spill_below.is_empty() && !has_levels {
-        let hint = "set a priority on a target, or add a second step to balance.regions";
+        let hint =
+            "set a priority on a target, or add a second group of regions to balance.regions";
         warnings.push(warning(
             "balance/spillBelow",
-            "there is no lower priority level to spill over to",
+            "has no effect with only one priority level",
             Some(hint),
         ));
     }

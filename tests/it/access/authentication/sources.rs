@@ -137,9 +137,11 @@ fn check_reports_missing_or_unreachable_auth_service() {
     let filter = json!({ "forwardAuth": { "rule": "sso", "path": "/" } });
     apply(&fleet, &forwarding(&fleet, "wiki", &filter));
     let on_call = on_call(&fleet, 0, "/wiki", "none");
-    let missing =
-        on_call.wait_for_problem("auth_unavailable", &["n1: rule wiki: ", "(sso: no such"]);
-    assert!(missing.next().contains("apply a rule that has that id"), "{missing:?}");
+    let missing = on_call.wait_for_problem(
+        "auth_unavailable",
+        &["n1: rule wiki: ", "(sso: the auth service rule is missing"],
+    );
+    assert!(missing.next().contains("create the referenced rule with"), "{missing:?}");
     let targets = json!([{ "url": format!("http://{service}") }]);
     let sso = json!({ "id": "sso", "data": { "match": { "hosts": ["sso"] }, "targets": targets } });
     apply(&fleet, &sso);

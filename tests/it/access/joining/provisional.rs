@@ -210,7 +210,7 @@ fn join_token_is_not_sent_to_untrusted_seed() {
 
     first.provisional();
     for url in &urls[..2] {
-        second.is_unready(&format!("seed {url}: the seed has no certificate from this fleet"));
+        second.is_unready(&format!("seed {url}: the seed node has no certificate from this fleet"));
     }
     second.is_unready(&format!("seed {}: the server does not use TLS", urls[2]));
 
@@ -259,7 +259,7 @@ fn group_token_grants_access_only_to_seed_endpoints() {
         }
     }
 
-    assert_eq!(seed.log().matches("request to join provisionally").count(), 1, "once a minute");
+    assert_eq!(seed.log().matches("provisional join request").count(), 1, "once a minute");
 }
 
 #[test]
@@ -338,6 +338,6 @@ fn joining_node_logs_unreachable_seed() {
     cluster.stop_orchestrator();
     let absent = format!("http://{}", free_ports(1)[0]);
     let node = Node::start(&cluster, "new", &token, &["--seed", &absent]);
-    node.logs("no seed has admitted this node yet");
+    node.logs("no seed node has admitted this node yet");
     node.logs(&format!("seed {absent}: "));
 }

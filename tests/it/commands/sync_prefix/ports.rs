@@ -24,7 +24,7 @@ fn sync_removes_route_moved_to_unknown_port() {
     orchestrator.0.all_equal(TIMEOUT);
     daemon.set_listing(200, json!([private("admin"), container("web")]));
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
-    sync.logs("which none of its nodes listens on");
+    sync.logs("but none of the rule's nodes listens on");
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn sync_skips_route_with_conflicting_port() {
     daemon.set_listing(200, json!([private("admin"), container("web")]));
     let sync = orchestrator.sync(&daemon, "a-", &MAPPING);
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
-    sync.logs("cannot share the port internal");
+    sync.logs("cannot share port internal");
 }
 
 #[test]

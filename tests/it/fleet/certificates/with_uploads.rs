@@ -45,7 +45,7 @@ fn uploaded_certificate_takes_precedence_over_acme() {
     serves("b.example.com", &authority.root);
     let listed = fleet.ok(&["certificate", "list"]);
     assert_eq!(listed.matches(NAME).count(), 1);
-    assert!(listed.contains("not in use, because it is self-signed"), "{listed}");
+    assert!(listed.contains("not in use: self-signed, so"), "{listed}");
 
     fleet.ok(&["certificate", "add", NAME]);
     serves(NAME, &uploaded);

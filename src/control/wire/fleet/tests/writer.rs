@@ -283,7 +283,7 @@ fn shared_target_lists_failing_rule_first() {
 
     let (shared, users) = (&list["targets"][0], &list["targets"][0]["usedBy"]);
     assert!(
-        shared["fault"].as_str().unwrap().starts_with("for wiki, it is not used at "),
+        shared["fault"].as_str().unwrap().starts_with("for wiki, it is out of rotation at "),
         "{shared}"
     );
     assert_eq!((&users[0]["rule"], &users[0]["failing"]), (&json!("wiki"), &json!(true)));
@@ -297,7 +297,7 @@ fn sole_target_is_blamed_when_clients_time_out() {
     let rules = Rules::from([(id.clone(), (Version::new(3).unwrap(), rule))]);
 
     for (abandoned, fault) in
-        [(100, json!("does not respond before clients give up")), (0, Value::Null)]
+        [(100, json!("does not respond before clients time out or disconnect")), (0, Value::Null)]
     {
         let mut traffic = FleetTraffic::default();
         for second in 0..120 {

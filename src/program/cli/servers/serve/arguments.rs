@@ -32,8 +32,8 @@ pub(crate) struct ServeArguments {
     /// The targets for the --from hosts, each as HOST:PORT, as :PORT on this machine, or as a URL
     #[arg(long, env = "TRADEWIND_TO", value_name = "TARGET,…")]
     to: Vec<String>,
-    /// The Host header to send to the --to targets: the client's original header, or the target's
-    /// own name, which hosting platforms require [default: client]
+    /// The Host header to send to the --to targets: the client's original header, or the
+    /// target's host name, as hosting platforms require [default: client]
     #[arg(long, env = "TRADEWIND_HOST_HEADER", value_name = "client|target")]
     #[arg(value_parser = ["client", "target"], hide_possible_values = true)]
     host_header: Option<String>,
@@ -65,7 +65,7 @@ pub(crate) struct ServeArguments {
     acme: AcmeArguments,
     #[command(flatten)]
     notify: NotifyArguments,
-    /// The host at which other machines reach this one, so that their nodes can join. Opens the control
+    /// The host that nodes on other machines use to join this fleet. Opens the control
     /// ports on all interfaces, with TLS: see `tradewind join-token`
     #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
     advertise: Option<String>,
@@ -111,10 +111,8 @@ impl ServeArguments {
 
         // Choose the data directory, and the default address of the control ports.
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
-            CommandFailure::usage(
-                "cannot choose a data directory because no home directory was found",
-            )
-            .next("specify a directory with --data")
+            CommandFailure::usage("cannot determine the data directory: home directory not found")
+                .next("specify a directory with --data")
         })?;
         let is_advertised = self.advertise.is_some();
         let control = if is_advertised { all_interfaces() } else { LOOPBACK };
@@ -155,8 +153,8 @@ impl ServeArguments {
             traffic.default_to_https(addresses.collect());
         } else if let Some(flag) = traffic.flag_for_https() {
             return Err(CommandFailure::configuration(format!("{flag} needs certificates")).next(
-                "order them with --acme letsencrypt, pass files with --certificate, or add \
-                 --listen-tls and upload them",
+                "use --acme letsencrypt, --certificate FILE, or --listen-tls with uploaded \
+                 certificates",
             ));
         }
         Ok(())

@@ -36,7 +36,9 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
     let ServeSettings { orchestrator, node, is_named, is_advertised, mut source, drain } =
         arguments.settings()?;
     let inherited = InheritedSockets::from_service_manager().map_err(|error| {
-        CommandFailure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+        CommandFailure::configuration(format!(
+            "cannot use the sockets passed in LISTEN_FDS: {error}"
+        ))
     })?;
 
     let data = orchestrator.data.clone();
@@ -152,8 +154,8 @@ fn node_failure(error: NodeError) -> CommandFailure {
         NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
         NodeError::Listen { .. } => failure.next(OTHER_CONTROL_PORTS),
         NodeError::Traffic(_) => failure.next(
-            "ports 80 and 443 must be free and require root or CAP_NET_BIND_SERVICE; choose other \
-             ports with --listen and --listen-tls",
+            "ports 80 and 443 must be free, and binding them requires root or \
+             CAP_NET_BIND_SERVICE; set other ports with --listen and --listen-tls",
         ),
         _ => failure,
     }
@@ -176,7 +178,7 @@ async fn wait_for_node(data: &Path, name: &str) {
 
     if !matches!(tokio::time::timeout(FOLLOW_TIMEOUT, following).await, Ok(Ok(()))) {
         tracing::warn!(
-            "the node does not have the newest rules yet; run `tradewind check` for details"
+            "the node has not received the latest rules yet; run `tradewind check` for details"
         );
     }
 }
@@ -200,7 +202,7 @@ fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
     let http = orchestrator.http_addr();
     tracing::info!(
         traffic = ?node.traffic_addrs(), data = %data.display(), ports = node.named_ports(),
-        "ready; the dashboard is at http://{}:{}/, and `tradewind token --show` prints its token",
+        "ready; dashboard at http://{}:{}/ (get a login token with `tradewind token --show`)",
         own_host(http.ip()), http.port()
     );
     service::notify(&service::ready());
@@ -211,7 +213,7 @@ fn warn_of_loopback_targets(rules: &[ParsedRule]) {
         tracing::warn!(
             rule = %rule.id,
             "this rule has a loopback target, so nodes on other machines will reject it; use an \
-             address that they can reach"
+             address reachable from all nodes"
         );
     }
 }

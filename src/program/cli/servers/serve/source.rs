@@ -40,7 +40,9 @@ impl RuleSource {
             return Err(CommandFailure::configuration(format!(
                 "--rules {directory} is a directory"
             ))
-            .next(format!("pass a single file, or run `tradewind apply {directory}` afterwards")));
+            .next(format!(
+                "pass a single file, or run `tradewind apply {directory}` after startup"
+            )));
         }
 
         let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
@@ -93,7 +95,7 @@ impl RuleSource {
         for host in hosts.collect::<BTreeSet<_>>() {
             match certified_name(&host, acme) {
                 Ok(name) => names.extend(name),
-                Err(why) => tracing::warn!(why, "skipping the certificate order for a rule's host"),
+                Err(why) => tracing::warn!(why, "skipping certificate order for host"),
             }
         }
         names
@@ -136,10 +138,10 @@ fn rule_of_flags(
     host_header: Option<&str>,
 ) -> Result<Option<ParsedRule>, CommandFailure> {
     if from.len() > 1 && to.len() > 1 {
-        let cause = "--from and --to define a single rule and cannot be repeated in pairs";
+        let cause = "--from and --to define a single rule and cannot be repeated to define more";
         return Err(CommandFailure::usage(cause).next(
-            "to route hosts to different targets, use a rules file with --rules FILE; if the hosts \
-             share their targets, use comma-separated lists: --from A,B --to X,Y",
+            "to route hosts to different targets, use a rules file with --rules FILE; for shared \
+             targets, use comma-separated lists: --from A,B --to X,Y",
         ));
     }
 
@@ -200,10 +202,8 @@ fn target_url(target: &str) -> String {
 /// redirected to an HTTPS that never works.
 fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), CommandFailure> {
     if hosts.is_empty() && acme.ask.is_none() {
-        return Err(CommandFailure::usage(
-            "--acme requires a host name to order a certificate for",
-        )
-        .next("add --from shop.example.com"));
+        return Err(CommandFailure::usage("--acme requires a host name for the certificate")
+            .next("add --from shop.example.com"));
     }
 
     for host in hosts {
@@ -225,7 +225,7 @@ fn certified_name(host: &str, acme: &AcmeSettings) -> Result<Option<String>, Str
     } else if acme.ask.is_some() {
         Ok(None)
     } else {
-        Err(format!("{host} is a wildcard, which needs --acme-dns-hook or --acme-ask"))
+        Err(format!("wildcard host {host} requires --acme-dns-hook or --acme-ask"))
     }
 }
 
@@ -267,7 +267,7 @@ mod tests {
             (&["a.example"], &[":70000"], false, "--to: "),
             (&[], &[":1"], true, "add --from"),
             (&["localhost"], &[":1"], true, "--from localhost is not a public domain name"),
-            (&["*.a.example"], &[":1"], true, "needs --acme-dns-hook"),
+            (&["*.a.example"], &[":1"], true, "requires --acme-dns-hook"),
         ] {
             let why = source(from, to, has_acme).err().unwrap();
             assert!(why.contains(expected), "{from:?} {to:?}: {why}");

@@ -75,7 +75,7 @@ impl RuleWriter {
                 if rule.outcome == "retired" {
                     tracing::warn!(
                         rule = rule.id,
-                        "deleted a rule that is no longer in the flags or the rules file"
+                        "deleted a rule that is no longer defined by the flags or the rules file"
                     );
                 }
             }
@@ -165,15 +165,15 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
             Some((_, current)) if current == data => {}
             Some(_) if is_as_written(id, data) => tracing::warn!(
                 rule = %id,
-                "keeping a manual change to this rule; to restore the version from the command \
-                 line, delete the rule and restart"
+                "rule was modified manually; keeping the change. To restore the command-line \
+                 version, delete the rule and restart"
             ),
             Some((version, current)) => {
                 if !is_as_written(id, current) {
                     tracing::warn!(
                         rule = %id, version,
-                        "replacing a manual change to this rule with the version from the command \
-                         line; see `tradewind rule history` for the previous version"
+                        "overwriting a manually modified rule with the command-line version; see \
+                         `tradewind rule history` for the previous version"
                     );
                 }
                 writes.push(write(id, Some(data), *version));

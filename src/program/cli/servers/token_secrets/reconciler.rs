@@ -46,7 +46,7 @@ impl TokenReconciler {
         kubeconfig: Option<&Path>,
     ) -> Result<TokenReconciler, CommandFailure> {
         let api = access::find(kubeconfig).map_err(|failure| {
-            failure.next("--token-secret requires running in a pod with a service account token")
+            failure.next("--token-secret only works in a pod with a service account token")
         })?;
         Ok(TokenReconciler { api, operator_token: data.join(OPERATOR_TOKEN) })
     }
@@ -181,12 +181,15 @@ fn check_not_revoked(
     orchestrator: &Orchestrator,
 ) -> Result<(), CommandFailure> {
     if let Some(why) = orchestrator.fenced() {
-        return Err(
-            CommandFailure::failed("cannot check whether the name has been revoked").evidence(why)
-        );
+        return Err(CommandFailure::failed("failed to check the token name's revocation status")
+            .evidence(why));
     }
     if holder.revocations().iter().any(|id| orchestrator.has_record(id)) {
-        return Err(CommandFailure::failed(format!("the name {} was revoked", holder.name())).next(
+        return Err(CommandFailure::failed(format!(
+            "token name {} has been revoked",
+            holder.name()
+        ))
+        .next(
             "choose another name in --token-secret; with Helm, set nodes.group or sync.tokenName",
         ));
     }
@@ -203,7 +206,7 @@ pub(super) fn stored_tokens(secret: &SecretData) -> BTreeMap<String, StoredToken
 }
 
 fn inaccessible(refused: ApiRequestError) -> CommandFailure {
-    CommandFailure::failed("the request to Kubernetes failed").evidence(refused.why).next(
+    CommandFailure::failed("Kubernetes API request failed").evidence(refused.why).next(
         "check that the Secret exists, and that the pod's service account can get and patch it",
     )
 }

@@ -68,7 +68,7 @@ impl FromStr for TokenSecret {
             if name == "port" {
                 ports.insert(value.to_owned());
             } else if value.is_empty() || fields.insert(name, value).is_some() {
-                return Err(format!("{name}= must be set only once, with a value"));
+                return Err(format!("{name}= requires a value and cannot be repeated"));
             }
         }
 
@@ -82,7 +82,7 @@ impl FromStr for TokenSecret {
         };
 
         match fields.keys().next() {
-            Some(field) => Err(format!("{field}= is not expected here: {FORM}")),
+            Some(field) => Err(format!("{field}= is not allowed here: {FORM}")),
             None => Ok(setting),
         }
     }
@@ -95,7 +95,7 @@ fn take_permissions(
     let prefixes = Vec::from_iter(fields.remove("prefix").map(str::to_owned));
     if let Some(group) = fields.remove("group") {
         if !ports.is_empty() {
-            return Err(format!("port= is not expected here: {FORM}"));
+            return Err(format!("port= is not allowed here: {FORM}"));
         }
         let name = GroupName::parse(group)
             .ok_or("group= must be 1 to 52 lower-case letters, digits or hyphens")?;
@@ -114,7 +114,7 @@ fn take_permissions(
         .to_string();
     if prefixes.is_empty() {
         return Err(
-            "writer= requires prefix=, the id prefix of the rules that it may write".to_owned()
+            "writer= requires prefix=, the rule id prefix that the token may write to".to_owned()
         );
     }
 

@@ -154,7 +154,7 @@ async fn no_token_is_issued_for_revoked_name() {
     client.revoke_group("edge", false, false).await.unwrap();
     client.revoke_group("retired", true, false).await.unwrap();
     for fields in [WRITER, GROUP, "group=retired"] {
-        assert!(fixture.update(fields, 0).await.unwrap_err().contains("was revoked"), "{fields}");
+        assert!(fixture.update(fields, 0).await.unwrap_err().contains("has been revoked"), "{fields}");
     }
     assert_eq!(fixture.secret(), empty_secret());
     assert_eq!(fixture.update("group=edge-2", 0).await, Ok(true));
@@ -179,10 +179,10 @@ fn rejects_invalid_token_secret_setting_with_reason() {
         ("secret=a/b", "either group=NAME"),
         ("secret=a/b/c,group=edge", "not a valid Kubernetes name"),
         ("secret=a/b,group=Edge", "group= must be"),
-        ("secret=a/b,group=edge,writer=sync", "writer= is not expected"),
+        ("secret=a/b,group=edge,writer=sync", "writer= is not allowed"),
         ("secret=a/b,writer=sync", "requires prefix="),
-        ("secret=a/b,writer=sync,prefix=", "with a value"),
-        ("secret=a/b,writer=sync,prefix=a-,prefix=b-", "once"),
+        ("secret=a/b,writer=sync,prefix=", "requires a value"),
+        ("secret=a/b,writer=sync,prefix=a-,prefix=b-", "cannot be repeated"),
         ("secret=a/b,writer=sync,prefix=a-,pool=Prod", "pool= must be"),
     ] {
         let error = text.parse::<TokenSecret>().unwrap_err();

@@ -35,7 +35,7 @@ pub(crate) struct LatencyArguments {
     /// Random seed for request arrival times and service times
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where to simulate the network delay to the targets
+    /// Where to inject the simulated network delay
     #[arg(long, value_enum, default_value_t = DistanceSimulation::Node)]
     distance: DistanceSimulation,
     /// Also measure the least_requests and round_robin policies
@@ -102,8 +102,8 @@ async fn with_pods(
     directory: &Path,
 ) -> Result<Vec<Value>, AnyError> {
     say!(
-        "pods       {} for each proxy, pages of {:?} ms, seed {}\n\
-         a run      {} s of warming up, {} s that count; all scenarios with pods at the same time",
+        "pods       {} per proxy, page service times {:?} ms, seed {}\n\
+         a run      {} s warm-up, {} s measured; all pod scenarios run concurrently",
         pods::PODS,
         pods::PAGE_MS,
         plan.seed,
@@ -146,9 +146,10 @@ async fn at_distances(
     let seconds = plan.lasting.as_secs();
     let (from, to) = plan.trouble();
     say!(
-        "\ntargets    {:?} ms away and back, {} requests at a time each, served in {} ms (median)\n\
-         requests   {rate} a second to each proxy ({:.0} % of what its targets do) unless overloaded or quiet, seed {seed}\n\
-         a run      {} s of warming up, {seconds} s that count; trouble from {} s to {} s of them",
+        "\ntargets    {:?} ms RTT, {} concurrent requests each, median service time {} ms\n\
+         requests   {rate} per second per proxy ({:.0} % of target capacity) unless overloaded or \
+         quiet, seed {seed}\n\
+         a run      {} s warm-up, {seconds} s measured; fault injected from {} s to {} s",
         targets::ROUND_TRIPS_MS,
         targets::SERVERS,
         targets::MEDIAN_MS,
@@ -192,5 +193,5 @@ async fn at_distances(
 
 fn heading(scenario: Scenario, runs: usize, load_before: &str) {
     let name = scenario.name();
-    say!("\n{name}: {runs} runs, median (least..most), load {load_before} to {}", load());
+    say!("\n{name}: {runs} runs, median (min..max), load average {load_before} to {}", load());
 }

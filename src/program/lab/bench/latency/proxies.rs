@@ -16,10 +16,10 @@ use crate::lab::load::AnyError;
 /// Where the distance to the targets is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum DistanceSimulation {
-    /// Add the delay in the Tradewind node, which also delays connecting; for other proxies, add it
-    /// in the targets
+    /// Inject the delay in the Tradewind node, including connection setup; for other proxies,
+    /// inject it at the targets
     Node,
-    /// Add the delay in the targets for every proxy, so connecting is not delayed
+    /// Inject the delay at the targets for all proxies; connection setup is not delayed
     Target,
 }
 

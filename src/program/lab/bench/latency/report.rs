@@ -61,7 +61,10 @@ pub(super) fn scenario(
     say!("{}", table(&heading, rows.collect()));
     if troubled {
         let left = LEFT_SHARE * 100.0;
-        say!("SHARE: before the fault; LEFT: below {left} %; BACK: half of SHARE; inf: never");
+        say!(
+            "SHARE: traffic share before the fault; LEFT: time to drop below {left} %; BACK: \
+            time to regain half of SHARE; inf: never"
+        );
     }
 }
 
@@ -110,7 +113,8 @@ pub(super) fn cold(starts: &[Cold]) {
     say!("{}", table(&heading, rows.to_vec()));
     let share = RATE_SHARE * 100.0;
     say!(
-        "FIRST: the mean of {COLD_REQUESTS} requests, at {share} % of the traffic; RATIO: to SETTLED"
+        "FIRST: mean of the first {COLD_REQUESTS} requests, at {share} % of the traffic; RATIO: \
+         FIRST relative to SETTLED"
     );
 }
 

@@ -33,7 +33,7 @@ pub(super) enum Scenario {
     /// The four nearest targets are twenty times slower for a quarter of their requests; each
     /// target serves 200 concurrent requests
     Stalling,
-    /// No faults; the load is 130 % of the capacity of the four nearest targets, and the others
+    /// No faults; the load is 130 % of the four nearest targets' capacity; the other targets
     /// serve 200 concurrent requests
     Overloaded,
     /// Two requests per second; one nearby target is always ten times slower
@@ -43,7 +43,7 @@ pub(super) enum Scenario {
     /// No faults; a second node starts, with and without a peer that has already measured the
     /// targets
     Cold,
-    /// Each pod pauses for 1.2 s every 20 s, behind three instances of the proxy
+    /// Three proxy instances; each pod pauses for 1.2 s every 20 s
     Pauses,
     /// Pods take 2 s longer for 2 % of attempts
     Stragglers,

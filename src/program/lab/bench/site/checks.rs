@@ -28,7 +28,7 @@ pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
         return Err(format!("unexpected status {}", head.status).into());
     }
     if let Some(name) = SECURITY_HEADERS.iter().find(|name| !head.headers.contains_key(*name)) {
-        return Err(format!("the header {name} is missing").into());
+        return Err(format!("missing header {name}").into());
     }
 
     let coding = head.headers.get(CONTENT_ENCODING).map_or(Ok("identity"), |it| it.to_str())?;
@@ -49,7 +49,7 @@ pub(super) fn body(resource: &Resource, received: &[u8]) -> Result<(), AnyError>
     }
 
     if decoded != resource.body {
-        return Err("the response body differs from the one the origin sent".into());
+        return Err("the response body differs from the origin's body".into());
     }
     if resource.is_text() && received.len() >= decoded.len() {
         return Err("compression did not reduce the body size".into());

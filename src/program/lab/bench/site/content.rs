@@ -120,7 +120,7 @@ pub(in crate::lab::bench) fn summary() -> String {
         format!("{name} {:.0}", resource.body.len() as f64 / 1024.0)
     };
     let all: Vec<String> = PAGE_VIEW.iter().map(describe).collect();
-    format!("a page view, in KiB: {}", all.join(", "))
+    format!("resource sizes per page view (KiB): {}", all.join(", "))
 }
 
 fn page_view() -> Vec<Resource> {

@@ -42,8 +42,8 @@ pub(super) fn start(
 
     // Start the ordinary requests.
     for (kind, at, requests, rate) in [
-        ("over kept connections", site.plain, plain.clone(), 250.0),
-        ("over kept TLS connections", site.secure, secure.clone(), 250.0),
+        ("over keep-alive connections", site.plain, plain.clone(), 250.0),
+        ("over keep-alive TLS connections", site.secure, secure.clone(), 250.0),
         ("a connection each", site.plain, fresh(&plain), 25.0),
         ("a TLS connection each", site.secure, fresh(&secure), 25.0),
         (RESTARTS_TARGET, site.plain, restarting, 50.0),
@@ -250,7 +250,7 @@ async fn restart(
 pub(super) const HOST: &str = "soak.example";
 /// The host of the rule whose target restarts.
 pub(super) const RESTARTING_HOST: &str = "restarting.example";
-const RESTARTS_TARGET: &str = "to a target that restarts";
+const RESTARTS_TARGET: &str = "to a restarting target";
 pub(super) const RESPONSE_BYTES: usize = 1024;
 /// The number of rules that are changed in turn.
 pub(super) const CHANGING_RULES: usize = 100;

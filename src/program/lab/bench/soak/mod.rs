@@ -30,7 +30,7 @@ pub(crate) struct SoakArguments {
     /// Duration of the test, in minutes
     #[arg(long, default_value_t = 30.0)]
     minutes: f64,
-    /// The load, as a multiple of the default
+    /// Load multiplier, relative to the default load
     #[arg(long, default_value_t = 1.0)]
     intensity: f64,
 }
@@ -137,7 +137,8 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     tokio::time::sleep(SETTLING_TIME.min(length)).await;
     let after = ResourceSample::of(&node.process, length);
     say!(
-        "at rest    {:.1} MiB and {:.0} descriptors before, {:.1} and {:.0} after {:.0} s of quiet",
+        "at rest    {:.1} MiB and {:.0} descriptors before the test, {:.1} MiB and {:.0} after \
+         {:.0} s idle",
         before.resident_mib,
         before.descriptors,
         after.resident_mib,
@@ -146,7 +147,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     );
 
     let said = node.process.read_log();
-    say!("log        {} lines, load {} at the end", said.lines().count(), machine_load());
+    say!("log        {} lines, final load average {}", said.lines().count(), machine_load());
     let [_, failed, _] = site.tally().sums();
     verdict::judge(&samples, failed, said.matches(PANIC).count())
 }

@@ -20,7 +20,7 @@ use super::owners::with_owners;
 use super::settings::{GatewayServices, Template};
 use crate::sync::kubernetes::resources::object_path;
 
-const NO_PORT: &str = "the nodes have no free ports left (a released port is not reused for five \
+const NO_PORT: &str = "no free ports on the nodes (released ports become reusable after five \
     minutes); increase sync.gatewayServices.ports in the chart, or --gateway-ports";
 
 /// The changes to Services that have to be sent to the API server.
