@@ -131,7 +131,7 @@ mod tests {
         peers.named(urls[..1].iter(), at(4_000));
         peers.heard(&urls[0], "its disk is full");
         let problems = peers.findings(at(4_001));
-        assert_eq!(problems[0].text(), "orchestrator http://a:1: its disk is full");
+        assert_eq!(problems[0].text(), "the orchestrator http://a:1: its disk is full");
 
         peers.heard(&urls[0], "");
         assert!(peers.findings(at(4_002)).is_empty());

@@ -120,7 +120,7 @@ fn unreachable_relay_report_lists_affected_nodes() {
     assert!(warnings(&[written("shop", "sin", &["fra"])], &followers, &traffic).is_empty());
 
     followers.remember_shut_down(&id("sin1"));
-    assert_one(&lines(&traffic, &followers), &["are shut down", "start sin1 again"]);
+    assert_one(&lines(&traffic, &followers), &["are shut down", "restart sin1"]);
 }
 
 #[test]

@@ -214,7 +214,7 @@ fn join_token_is_not_sent_to_untrusted_seed() {
     }
     second.is_unready(&format!("seed {}: the server does not use TLS", urls[2]));
 
-    assert!(!second.data.exists() && !foreign.log().contains("provisionally"));
+    assert!(!second.data.exists() && !foreign.log().contains("provisional join"));
     assert_eq!(get(first.peer, &token, SEED_PATHS[3]).0, 503, "a provisional node is no seed");
     named.is_unready("Connection refused");
 }

@@ -154,7 +154,10 @@ async fn no_token_is_issued_for_revoked_name() {
     client.revoke_group("edge", false, false).await.unwrap();
     client.revoke_group("retired", true, false).await.unwrap();
     for fields in [WRITER, GROUP, "group=retired"] {
-        assert!(fixture.update(fields, 0).await.unwrap_err().contains("has been revoked"), "{fields}");
+        assert!(
+            fixture.update(fields, 0).await.unwrap_err().contains("has been revoked"),
+            "{fields}"
+        );
     }
     assert_eq!(fixture.secret(), empty_secret());
     assert_eq!(fixture.update("group=edge-2", 0).await, Ok(true));
