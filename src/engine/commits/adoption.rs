@@ -27,7 +27,9 @@ use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
 /// The commit message in the history entry of an override.
-const ADOPTED_MESSAGE: &str = "written on a node while no orchestrator was reachable";
+///
+/// It is stored, and it is a value in the JSON of `rule history`, so it must not change.
+const ADOPTED_MESSAGE: &str = "written at a node while it had no orchestrator";
 
 /// The result of adopting or rejecting the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
@@ -183,8 +185,7 @@ impl Commits {
         adoption.conflicts.push(offered.id.clone());
         answer(
             SettledOutcome::Adopted,
-            "the rule was modified after the override's base version; see the \
-             rule's history",
+            "the rule was modified after the override's base version; see the rule's history",
         )
     }
 
