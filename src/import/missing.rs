@@ -49,10 +49,7 @@ impl Note {
         let instead =
             "check what the setting does, and add an equivalent filter if the route needs it";
         Note::closing(
-            format!(
-                "{setting}: unknown setting that may restrict access to the \
-            route"
-            ),
+            format!("{setting}: unknown setting that may restrict access to the route"),
             instead,
         )
     }

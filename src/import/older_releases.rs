@@ -55,8 +55,8 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
         }
 
         let what = format!(
-            "failover: the fallback receives a minimal share of requests (one per \
-                million) because {WHY}"
+            "failover: the fallback receives a minimal share of requests (one per million) because \
+             {WHY}"
         );
         notes.push(Note::new(what, INSTEAD));
     }

@@ -109,8 +109,8 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> Vec<EarlierAltern
                         "priority: requests excluded by {} do not fall through to this rule",
                         earlier.source
                     ),
-                    "extend this rule's `match` to cover the excluded requests; `tradewind \
-                     explain URL` shows which rule matches",
+                    "extend this rule's `match` to cover the excluded requests; `tradewind explain \
+                     URL` shows which rule matches",
                 ));
                 original.is_reserved = draft.withholds_requests();
             }

@@ -138,8 +138,8 @@ impl Translation {
     pub(super) fn note_gap(&mut self, location: &str, what: &str, instead: &str) {
         self.input.is_incomplete = true;
         let what = format!(
-            "{what}; existing routes keep their access restrictions, but new paths \
-            may be unrestricted"
+            "{what}; existing routes keep their access restrictions, but new paths may be \
+             unrestricted"
         );
         self.note(location, Note::fault(what, instead));
     }
@@ -294,7 +294,7 @@ impl Translation {
         for Draft { source, mut notes, .. } in shadowed {
             if !remaining.contains(source.as_str()) {
                 let what = "no rule was generated because the route is fully shadowed by \
-                    higher-priority routes";
+                            higher-priority routes";
                 notes.push(Note::advice(
                     what,
                     "to keep this route, give it a distinct host or path",

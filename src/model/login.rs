@@ -87,8 +87,8 @@ impl AuthFault {
     pub fn next_step(self) -> &'static str {
         match self {
             AuthFault::UnusableFile => {
-                "make the file available in the `logins` directory under the node's \
-                 --data directory"
+                "make the file available in the `logins` directory under the node's --data \
+                 directory"
             }
             AuthFault::NoKeys | AuthFault::StaleKeys => {
                 "check that the issuer is up, that `keysUrl` is correct and that the node can \

@@ -126,8 +126,8 @@ impl NodeOptions {
                 Some("https") if self.joined.is_some() => {}
                 Some("https") => wrong.push(format!(
                     "--orchestrator {url}: TLS requires a node that has joined the fleet; pass \
-                     --join TOKEN with a token from `tradewind join-token` (the token includes \
-                     the orchestrator's address)"
+                     --join TOKEN with a token from `tradewind join-token` (the token includes the \
+                     orchestrator's address)"
                 )),
                 _ => wrong.push(format!(
                     "invalid --orchestrator {url:?}: expected a URL such as http://HOST:7400"

@@ -68,7 +68,7 @@ impl Dependencies {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("etcd member {member} is not responding");
             let next = "restart or replace the etcd member before another member fails; see \
-                 docs/operate/high-availability.md#replace-a-member-of-etcd";
+                        docs/operate/high-availability.md#replace-a-member-of-etcd";
             Finding::new(Severity::Error, ProblemKind::EtcdMemberGone, text, next)
                 .about(member)
                 .with_since(*since)

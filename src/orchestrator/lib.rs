@@ -1,7 +1,7 @@
 //! The orchestrator, which orders and signs the writes of rules, and streams them to the nodes.
 //!
-//! Begin with [`Orchestrator`] and [`OrchestratorOptions`]. [`keeping`] has backup and recovery. Several
-//! orchestrators may run in one process.
+//! Begin with [`Orchestrator`] and [`OrchestratorOptions`]. [`offline_admin`] has backup and
+//! recovery. Several orchestrators may run in one process.
 //!
 //! The rest is private, so read its source. A write goes through a gRPC `service` to the driver in
 //! `commit`, which decides, stores, signs and publishes it. The session of each node takes it from there.

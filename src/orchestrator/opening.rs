@@ -234,7 +234,7 @@ pub async fn move_from_etcd(
     };
     if !is_complete {
         let why = "is missing recent entries of the shared log; to catch up, start its \
-            orchestrator, stop all the others, then stop that orchestrator and retry";
+                   orchestrator, stop all the others, then stop that orchestrator and retry";
         return Err(StoreError::OtherLog(path, why));
     }
 

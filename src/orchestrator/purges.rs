@@ -262,7 +262,7 @@ impl PurgeWriter {
             && !self.has_failed
         {
             tracing::error!(%error, "failed to store purges; they will still be sent to connected \
-                nodes");
+                                     nodes");
         }
         self.has_failed = written.is_err();
     }

@@ -38,8 +38,8 @@ pub(crate) fn unoptimised_warning() -> Option<&'static str> {
         "this build is not optimised and is many times slower than a release build; for production \
          and benchmarks, run `cargo install --locked --profile dist --path .`"
     } else {
-        "this build is optimised only on the request path; for production and benchmarks, \
-         build the image with `docker build .`"
+        "this build is optimised only on the request path; for production and benchmarks, build \
+         the image with `docker build .`"
     };
 
     (env!("TRADEWIND_OPT_LEVEL") == "0").then_some(warning)

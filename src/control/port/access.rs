@@ -284,7 +284,7 @@ impl PortAccess {
         }
 
         let detail = "the Origin header does not match this port; reverse proxies must preserve \
-            the Host header, including the port number (in nginx: $http_host)";
+                      the Host header, including the port number (in nginx: $http_host)";
         problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
     }
 }

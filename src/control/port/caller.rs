@@ -95,9 +95,8 @@ impl Caller {
     pub fn refusal(&self, right: Right) -> String {
         if right == Right::Operate && self.has(Right::OperateOwn) {
             return format!(
-                "{self} is not allowed to perform this action because it affects all hosts; use \
-                 an operator token \
-                 without --prefix or --host"
+                "{self} is not allowed to perform this action because it affects all hosts; use an \
+                 operator token without --prefix or --host"
             );
         }
         format!("{self} is not allowed to perform this action")

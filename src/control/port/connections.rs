@@ -221,7 +221,7 @@ impl RefusalLog {
         if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             self.logged = Some(Instant::now());
             tracing::warn!(port = %self.at, limit, "control port connection limit reached; \
-                refusing new connections");
+                                                    refusing new connections");
         }
     }
 }

@@ -102,9 +102,9 @@ pub fn refuse_changes(
         if let Some((id, _)) = foreign {
             let own = scope(identity);
             return Some(format!(
-                "{identity} may not change rule {id} because its pool, port or host is outside \
-                 the token's scope ({own}); use a different rule id, or a token that covers the \
-                 rule's hosts"
+                "{identity} may not change rule {id} because its pool, port or host is outside the \
+                 token's scope ({own}); use a different rule id, or a token that covers the rule's \
+                 hosts"
             ));
         }
     }
@@ -141,8 +141,7 @@ pub fn refuse_hosts(
     let (id, _) = foreign.iter().find(|(_, data)| claims_any(data, &wanted, &own, &new))?;
     Some(format!(
         "{identity} may not {action} for the hosts of rule {id}; use a token that lists these \
-         hosts with \
-         --host"
+         hosts with --host"
     ))
 }
 

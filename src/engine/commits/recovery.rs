@@ -75,8 +75,7 @@ pub enum RecoverError {
     /// A node has reported a head that the offered ledgers do not contain.
     #[error(
         "the most recent ledger found is at revision {} of epoch {}, but node {node} has revision \
-         {} of \
-         epoch {} and has not sent it; pass that node with `--from URL`, or pass `--yes` to \
+         {} of epoch {} and has not sent it; pass that node with `--from URL`, or pass `--yes` to \
          continue without it",
         .found.revision, .found.epoch, .known.revision, .known.epoch
     )]

@@ -121,8 +121,8 @@ fn merge_widespread(problems: &mut Vec<Finding>) {
 
 fn revoked(follower: &Follower) -> Finding {
     let text =
-        "the node was revoked; if it is still running, it continues to serve traffic with its \
-         last known rules"
+        "the node was revoked; if it is still running, it continues to serve traffic with its last \
+         known rules"
             .to_owned();
     let forget = format!("tradewind forget {}", follower.hello.node);
     let next = NextStep::advise("rejoin the node with a new token, or stop it and run", forget);

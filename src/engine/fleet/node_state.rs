@@ -236,9 +236,9 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         found.push(Condition::new(
             NodeState::Draining,
             match follower.keeps_drain() {
-                Some(true) => "the node is out of service, and will remain so after a \
-                    restart"
-                    .to_owned(),
+                Some(true) => {
+                    "the node is out of service, and will remain so after a restart".to_owned()
+                }
                 _ => "the node is out of service".to_owned(),
             },
             follower.since.draining,
@@ -338,8 +338,7 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 /// What to do about a rule that is rejected.
 pub fn correct(rejected: &RejectedRule, format: u32) -> NextStep {
     if is_too_new(rejected, format) {
-        return "upgrade the node; until then it uses an earlier version of the rule, if \
-            available"
+        return "upgrade the node; until then it uses an earlier version of the rule, if available"
             .into();
     }
 

@@ -224,7 +224,7 @@ impl Engine {
 
         if engine.replica.set.former.is_some() {
             let alarm = "the previous fleet's rules stay active until an orchestrator of the \
-                trusted fleet sends new rules";
+                         trusted fleet sends new rules";
             engine.emit(Event::Alarm(alarm.to_string()));
         }
 

@@ -49,8 +49,8 @@ fn ca_problem(
     let state = end.map_or("cannot be read".to_owned(), |end| expires(end, now));
     let names = named(&Vec::from_iter(rules.iter().map(|id| id.as_str())), "rules");
     let text = format!("the client certificate CA {subject} used by {names} {state}");
-    let next = "add the new CA to clientCertificate.ca, and remove the old CA once clients no longer \
-        use it";
+    let next = "add the new CA to clientCertificate.ca, and remove the old CA once clients no \
+                longer use it";
 
     expiry_problem(ProblemKind::ClientCaExpires, text, next, is_over)
         .with_rule(rules[0].clone())

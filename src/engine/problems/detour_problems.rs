@@ -48,7 +48,8 @@ pub fn add_detours<'a>(
             });
             let next = format!(
                 "check the network from {from} to {to}, and the firewall rules for the \
-                 destination's --relay-listen ports; requests return to the direct path automatically"
+                 destination's --relay-listen ports; requests return to the direct path \
+                 automatically"
             );
             (Severity::Warning, next)
         } else {

@@ -244,9 +244,9 @@ mod tests {
         assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");
         assert_eq!(
             lines(&elsewhere, None, 60),
-            ["no certificate available for shop.example.com: it leads to 198.51.100.7, which \
-                is not a node; next: fix the cause, then: tradewind certificate renew \
-                shop.example.com (next attempt in 5 min)"]
+            ["no certificate available for shop.example.com: it leads to 198.51.100.7, which is \
+              not a node; next: fix the cause, then: tradewind certificate renew shop.example.com \
+              (next attempt in 5 min)"]
         );
         assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
 

@@ -169,8 +169,8 @@ impl Group<'_> {
         }
 
         let text = format!(
-            "the token of group {} on {} was signed by a retired cluster key, so nodes cannot \
-             use the token to join or renew their certificates",
+            "the token of group {} on {} was signed by a retired cluster key, so nodes cannot use \
+             the token to join or renew their certificates",
             self.name,
             names(&nodes)
         );
@@ -195,16 +195,10 @@ impl Group<'_> {
             let mut text = format!("group {name} has unexpectedly lost all its nodes");
             let forget = NextStep::advise(
                 "; if the group was removed intentionally",
-                format!(
-                    "tradewind \
-                    forget --group {name}"
-                ),
+                format!("tradewind forget --group {name}"),
             );
-            let mut next = forget.clone().within(
-                "check the group's autoscaler, machines and \
-                network",
-                "",
-            );
+            let mut next =
+                forget.clone().within("check the group's autoscaler, machines and network", "");
 
             // If their token has expired, advise replacing it instead.
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());

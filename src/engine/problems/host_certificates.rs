@@ -42,11 +42,9 @@ pub fn host_problems(
                 (false, _) if is_ordered(&host.name) => continue,
                 (true, None) => continue,
                 (_, Some(_)) => (Severity::Error, "TLS handshakes for this host fail"),
-                (false, None) if watch.redirects => (
-                    Severity::Error,
-                    "nodes redirect its \
-                    requests to HTTPS",
-                ),
+                (false, None) if watch.redirects => {
+                    (Severity::Error, "nodes redirect its requests to HTTPS")
+                }
                 (false, None) => (Severity::Notice, "it is only reachable over plain HTTP"),
             };
 
@@ -83,7 +81,7 @@ fn host_finding(
 
     let (kind, what, next) = if has_certificate {
         let advice = "check that the certificate is valid and trusted, and includes the \
-            intermediate certificates";
+                      intermediate certificates";
         (
             ProblemKind::CertificateRejected,
             "clients reject the certificate",
@@ -115,8 +113,7 @@ impl Ordering {
                 upload,
             ),
             Ordering::AddedNames => NextStep::advise(
-                "start the orchestrator with --acme-rules, or order the \
-                    certificate manually",
+                "start the orchestrator with --acme-rules, or order the certificate manually",
                 add,
             ),
             Ordering::RuleHosts => NextStep::advise(

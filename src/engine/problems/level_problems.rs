@@ -59,13 +59,12 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> 
     let leaving =
         if is_leaving { "; targets marked `leaving` do not accept new sessions" } else { "" };
     let text = format!(
-        "{id}: requests are sent to standby target {address} (priority {priority}){others} \
-         because too few higher-priority targets are available{leaving}"
+        "{id}: requests are sent to standby target {address} (priority {priority}){others} because \
+         too few higher-priority targets are available{leaving}"
     );
 
-    let next = "check the higher-priority targets; `tradewind explain URL` shows their \
-        state"
-        .to_owned();
+    let next =
+        "check the higher-priority targets; `tradewind explain URL` shows their state".to_owned();
     let problem = Finding::new(Severity::Warning, ProblemKind::StandbyInUse, text, next);
     Some(problem.with_rule(id.clone()))
 }

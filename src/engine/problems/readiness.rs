@@ -204,9 +204,9 @@ pub fn drain_problems(
         // Report nodes whose release ignores drains.
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
-                "region {region} is drained, but the release on {older} does not support drains \
-                 or ready rules; other rules answer health checks on these nodes, so they may \
-                 still receive traffic"
+                "region {region} is drained, but the release on {older} does not support drains or \
+                 ready rules; other rules answer health checks on these nodes, so they may still \
+                 receive traffic"
             );
             let next = "upgrade these nodes, or remove their addresses from DNS manually";
             add(Severity::Error, ProblemKind::DrainIgnored, text, next);
@@ -216,8 +216,8 @@ pub fn drain_problems(
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
             let text = format!(
-                "region {region} is drained, but no ready rule applies at {lacking}, so the \
-                 drain does not divert any traffic"
+                "region {region} is drained, but no ready rule applies at {lacking}, so the drain \
+                 does not divert any traffic"
             );
             let next = "add a ready rule, and point your DNS or BGP health checks at it (see \
                 docs/reference/rules.md#ready)";

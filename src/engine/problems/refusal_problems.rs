@@ -251,13 +251,8 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         RefusalVerdict::Rise(rise) => {
             let text = rise_text(subject, cause, &requests, rise, &mut clauses);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
-                clauses.push((
-                    ClauseRole::Cause,
-                    format!(
-                        "all clients appear to have the address \
-                    {address}"
-                    ),
-                ));
+                let cause = format!("all clients appear to have the address {address}");
+                clauses.push((ClauseRole::Cause, cause));
             }
             (text, rise.change.undo_step())
         }
@@ -438,15 +433,10 @@ fn limit_texts(
     let text = format!("the rate limit of {subject} is throttling {whom} and refuses {requests}");
 
     let raise = "raise `rate` in the rateLimit filter and reapply the rule";
-    clauses.extend(address.map(|it| {
-        (
-            ClauseRole::Cause,
-            format!(
-                "all clients appear to have the \
-            address {it}"
-            ),
-        )
-    }));
+    clauses.extend(
+        address
+            .map(|it| (ClauseRole::Cause, format!("all clients appear to have the address {it}"))),
+    );
     let advice = match address {
         Some(address) => format!(
             "if {address} is a load balancer, start the nodes with `--trusted-proxies \
@@ -476,8 +466,7 @@ fn cause_text(cause: RefusalCause) -> &'static str {
     match cause {
         RefusalCause::Access => "its access filter denies the requests",
         RefusalCause::NoCredentials => {
-            "authentication is required, but the requests have no \
-            credentials"
+            "authentication is required, but the requests have no credentials"
         }
         RefusalCause::Authentication => "the clients' credentials are invalid",
         RefusalCause::RateLimit => "the requests exceed the rate limit",

@@ -48,8 +48,7 @@ fn cut_off_relay(relay: &str, region: &str) -> Finding {
     Finding::new(Severity::Warning, ProblemKind::RelayCutOff, text, next)
         .with(
             ClauseRole::Evidence,
-            ["other relays can reach the targets and have taken over the \
-            traffic"],
+            ["other relays can reach the targets and have taken over the traffic"],
         )
         .about(relay)
         .with_node(NodeId::parse(relay))

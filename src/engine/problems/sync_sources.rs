@@ -282,8 +282,8 @@ impl SourceStatus {
                 let start = match correction {
                     Some(correction) => format!("{correction}; then restart {command}"),
                     None => format!(
-                        "restart {command}; if it is still running, check its log for \
-                         orchestrator connection errors"
+                        "restart {command}; if it is still running, check its log for orchestrator \
+                         connection errors"
                     ),
                 };
                 let marker = Marker::Heartbeat.as_str();

@@ -22,8 +22,7 @@ use crate::traffic::replicas::ReplicaRows;
 use crate::traffic::window::WINDOW;
 
 const PASSED_HANDSHAKE: &str = "fails the TLS handshake, but passthrough requires the target to \
-    terminate TLS (`ssl-passthrough` on \
-    an Ingress)";
+                                terminate TLS (`ssl-passthrough` on an Ingress)";
 
 /// The worst fault of each target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, TargetFault<'a>>;
@@ -69,10 +68,7 @@ impl TargetFaultKind<'_> {
             ),
             TargetFaultKind::Rejects(_) => (
                 ProblemKind::TargetRejects,
-                format!(
-                    "compare the version and settings of {address} with the other \
-                     targets"
-                ),
+                format!("compare the version and settings of {address} with the other targets"),
             ),
             TargetFaultKind::NameGone => (
                 ProblemKind::TargetNameGone,

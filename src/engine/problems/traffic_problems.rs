@@ -116,7 +116,7 @@ fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
     let what =
         "requests are rejected with 503 because --max-requests or --max-memory has been reached";
     let advice = "find the rule with a request backlog and set limits.maxInFlight on it, or add \
-        capacity";
+                  capacity";
     of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)
 }
 

@@ -69,8 +69,8 @@ pub fn displaced_problem(
         named(&lines, "names")
     );
     let next = "remove the host from the object that references the Secret; to keep the Secret, \
-        remove the overridden certificate instead: tradewind certificate remove NAME --from \
-        SOURCE";
+                remove the overridden certificate instead: tradewind certificate remove NAME \
+                --from SOURCE";
     Some(Finding::new(Severity::Warning, ProblemKind::CertificateDisplaced, text, next.to_owned()))
 }
 
@@ -99,9 +99,7 @@ pub fn expiry_problems(
         let (from, next) = if source == MANUAL_SOURCE {
             (
                 "certificate put",
-                "renew the certificate, then run: tradewind certificate put \
-                FILE"
-                    .into(),
+                "renew the certificate, then run: tradewind certificate put FILE".into(),
             )
         } else {
             let next = NextStep::advise(
@@ -133,7 +131,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
         named(names, "names")
     );
     let next = "reissue the certificates with new private keys and revoke the old ones at the CA; \
-        to list affected certificates";
+                to list affected certificates";
 
     Some(Finding::new(
         Severity::Warning,

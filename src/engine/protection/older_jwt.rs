@@ -59,8 +59,7 @@ fn describe(id: &RuleId, outline: &Outline, claim: &str, nodes: &[&str]) -> Find
     let noun = outline.noun();
     let nodes = named(nodes, "nodes");
     let text = format!(
-        "{noun} {id}: valid tokens may be rejected with 401 at {nodes}, whose older release \
-         {cause}"
+        "{noun} {id}: valid tokens may be rejected with 401 at {nodes}, whose older release {cause}"
     );
 
     let next = "upgrade these nodes".to_owned();

@@ -171,7 +171,7 @@ fn reports_hosts_left_unprotected_on_old_nodes() {
     assert_eq!(hosts(open(("n2", 2, &["blog"]))), "", "it answers 503");
 
     let text = "shop is unprotected on n1: the authentication of site staff is not enforced \
-        because the older release applies only the older site headers";
+                because the older release applies only the older site headers";
     assert_eq!(open(("n1", 1, &[])), [text]);
 }
 

@@ -37,8 +37,9 @@ pub enum FilterComparison {
 }
 
 /// What to do about protection that `unenforced_protection` finds.
-pub const UNENFORCED_REMEDY: &str = "move the access control filters to a site or to the rule \
-    that handles the requests, or delete the rule that has these filters";
+pub const UNENFORCED_REMEDY: &str = "move the access control filters to a site or to the rule that \
+                                     handles the requests, or delete the rule that has these \
+                                     filters";
 
 /// Returns a warning for each change that removes protection from hosts.
 ///

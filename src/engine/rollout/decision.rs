@@ -214,8 +214,7 @@ fn unfinished(
     }
     if let Some(doubt) = doubt {
         return Some(Decision::Unclear(format!(
-            "more requests are needed to evaluate the stage: \
-            {doubt}"
+            "more requests are needed to evaluate the stage: {doubt}"
         )));
     }
 
@@ -225,8 +224,7 @@ fn unfinished(
         let asked = groups.asked.as_ref().and_then(|node| with_node(rollout, node));
         let waits = || {
             Decision::Unclear(format!(
-                "too few requests to evaluate the stage: {came} of {FEW} \
-                for {rule}"
+                "too few requests to evaluate the stage: {came} of {FEW} for {rule}"
             ))
         };
         asked.map_or_else(waits, Decision::Advance)

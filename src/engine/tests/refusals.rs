@@ -205,8 +205,7 @@ fn lockout_by_new_site_is_reported_within_seconds() {
         problem.line(),
         "site office refuses all requests for shop since revision 41 by anna: its access filter \
          denies the requests; 0 % were refused before; the site has no match.hosts, so it applies \
-         to every \
-         host; next: if this is unintended, undo this change: tradewind rule delete office"
+         to every host; next: if this is unintended, undo this change: tradewind rule delete office"
     );
     assert_eq!((problem.kind.as_str(), problem.severity), ("refusals_rose", Severity::Error));
     assert_eq!((problem.rule, problem.revision), (Some(id("office")), Some(Revision(41))));
@@ -633,8 +632,8 @@ fn suggests_trusted_proxies_when_all_clients_share_one_address() {
     let problem = node.problem().unwrap();
     assert_eq!(
         problem.text(),
-        "the rate limit of office is throttling every client address and refuses 95 % of \
-         requests for shop; all clients appear to have the address 10.0.0.5"
+        "the rate limit of office is throttling every client address and refuses 95 % of requests \
+         for shop; all clients appear to have the address 10.0.0.5"
     );
     assert!(problem.next.contains("`--trusted-proxies 10.0.0.5`"), "{}", problem.next);
     assert_eq!(node.command(), "tradewind get office");

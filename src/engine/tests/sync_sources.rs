@@ -61,10 +61,10 @@ fn sync_source_is_reported_after_heartbeat_timeout() {
     assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
     assert_eq!(
         lines(&sources, &registered(), 160),
-        ["`sync docker` for the Docker daemon on web1 has stopped or lost its connection, so \
-            the rules a-* are not being updated: no heartbeat for 60 s; next: restart `sync \
-            docker`; if it is still running, check its log for orchestrator connection errors; if \
-            it was stopped intentionally: tradewind rule delete a-sync.heartbeat"]
+        ["`sync docker` for the Docker daemon on web1 has stopped or lost its connection, so the \
+          rules a-* are not being updated: no heartbeat for 60 s; next: restart `sync docker`; if \
+          it is still running, check its log for orchestrator connection errors; if it was stopped \
+          intentionally: tradewind rule delete a-sync.heartbeat"]
     );
     assert_eq!(statuses(&sources, &owned(), 160), [], "it is dismissed");
     sources.reported(&without_warnings(working()), &registered(), at(900)).unwrap();

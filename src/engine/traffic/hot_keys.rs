@@ -30,7 +30,8 @@ pub(crate) fn advice<'r>(
         if let Some((target, share)) = hot_target(rule.targets(), requests) {
             let text = format!(
                 "hash-based balancing in {id} sends {:.0} % of requests to this target; set \
-                 `balance.boundedLoad: true` to spread the load, unless sessions need strict affinity",
+                 `balance.boundedLoad: true` to spread the load, unless sessions need strict \
+                 affinity",
                 100.0 * share
             );
             advice.insert(&target.address, text);

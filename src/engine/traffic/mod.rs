@@ -2,7 +2,7 @@
 //!
 //! At a node, [`turns`] chooses what a summary lists.
 //! [`fleet_traffic`] takes each summary apart, and adds the parts to the rows of rules, targets and nodes.
-//! [`figures`] and [`overview`] add up those rows for readers.
+//! [`stats`] and [`overview`] add up those rows for readers.
 
 pub mod turns;
 

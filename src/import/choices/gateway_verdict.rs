@@ -94,8 +94,7 @@ impl GatewayObstacle {
             }
             GatewayObstacle::OutdatedService => RouteCondition::fails(
                 "Pending",
-                "the Gateway's Kubernetes Service has not been \
-                    updated yet",
+                "the Gateway's Kubernetes Service has not been updated yet",
             ),
         }
     }

@@ -103,7 +103,7 @@ fn address(
     if mode(owner) == "host" {
         let what = "network_mode: host: using 127.0.0.1 as the target address";
         let instead = "set the target to the Docker host's address, unless the nodes use host \
-            networking on that machine";
+                       networking on that machine";
         return ("127.0.0.1".to_owned(), Some(Note::new(what, instead)));
     }
 

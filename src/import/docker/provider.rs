@@ -70,7 +70,7 @@ impl Providers {
                 "providersthrottleduration" => {}
                 "precedence" => {
                     let what = "providers.precedence is not supported, so routers of equal \
-                        priority may be matched in a different order";
+                                priority may be matched in a different order";
                     providers
                         .notes
                         .push(Note::new(what, "set an explicit priority on those routers"));
@@ -80,12 +80,11 @@ impl Providers {
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
-                        "providers.{name} is not supported, but may define access restrictions \
-                         for the route"
+                        "providers.{name} is not supported, but may define access restrictions for \
+                         the route"
                     );
                     let instead = "move the provider's configuration to a dynamic configuration \
-                        file and remove the \
-                         provider";
+                                   file and remove the provider";
                     providers.notes.push(Note::closing(what, instead));
                 }
             }

@@ -65,12 +65,10 @@ impl TraefikSetup {
         // Close all routes if the static configuration exists only in a form that is not read.
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
             let what = format!(
-                "the settings of {object} are not imported and may restrict access to the \
-                    route"
+                "the settings of {object} are not imported and may restrict access to the route"
             );
             let instead = "copy the entry points to a Traefik static configuration file, and \
-                import that \
-                 file too";
+                           import that file too";
             self.notes.push(Note::closing(what, instead));
         }
 

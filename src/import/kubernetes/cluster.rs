@@ -129,7 +129,7 @@ impl Cluster {
         } else if GROUPS.contains(&group) {
             let what = format!("unsupported resource kind in API group {group}");
             let instead = "write equivalent rules manually; see \
-                 docs/guides/migrating.md#terms-of-other-proxies";
+                           docs/guides/migrating.md#terms-of-other-proxies";
             all.note(&object.source(), Note::new(what, instead));
         }
     }

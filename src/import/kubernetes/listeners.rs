@@ -327,7 +327,7 @@ impl Attachment {
         let kind = reference.kind.as_deref().unwrap_or("Gateway from another API group");
         if kind == "Service" {
             let what = "parentRefs: skipped the route because Service parents only apply inside a \
-                service mesh";
+                        service mesh";
             return self.notes.push(Note::advice(what, "let the service mesh handle this route"));
         }
 
@@ -419,8 +419,8 @@ impl AtListener<'_> {
             ) {
                 let gateway = self.listener.gateway.source();
                 let what = format!(
-                    "the route is not served on one address because {gateway} is not accepting \
-                     new routes there"
+                    "the route is not served on one address because {gateway} is not accepting new \
+                     routes there"
                 );
                 let mut closed = self.served(host, settings);
                 closed.notes.push(Note::closing(what, "check the status of the Gateway"));

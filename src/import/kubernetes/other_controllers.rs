@@ -84,10 +84,8 @@ pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
     let instead =
         "configure equivalent filters (see docs/guides/migrating.md#terms-of-other-proxies)";
     AnnotationEffect::Untranslated(if protects {
-        let what = format!(
-            "{key}: this annotation restricts access to the route but is not \
-            translated"
-        );
+        let what =
+            format!("{key}: this annotation restricts access to the route but is not translated");
         Note::closing(what, format!("{instead}, or remove the annotation"))
     } else {
         Note::new(format!("{key}: this annotation is not translated"), instead)

@@ -160,10 +160,8 @@ fn plugins_note(object: &Object) -> Option<Note> {
     let plugins = object.annotation(PLUGINS_ANNOTATION)?;
     let what =
         format!("{}: the plugins {plugins} may restrict access to the route", object.source());
-    let instead = format!(
-        "replace the plugins with equivalent filters, or remove \
-        {PLUGINS_ANNOTATION}"
-    );
+    let instead =
+        format!("replace the plugins with equivalent filters, or remove {PLUGINS_ANNOTATION}");
     Some(Note::closing(what, instead))
 }
 

@@ -30,10 +30,8 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
             "RequestMirror" => {}
             "ExternalAuth" => draft.note(Missing::LoginService.note("filter ExternalAuth")),
             _ => {
-                let what = format!(
-                    "filter {kind} is not supported and may restrict access to the \
-                    route"
-                );
+                let what =
+                    format!("filter {kind} is not supported and may restrict access to the route");
                 let instead = "see docs/guides/migrating.md#terms-of-other-proxies for the closest \
                      equivalent";
                 draft.note(Note::closing(what, instead));

@@ -76,8 +76,7 @@ pub(super) fn ip_strategy(
     route.close_for_unknown(strategy, &location);
 
     let what = format!(
-        "{location} is ignored because client address detection is configured on \
-        the nodes"
+        "{location} is ignored because client address detection is configured on the nodes"
     );
     let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
     reads_header.then(|| Note::new(what, instead))

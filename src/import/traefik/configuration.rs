@@ -154,10 +154,8 @@ impl Definitions {
             }
             _ => "also import the file with the missing definition".to_owned(),
         };
-        let what = format!(
-            "{kind} {name}@{provider} was not found and may restrict access to the \
-            router"
-        );
+        let what =
+            format!("{kind} {name}@{provider} was not found and may restrict access to the router");
         Err(Note::closing(what, instead))
     }
 

@@ -291,7 +291,7 @@ impl EntryPoints {
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
                 let what = "redirections: skipped to avoid a redirect loop, because both entry \
-                    points share the same rules";
+                            points share the same rules";
                 let note = Note::new(what, "remove this entry point from --entry-point");
                 translation.note(&entry_point.source, note);
                 continue;
@@ -421,8 +421,7 @@ impl RouterListener {
         if self.middlewares != other.middlewares {
             let what = format!(
                 "the middlewares of entry point {name} differ from the router's other entry \
-                 points, so the \
-                 rule applies both sets"
+                 points, so the rule applies both sets"
             );
             self.notes.push(Note::new(what, "import each entry point into a separate fleet"));
         }

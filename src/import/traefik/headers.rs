@@ -34,8 +34,8 @@ pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut Ro
     }
     if ["sslProxyHeaders", "hostsProxyHeaders"].map(|key| headers.is_set(key)).contains(&true) {
         let what = format!(
-            "{location}: sslProxyHeaders and hostsProxyHeaders are ignored because trusted \
-             proxies are identified by IP address"
+            "{location}: sslProxyHeaders and hostsProxyHeaders are ignored because trusted proxies \
+             are identified by IP address"
         );
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }

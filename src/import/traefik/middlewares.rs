@@ -95,8 +95,7 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
         }
         _ => {
             let what = format!(
-                "{location}: this middleware is not supported and may restrict access to \
-                    the router"
+                "{location}: this middleware is not supported and may restrict access to the router"
             );
             let instead =
                 "see docs/guides/migrating.md#terms-of-other-proxies for the closest equivalent";

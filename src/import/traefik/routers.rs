@@ -242,8 +242,8 @@ impl Router {
         // Warn about the syntax of Traefik 2, unless the router asks for it.
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
-            let what = "placeholders such as {name} are imported with Traefik 2 semantics; \
-                Traefik 3 does not expand them";
+            let what = "placeholders such as {name} are imported with Traefik 2 semantics; Traefik \
+                        3 does not expand them";
             router.notes.push(Note::new(
                 what,
                 "if you run Traefik 3, check that this route should be served",
@@ -363,8 +363,8 @@ impl Router {
             let applied = if falls_back { read(None) } else { own.clone() };
             if own.is_some() && own != applied {
                 let what = "tls.options: nodes enforce these client certificate options, but \
-                    Traefik ignores them (no exact host in the rule, or conflicting options for \
-                    the host)";
+                            Traefik ignores them (no exact host in the rule, or conflicting \
+                            options for the host)";
                 notes.push(Note::new(
                     what,
                     "remove tls.options if these clients do not have certificates",

@@ -477,10 +477,8 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
             .note(Note::advice(what, "if the targets use a private CA, set it in targetTls.ca"));
     }
     if transport.is_set("rootCAs") && has_tls {
-        let what = format!(
-            "{location}, rootCAs: trusted CAs for targets are configured with a \
-            node flag"
-        );
+        let what =
+            format!("{location}, rootCAs: trusted CAs for targets are configured with a node flag");
         route.draft.note(Note::advice(what, "start nodes with --target-ca FILE"));
     }
     if has_tls {

@@ -111,7 +111,7 @@ fn client_check(
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
         let what = format!("{location}: CA certificate not found");
         let instead = "make the caFiles available to the import (as files or inline), or also \
-            import the Secrets in secretNames";
+                       import the Secrets in secretNames";
         notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });
         return None;
     };

@@ -103,8 +103,7 @@ impl RelayProblem {
             }
             RelayFault::NoRelay => format!(
                 "check the target's `region`, or start nodes in {region} with --relay-listen \
-                 :7600; without an orchestrator, also pass --relay \
-                 {region}=ADDRESS:PORT"
+                 :7600; without an orchestrator, also pass --relay {region}=ADDRESS:PORT"
             ),
             RelayFault::Unreachable | RelayFault::PartlyUnreachable => format!(
                 "check that the relays in {region} are running, that firewalls let other \

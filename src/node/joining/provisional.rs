@@ -59,8 +59,8 @@ impl Provisional {
         tracing::warn!(
             node = %self.joined.identity.name,
             "this node is provisional until an orchestrator issues its certificate; it serves \
-             traffic with rules from a seed node, but has no neighbours, cannot use relays and does \
-             not accept writes"
+             traffic with rules from a seed node, but has no neighbours, cannot use relays and \
+             does not accept writes"
         );
         service::notify("STATUS=provisional: waiting for a certificate from an orchestrator");
 
@@ -201,9 +201,7 @@ impl ProvisionalTask {
         if is_behind() {
             tokio::time::sleep(RETRY_INTERVAL).await;
             return Err(SeedError::Unavailable(
-                "the seed node's rule ledger failed \
-                verification"
-                    .to_owned(),
+                "the seed node's rule ledger failed verification".to_owned(),
             ));
         }
         Ok(status)

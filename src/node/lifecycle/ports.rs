@@ -61,8 +61,7 @@ impl ListeningSockets {
         for address in passed.left() {
             tracing::warn!(
                 %address,
-                "closed an inherited socket that matches no configured listen \
-                 address"
+                "closed an inherited socket that matches no configured listen address"
             );
         }
         Ok(ListeningSockets { listener, peer, peer_socket, sockets, http3, inherited })

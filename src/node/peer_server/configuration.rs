@@ -60,7 +60,7 @@ pub(super) async fn list_rules(
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
         let detail = "the requested format exposes passwords, so it is restricted to nodes and \
-            callers with write access to the requested rules";
+                      callers with write access to the requested rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
 

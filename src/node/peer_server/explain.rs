@@ -317,10 +317,11 @@ mod tests {
             let failing: Vec<String> = failing.iter().map(|node| format!("{node}:7600")).collect();
             disagreement(&relays, &failing)
         };
-        assert!(said(&["a"]).unwrap().ends_with(
-            "check is failing on a, so requests are routed \
-            through b"
-        ));
+        assert!(
+            said(&["a"])
+                .unwrap()
+                .ends_with("check is failing on a, so requests are routed through b")
+        );
         for agreeing in [&[][..], &["a", "b"], &["c"]] {
             assert_eq!(said(agreeing), None, "{agreeing:?}");
         }

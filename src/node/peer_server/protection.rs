@@ -114,8 +114,8 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
 }
 
 const UNCHECKED: &str = "no orchestrator has verified that all nodes support the access \
-    restrictions in this write; nodes running an older release may serve the affected hosts \
-    unprotected";
+                         restrictions in this write; nodes running an older release may serve the \
+                         affected hosts unprotected";
 /// Up to this number of writes and overrides, ordering them takes under a millisecond and needs no
 /// `run_blocking`.
 const QUICK_RULES: usize = 200;

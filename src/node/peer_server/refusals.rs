@@ -59,15 +59,15 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
         WriteRefused::TooMany => (unavailable, "too_many", TOO_MANY.to_owned()),
         WriteRefused::TooManyPrerequisites => {
             let detail = "nothing was changed because too many rules in this write depend on \
-                access restrictions for the same hosts; split the write into smaller batches, starting \
-                 with the rules that restrict access";
+                          access restrictions for the same hosts; split the write into smaller \
+                          batches, starting with the rules that restrict access";
             (StatusCode::UNPROCESSABLE_ENTITY, "too_many", detail.to_owned())
         }
         WriteRefused::TooManyOverlays => {
             let most = limits::OVERLAYS;
             let detail = format!(
-                "this node has reached its limit of {most} node-local rule overlays; \
-                    remove some first"
+                "this node has reached its limit of {most} node-local rule overlays; remove some \
+                 first"
             );
             (unavailable, "too_many", detail)
         }
@@ -121,7 +121,8 @@ pub(super) fn refused_by_orchestrator(refusal: &ForwardedRefusal) -> Response {
 }
 
 const NOT_CERTIFIED: &str = "no orchestrator is reachable, and this node is not yet authorised to \
-    accept writes without one; send the write to another node, or start an orchestrator";
+                             accept writes without one; send the write to another node, or start \
+                             an orchestrator";
 const TOO_MANY: &str =
     "too many concurrent writes or stored overrides while no orchestrator is available";
 const NOT_STORED: &str = "failed to save the write to the node's disk; nothing was changed";

@@ -354,8 +354,7 @@ fn write_process(server: &PeerState, text: &mut String) {
             "tradewind_disk_failing",
             "gauge",
             Some(failing),
-            "1 if the node is failing to save its \
-            state to disk.",
+            "1 if the node is failing to save its state to disk.",
         ),
         ("tradewind_access_log_dropped_total", "counter", lost, "Access log lines dropped."),
     ];

@@ -423,7 +423,7 @@ async fn write(
         }),
         Forwarded::Unknown => {
             let detail = "the orchestrator did not respond, so the outcome of the write is \
-                unknown; retry with the same Idempotency-Key to find out";
+                          unknown; retry with the same Idempotency-Key to find out";
             let status = StatusCode::GATEWAY_TIMEOUT;
             let document = problem::of(status, "outcome_unknown", detail);
             let document = document.with("writeId", options.id.as_str());

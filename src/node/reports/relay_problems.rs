@@ -201,7 +201,7 @@ impl RelayProblems {
 fn next_step(problem: &RelayProblem, has_joined: bool) -> String {
     if has_joined && problem.fault == RelayFault::NoCertificate {
         return "start an orchestrator; this node is provisional until an orchestrator issues its \
-             certificate"
+                certificate"
             .into();
     }
     problem.next_step()

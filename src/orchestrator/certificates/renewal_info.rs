@@ -31,7 +31,7 @@ pub(super) async fn follow_windows(reconciler: &CertificateReconciler) {
             && let Err(error) = restore_postponed(&reconciler.records).await
         {
             tracing::warn!(%error, "failed to schedule replacement of possibly compromised \
-                certificate keys");
+                                    certificate keys");
         }
 
         names.retain(|_, held| {

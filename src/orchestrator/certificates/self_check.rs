@@ -67,7 +67,7 @@ async fn rehearse_at(
         let at = SocketAddr::new(address, port);
         if at.is_ipv6() && !has_ipv6_route(at) {
             tracing::info!(name, %address, "skipping the reachability check for an IPv6 address: \
-                no IPv6 route available");
+                                            no IPv6 route available");
             continue;
         }
 
@@ -102,8 +102,8 @@ async fn rehearse_at(
             Ok(())
         }
         Some(why) => Err(AcmeFailure::early(format!(
-            "{why}; if the host is unreachable only from the orchestrator, start the orchestrator with \
-             --acme-unchecked"
+            "{why}; if the host is unreachable only from the orchestrator, start the orchestrator \
+             with --acme-unchecked"
         ))),
     }
 }

@@ -152,10 +152,8 @@ pub(crate) async fn expose_all(
     author: &str,
     who: &str,
 ) -> Result<Vec<String>, NameError> {
-    let message = format!(
-        "rotate the encryption key for uploaded certificates, which was exposed to \
-        {who}"
-    );
+    let message =
+        format!("rotate the encryption key for uploaded certificates, which was exposed to {who}");
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let HeldUploads { generation, all } = records.uploads();
         // Do nothing if there has never been an upload, because no node has received a sealing key

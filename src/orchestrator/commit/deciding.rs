@@ -496,7 +496,7 @@ impl GroupEffects {
 
         for rule in &adoption.conflicts {
             tracing::warn!(%rule, "rule has conflicting changes on a node and on this \
-                orchestrator; see the rule history");
+                                   orchestrator; see the rule history");
         }
 
         self.is_dirty |= !adoption.filed.is_empty() || adoption.pinned;

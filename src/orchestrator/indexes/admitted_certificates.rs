@@ -89,8 +89,8 @@ fn losses(old: &CertificateLimits, new: &CertificateLimits) -> Option<String> {
     let mut losses = Vec::new();
     if new.name_lists < old.name_lists {
         losses.push(
-            "removes a list of allowed names, so more client certificates from the trusted CAs \
-             are accepted"
+            "removes a list of allowed names, so more client certificates from the trusted CAs are \
+             accepted"
                 .to_owned(),
         );
     }

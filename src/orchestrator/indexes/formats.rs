@@ -25,9 +25,8 @@ const FIRST_CHECKED_FORMAT: u32 = 6;
 /// A rule has a field that some nodes do not know. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{cause} and cannot be activated on {}, whose release is too old{effect}; upgrade \
-     these nodes, run `tradewind forget` for any that no longer exist, or pass --force to write \
-     it anyway",
+    "{cause} and cannot be activated on {}, whose release is too old{effect}; upgrade these nodes, \
+     run `tradewind forget` for any that no longer exist, or pass --force to write it anyway",
     named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes")
 )]
 pub(crate) struct UnknownField {

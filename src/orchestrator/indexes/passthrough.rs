@@ -27,9 +27,9 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 const CLOSED_REMEDY: &str = "exempt the rule using the filter's `when` or the site's match.ports, or restrict access by \
      IP address only";
-const BYPASS_REMEDY: &str = "if the target authenticates clients itself, limit the other rule to `scheme: http`; \
-     otherwise delete the passthrough rule, or copy the other rule's `access` setting (if any) to \
-     the passthrough rule";
+const BYPASS_REMEDY: &str = "if the target authenticates clients itself, limit the other rule to \
+                             `scheme: http`; otherwise delete the passthrough rule, or copy the \
+                             other rule's `access` setting (if any) to the passthrough rule";
 
 #[derive(Clone, Default)]
 pub(crate) struct PassthroughIndex(pub(super) Entries);

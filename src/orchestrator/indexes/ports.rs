@@ -33,8 +33,7 @@ pub(crate) struct PortIndex(pub(super) OrdMap<RuleId, Vec<PortClaim>>);
 pub(crate) enum PortError {
     #[error(
         "rule {0} uses port {1}, but none of the rule's nodes listens on that port; \
-         {UNKNOWN_REMEDY}, or pass \
-         --force to write it anyway"
+         {UNKNOWN_REMEDY}, or pass --force to write it anyway"
     )]
     Unknown(RuleId, String),
     #[error("{0}; {remedy}", remedy = PortConflict::REMEDY)]
@@ -75,8 +74,7 @@ impl PortIndex {
         let mut claims = self.claims();
         let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
             let text = format!(
-                "rule {rule} uses port {port}, but none of the rule's nodes \
-                listens on that port"
+                "rule {rule} uses port {port}, but none of the rule's nodes listens on that port"
             );
             Finding::new(Severity::Warning, ProblemKind::PortUnknown, text, UNKNOWN_REMEDY)
                 .with_rule(rule)

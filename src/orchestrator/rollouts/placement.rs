@@ -52,16 +52,14 @@ pub(crate) enum Unplaceable {
     /// A deletion depends on a staged change, but deletions cannot be rolled out in stages.
     #[error(
         "deleting {deleted} would remove its access restrictions on all nodes while the change to \
-         {staged} \
-         for the same hosts is still being rolled out; delete it after the rollout, or apply both \
-         with --now"
+         {staged} for the same hosts is still being rolled out; delete it after the rollout, or \
+         apply both with --now"
     )]
     Deletion { deleted: RuleId, staged: RuleId },
     /// Too many pairs of rules would have to be compared.
     #[error(
-        "the rollout contains too many rules that restrict access to the same hosts; apply them \
-         in smaller \
-         batches or with --now"
+        "the rollout contains too many rules that restrict access to the same hosts; apply them in \
+         smaller batches or with --now"
     )]
     TooManyPrerequisites,
 }

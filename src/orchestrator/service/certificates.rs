@@ -121,10 +121,8 @@ impl CertificateCalls {
             return Err(status::with_next(&wildcard(), next));
         }
         if has_no_hook && chosen == Some(Challenge::Dns) {
-            let why = format!(
-                "{name}: the DNS challenge requires a hook program to create TXT \
-                records"
-            );
+            let why =
+                format!("{name}: the DNS challenge requires a hook program to create TXT records");
             return Err(status::with_next(&why, next));
         }
         Ok(())

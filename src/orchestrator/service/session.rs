@@ -266,7 +266,7 @@ impl NodeStream {
             entry.ok_or_else(|| Status::resource_exhausted("too many nodes are connected"))?;
         if shared.fleet.followers().is_contested(&node, shared.clock.now()) {
             tracing::warn!(%node, "duplicate node name; start one of the two nodes with a \
-                different --id");
+                                   different --id");
         }
         shared.fleet.refusals.forget(&node);
         let announcement = || Some(FromNode::Hello(Box::new(hello.clone())));

@@ -132,9 +132,8 @@ pub(super) fn no_rule(id: &RuleId) -> Status {
 /// The status for a caller whose position is ahead of this orchestrator's position, `own`.
 pub(super) fn position_ahead(own: Position) -> Status {
     let text = format!(
-        "the requested position is ahead of this orchestrator, which is at revision {} of epoch \
-         {} and may have \
-         lost data; list the rules again",
+        "the requested position is ahead of this orchestrator, which is at revision {} of epoch {} \
+         and may have lost data; list the rules again",
         own.revision.0, own.epoch.0
     );
     with_reason(Code::OutOfRange, "POSITION_AHEAD", &text, [])
@@ -142,8 +141,7 @@ pub(super) fn position_ahead(own: Position) -> Status {
 
 pub(super) fn position_of_other_fleet() -> Status {
     let text = "the requested position belongs to another fleet or predates this fleet's \
-        re-creation; list the \
-         rules again";
+                re-creation; list the rules again";
     with_reason(Code::OutOfRange, "OTHER_FLEET", &text, [])
 }
 

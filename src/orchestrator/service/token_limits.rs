@@ -180,7 +180,7 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     let CreateTokenRequest { hosts, write, role, .. } = request;
     if role == Role::Purger.as_str() && hosts.is_empty() {
         let detail = "a purger token requires --host; list the allowed hosts, or pass '*' for all \
-            hosts";
+                      hosts";
         return Err(Status::invalid_argument(detail));
     }
 

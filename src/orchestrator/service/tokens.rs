@@ -97,8 +97,8 @@ impl Identities {
             followers.iter().any(|node| node.stream.is_some() || node.last_seen.is_some());
         if issuer.name != LOCAL && !has_report && followers.iter().any(|node| !node.shut_down) {
             return Err(Status::unavailable(
-                "no node has connected since this orchestrator started, so the revocation list \
-                 may be incomplete; wait for a node to connect, or create the token on the \
+                "no node has connected since this orchestrator started, so the revocation list may \
+                 be incomplete; wait for a node to connect, or create the token on the \
                  orchestrator's machine",
             ));
         }

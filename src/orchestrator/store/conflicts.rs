@@ -55,8 +55,8 @@ impl EditConflict {
         let lost = name(&self.lost);
 
         let text = format!(
-            "rule {id} was edited on both sides of a partition: {in_force} is active and {lost} \
-             is not; run `tradewind rule discard {id}` to keep the active version"
+            "rule {id} was edited on both sides of a partition: {in_force} is active and {lost} is \
+             not; run `tradewind rule discard {id}` to keep the active version"
         );
         let next = NextStep::advise(
             "to restore the inactive edit",

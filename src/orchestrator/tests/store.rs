@@ -217,7 +217,7 @@ fn store_from_newer_release_is_rejected_unmodified() {
     let newer = fs::read(&path).unwrap();
     let refused = Store::open(home.path(), home.path()).err().expect("it is refused").to_string();
     let why = "written by a newer release, format 3; this release supports formats up to 2; run \
-        that release or restore a backup";
+               that release or restore a backup";
     assert!(refused.contains(why), "{refused}");
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
 

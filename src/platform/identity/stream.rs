@@ -232,7 +232,7 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
 const CLUSTER_SERVER_NAME: &str = "tradewind";
 /// The error message for a server that answers a TLS handshake in clear text.
 const NO_TLS: &str = "the server does not use TLS, but the fleet that issued this token or \
-    certificate requires TLS";
+                      certificate requires TLS";
 /// The first byte of a TLS handshake (RFC 8446, section 5.1). No HTTP method begins with this byte.
 const HANDSHAKE: u8 = 0x16;
 /// The time that a new connection has to complete its TLS handshake.

@@ -44,13 +44,12 @@ impl Cut {
         match self {
             Cut::KeepAlive => "closed an idle connection after the --keep-alive timeout",
             Cut::Handshake => {
-                "closed a connection that did not send a valid TLS handshake or \
-                PROXY header"
+                "closed a connection that did not send a valid TLS handshake or PROXY header"
             }
             Cut::HeadTimeout => "timed out waiting for the request headers",
             Cut::ProtocolError => {
-                "closed a connection because the peer violated the protocol or exceeded a \
-                 protocol limit"
+                "closed a connection because the peer violated the protocol or exceeded a protocol \
+                 limit"
             }
             Cut::ResetFlood => {
                 "closing a connection because the client is cancelling requests too quickly"
@@ -85,8 +84,8 @@ impl Cut {
             }
             Cut::HalfClosed => "closed an idle, half-closed connection to make room for a new one",
             Cut::Displaced => {
-                "aborted a request waiting for an unreachable target because the node is \
-                 at capacity"
+                "aborted a request waiting for an unreachable target because the node is at \
+                 capacity"
             }
             Cut::Buffering => {
                 "stopped buffering a request body because buffered bodies reached 1/8 of --max-memory"

@@ -259,8 +259,8 @@ impl std::fmt::Display for CertificateError {
             }
 
             CertificateError::NoKey => f.write_str(
-                "has no private key; add the key to the same file, or to a .key file with the \
-                 same base name",
+                "has no private key; add the key to the same file, or to a .key file with the same \
+                 base name",
             ),
             CertificateError::EncryptedKey(path) => {
                 let path = path.display();
@@ -294,8 +294,7 @@ impl std::fmt::Display for CertificateError {
             ),
             CertificateError::NoNames => f.write_str(
                 "has no DNS subject alternative name (clients ignore the common name); request a \
-                 certificate that lists the hosts as subject alternative \
-                 names",
+                 certificate that lists the hosts as subject alternative names",
             ),
             CertificateError::TooLarge => write!(
                 f,

@@ -123,9 +123,9 @@ impl ServerCertVerifier for PrivateCaVerifier {
 pub fn reason(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer => "the issuing CA is not trusted".to_string(),
-        why if is_authority(why) => "the certificate is self-signed and not in the trust \
-            store"
-            .to_string(),
+        why if is_authority(why) => {
+            "the certificate is self-signed and not in the trust store".to_string()
+        }
         why => why.to_string(),
     }
 }

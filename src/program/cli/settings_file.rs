@@ -86,8 +86,7 @@ impl SettingsReader<'_> {
         // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
             self.wrong.push(format!(
-                "{name}: expected a string, a number, or a list of strings or \
-                numbers"
+                "{name}: expected a string, a number, or a list of strings or numbers"
             ));
             return;
         };

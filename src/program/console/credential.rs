@@ -155,8 +155,7 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
         }
         Some(None) => {
             "the server rejected the cluster token (saved login or --token-file); log in with a \
-             valid token. To switch fleets, see `tradewind fleet list` and \
-             run `tradewind logout`"
+             valid token. To switch fleets, see `tradewind fleet list` and run `tradewind logout`"
         }
     }
 }

@@ -125,8 +125,8 @@ impl Http {
         let cause = format!("failed to connect to {}", self.base);
         let next = if is_other_cluster(error) {
             format!(
-                "check the address and the token. A provisional node has no fleet certificate \
-                 yet; to check the node's state, run: curl '{}/readyz?verbose'",
+                "check the address and the token. A provisional node has no fleet certificate yet; \
+                 to check the node's state, run: curl '{}/readyz?verbose'",
                 self.base
             )
         } else {

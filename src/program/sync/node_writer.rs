@@ -94,8 +94,8 @@ impl NodeWriter {
     /// Switches to writing at the nodes until `client` reaches an orchestrator again.
     pub(super) fn begin_outage(&mut self, client: &OrchestratorClient, refused: BTreeSet<RuleId>) {
         tracing::warn!(
-            "no orchestrator reachable; writing pools directly to a node and \
-            postponing route changes"
+            "no orchestrator reachable; writing pools directly to a node and postponing route \
+             changes"
         );
         self.held = None;
         self.refused = refused;

@@ -550,7 +550,7 @@ impl PrefixWriter {
         };
 
         let next = "use a different --prefix for each source, or pass --take-over if no other \
-            source manages the existing rules";
+                    source manages the existing rules";
         Err(NotWritten::Refused(CommandFailure::usage(cause).next(next)))
     }
 

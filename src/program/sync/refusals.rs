@@ -31,8 +31,8 @@ use crate::console::failure::CommandFailure;
 const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
-const MARK_DENIED: &str = "`sync` is not allowed to write its ownership marker; use a writer \
-    token that covers the --prefix and includes --host '*.invalid'";
+const MARK_DENIED: &str = "`sync` is not allowed to write its ownership marker; use a writer token \
+                           that covers the --prefix and includes --host '*.invalid'";
 const NEXT_STEP: &str = "fix the routes listed in the `sync` log, or use a token whose --host, \
     --pool and --port allow them";
 

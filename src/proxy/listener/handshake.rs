@@ -185,8 +185,8 @@ async fn handshake_with_client(
         LOGGED.call_once(|| {
             tracing::warn!(
                 name,
-                "no certificate available for an HTTPS connection; run `tradewind check` for \
-                 setup instructions"
+                "no certificate available for an HTTPS connection; run `tradewind check` for setup \
+                 instructions"
             )
         });
         if let Some(name) = &name {

@@ -269,8 +269,7 @@ impl Dependency {
                 let cause = match routes.route(rule) {
                     None => "the auth service rule is missing or inactive",
                     Some(route) if route.payload.upstreams.is_empty() => {
-                        "the auth service rule \
-                        has no targets"
+                        "the auth service rule has no targets"
                     }
                     Some(route) => {
                         return outage(&route.payload, now).or_else(|| freeze(watch, now));

@@ -166,8 +166,7 @@ impl fmt::Display for PenaltyReason {
             PenaltyReason::Slower(factor) => {
                 write!(
                     f,
-                    "it responds {factor:.1} times slower than is typical for the rules \
-                    that use it"
+                    "it responds {factor:.1} times slower than is typical for the rules that use it"
                 )
             }
             PenaltyReason::Reserve(factor) => write!(

@@ -187,8 +187,8 @@ pub(super) fn file_name(text: &str) -> Result<String, InvalidValue> {
 
     let error = InvalidValue::new(format!("{} is not a valid file name", quoted(text)));
     Err(error.hint(
-        "put the file in the `logins` directory under the node's --data, and specify only the \
-         file name",
+        "put the file in the `logins` directory under the node's --data, and specify only the file \
+         name",
     ))
 }
 

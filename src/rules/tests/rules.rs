@@ -104,8 +104,8 @@ fn file_can_contain_multiple_rules() {
 fn errors_in_multi_rule_file_include_rule_index() {
     let good = "{ id: a, data: { respond: {} } }";
     let bad = "{ id: b, data: { respond: { body: 1 } } }";
-    let wanted = "/1/data/respond/body: wrong_type: expected a string, found the number 1 \
-                  (quote the value)";
+    let wanted = "/1/data/respond/body: wrong_type: expected a string, found the number 1 (quote \
+                  the value)";
     assert_eq!(problems(&format!("- {good}\n- {bad}\n")), wanted);
     assert_eq!(problems(&format!("{good}\n---\n{bad}\n")), wanted);
     let wanted = "/1/id: duplicate: rule a is defined more than once";

@@ -100,11 +100,9 @@ fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
         (TextRole::AuthPath, _) => {
             "the auth service receives the requested URL in the X-Forwarded headers".to_owned()
         }
-        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| {
-            "use the name without any \
-            variable syntax"
-                .to_owned()
-        }),
+        (TextRole::KeyName, _) => {
+            key_of(found).unwrap_or_else(|| "use the name without any variable syntax".to_owned())
+        }
         (TextRole::EditedHeader, Some(template)) => {
             format!("use template: {} instead of value", quoted(&template))
         }

@@ -126,8 +126,7 @@ fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
     } else if matches!(&data.targets[..], [only] if only.pool.is_empty()) {
         (
             "hedging requires at least two targets, but the rule has only one",
-            "list each server as \
-            a separate target",
+            "list each server as a separate target",
         )
     } else {
         return;

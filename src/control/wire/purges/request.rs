@@ -114,8 +114,8 @@ impl PurgeFields {
                 invalid("nothing to purge; specify a URL, or a host with a prefix, a tag or `all`")
             }
             (0, 1..) => invalid(
-                "a host must be combined with a prefix, a tag or `all`; omit the host \
-                    when purging URLs",
+                "a host must be combined with a prefix, a tag or `all`; omit the host when purging \
+                 URLs",
             ),
             (1.., 0) => invalid(
                 "a host is required to purge a prefix, a tag or `all`; use '*' for all hosts",

@@ -46,7 +46,7 @@ pub(super) fn networks(settings: &mut NginxSettings, draft: &mut Draft) {
 
     if settings.text("satisfy").is_some_and(|value| value == "any") && has_networks {
         let what = "`satisfy: any` is not supported, so clients must pass both the IP allow list \
-            and authentication";
+                    and authentication";
         let instead =
             "remove the `access` filter, and add a `when` condition to the authentication filter";
         draft.note(Note::new(what, instead));

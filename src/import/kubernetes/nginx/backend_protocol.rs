@@ -52,9 +52,8 @@ pub(super) fn tls(
             let what =
                 "backend-protocol: unlike ingress-nginx, nodes verify the pods' certificates";
             let instead = "to accept self-signed certificates, add the annotation \
-                 nginx.ingress.kubernetes.io/proxy-ssl-verify: \"off\"; to confirm verification, \
-                 set it to \
-                 \"on\"";
+                           nginx.ingress.kubernetes.io/proxy-ssl-verify: \"off\"; to confirm \
+                           verification, set it to \"on\"";
             draft.note(Note::fault(what, instead));
         }
     }

@@ -258,7 +258,7 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
         let text = "this node is provisional, so it has no neighbours, cannot use relays and does \
             not accept writes";
         let next = "start an orchestrator or restore connectivity to one; the node will then join \
-             automatically";
+                    automatically";
         problems.push(Finding::new(
             Severity::Warning,
             ProblemKind::Provisional,

@@ -160,8 +160,7 @@ impl NodeStream {
         // otherwise start from an outdated head.
         if moved_on {
             Err(Status::aborted(
-                "the node's rule ledger has changed since its hello message; \
-                reconnect",
+                "the node's rule ledger has changed since its hello message; reconnect",
             ))
         } else {
             Ok(())

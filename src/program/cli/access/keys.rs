@@ -106,8 +106,8 @@ async fn retire(client: &FleetArguments, yes: bool) -> Result<(), CommandFailure
             say!("retired a previous key; certificates and tokens signed by it are no longer valid")
         }
         count => say!(
-            "retired {count} previous keys; certificates and tokens signed by them are \
-         no longer valid"
+            "retired {count} previous keys; certificates and tokens signed by them are no longer \
+             valid"
         ),
     }
     Ok(())

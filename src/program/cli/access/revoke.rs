@@ -217,8 +217,8 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
                 format!("revoked the tokens of group {group}; none of its nodes is connected")
             }
             (_, true) => format!(
-                "revoked the tokens of group {group}; without a new token, the certificates of \
-                 its {running} will expire within seven days"
+                "revoked the tokens of group {group}; without a new token, the certificates of its \
+                 {running} will expire within seven days"
             ),
             (_, false) => {
                 format!(
@@ -242,10 +242,9 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
                 ""
             };
             lines.push(format!(
-                "the revoked nodes still serve clients, but they no longer receive rule updates \
-                 or drain commands \
-                 and cannot use relays{revoked}; unless their region is already drained, run this \
-                 command again with --drain --force, or replace them immediately"
+                "the revoked nodes still serve clients, but they no longer receive rule updates or \
+                 drain commands and cannot use relays{revoked}; unless their region is already \
+                 drained, run this command again with --drain --force, or replace them immediately"
             ));
         }
 

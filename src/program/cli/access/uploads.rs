@@ -59,8 +59,8 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), CommandFailure> 
     let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
     if pair.lacks_issuer() {
         eprintln!(
-            "warning: the issuer's certificate is missing from the file; upload the full chain, \
-             or clients may fail to connect (unless the issuer is a root CA)"
+            "warning: the issuer's certificate is missing from the file; upload the full chain, or \
+             clients may fail to connect (unless the issuer is a root CA)"
         );
     }
 
@@ -115,7 +115,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFai
         }];
         if uploads.keys().any(|source| *source != MANUAL_SOURCE) {
             let note = "a running `sync --secrets` will re-upload any Secret that is still \
-                referenced by a Kubernetes object";
+                        referenced by a Kubernetes object";
             lines.push(note.to_owned());
         }
         output::lines(lines)
@@ -134,8 +134,7 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
     );
     Err(CommandFailure::failed(cause).next(format!(
         "update the certificate file or Secret, or order a certificate through ACME: tradewind \
-         certificate add \
-         {name}"
+         certificate add {name}"
     )))
 }
 
@@ -169,8 +168,8 @@ pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
     }
 
     let heading = "the private keys of these uploaded certificates are exposed and cannot be \
-        rotated automatically; reissue the certificates with new keys and revoke the old ones at \
-        their CA:";
+                   rotated automatically; reissue the certificates with new keys and revoke the \
+                   old ones at their CA:";
     [heading.to_owned()].into_iter().chain(uploads.iter().map(|it| format!("  {it}"))).collect()
 }
 

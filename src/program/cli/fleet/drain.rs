@@ -73,8 +73,8 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
         Err(_) if is_at_node && *force => region,
         Err(unknown) if is_at_node => {
             return Err(unknown.next(
-                "check the region name, or add --force to drain a region that this node has \
-                    not discovered",
+                "check the region name, or add --force to drain a region that this node has not \
+                 discovered",
             ));
         }
         Err(unknown) => return Err(unknown),
@@ -113,7 +113,7 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
 
     if subject.client.fleet.output == Format::Table {
         let effect = ": its `ready` rules now return 503, and keep-alive connections will close \
-            within a minute";
+                      within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
         let flags = subject.client.node_flags();
         say!("to see the remaining traffic, run: tradewind status{flags}");

@@ -66,8 +66,8 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
     let fields = arguments.fields()?;
     let request = fields.parse().map_err(|invalid| {
         CommandFailure::usage(invalid.to_string()).next(
-            "run tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag \
-             TAG or --all",
+            "run tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag TAG \
+             or --all",
         )
     })?;
 

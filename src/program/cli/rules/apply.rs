@@ -52,7 +52,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
             let cause = "--rollout requires an orchestrator, because a single node cannot compare \
-                metrics across the fleet";
+                         metrics across the fleet";
             return Err(CommandFailure::usage(cause).next("omit --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;

@@ -177,8 +177,8 @@ impl WaitArguments {
         if self.wait.is_none() {
             return Ok(());
         }
-        let cause = "--wait requires an orchestrator, because a single node cannot track fleet-wide \
-             propagation";
+        let cause = "--wait requires an orchestrator, because a single node cannot track \
+                     fleet-wide propagation";
         Err(CommandFailure::usage(cause).next("omit --node or --wait"))
     }
 }

@@ -273,7 +273,7 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
     };
     if explained.action.as_deref() == Some("rejected") {
         let why = "restricts access for this request, but the rule was rejected by this node, \
-            which responds with 503";
+                   which responds with 503";
         return format!("rule {} {why}", one_line(rule));
     }
 

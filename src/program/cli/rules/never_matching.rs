@@ -86,7 +86,7 @@ const YOUNGEST: WallTime = WallTime(u64::MAX);
 
 fn warn(rule: &str, by: &str) {
     eprintln!(
-        "warning: {rule}: this rule is shadowed by rule {by} and never matches; \
-         change the match conditions of either rule"
+        "warning: {rule}: this rule is shadowed by rule {by} and never matches; change the match \
+         conditions of either rule"
     );
 }

@@ -215,10 +215,7 @@ fn parse(
         empty_lists.append(&mut state.empty_lists);
         for (id, problems) in &state.tolerated {
             warnings.extend(problems.list().iter().map(|problem| {
-                format!(
-                    "{id}: unchanged rule accepted, but its next update must fix \
-                 {problem}"
-                )
+                format!("{id}: unchanged rule accepted, but its next update must fix {problem}")
             }));
         }
     }

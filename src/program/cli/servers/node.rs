@@ -284,6 +284,17 @@ fn read_relay(text: &str) -> Option<(String, SocketAddr)> {
     Some((region, address.parse().ok()?)).filter(|(region, _)| !region.is_empty())
 }
 
+/// Warns if rules cannot select the region by its name.
+fn warn_about_region_name(region: &str) {
+    if !region.is_empty() && !can_name_region(region) {
+        tracing::warn!(
+            %region,
+            "this region name cannot be used in a rule's nodes.regions; region names may only \
+             contain letters, digits and -_./ and must start and end with a letter or digit"
+        );
+    }
+}
+
 /// Converts the flags to node options. The error lists all invalid flags together.
 pub(super) fn node_options(
     arguments: &NodeArguments,
@@ -332,13 +343,7 @@ pub(super) fn node_options(
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = arguments.common.traffic_threads;
     let region = own.map_or_else(|| arguments.common.region.trim().to_string(), |own| own.region);
-    if !region.is_empty() && !can_name_region(&region) {
-        tracing::warn!(
-            %region,
-            "this region name cannot be used in a rule's nodes.regions; region names may only contain \
-             letters, digits and -_./ and must start and end with a letter or digit"
-        );
-    }
+    warn_about_region_name(&region);
 
     let simulated_delay = distances.map(|it| it.delays_from(region.clone()));
     Ok(NodeOptions {

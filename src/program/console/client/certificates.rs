@@ -74,7 +74,7 @@ impl OrchestratorClient {
         }
 
         let cause = "refusing to send the private key over an unencrypted connection to the \
-            orchestrator";
+                     orchestrator";
         Err(CommandFailure::usage(cause).next(
             "start the orchestrator with --advertise HOST, and use a token created with `tradewind \
              token NAME`",

@@ -41,7 +41,7 @@ impl OrchestratorClient {
             && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
         {
             let cause = "failed to create the token: this orchestrator version does not support \
-                named ports";
+                         named ports";
             return Err(
                 CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --port")
             );

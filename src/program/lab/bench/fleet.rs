@@ -54,7 +54,7 @@ pub(super) async fn run(
     say!("{count} followers in this process, {rules} rules, medians of {rounds} rounds:");
     say!(
         "p50 {p50:.1} ms, p99 {p99:.1} ms, last {last:.1} ms; write acknowledged after \
-        {answered:.1} ms"
+         {answered:.1} ms"
     );
     say!("final load average {}", load());
 

@@ -24,10 +24,7 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), CommandFailure> {
     let control = Http::new(&format!("http://{}", arguments.control), None);
     let Some(command) = arguments.command else { return run_demo(&arguments) };
     let no_demo = |it: CommandFailure| {
-        it.next(
-            "check that a demo is running, or start one with `tradewind \
-            demo`",
-        )
+        it.next("check that a demo is running, or start one with `tradewind demo`")
     };
 
     match command {

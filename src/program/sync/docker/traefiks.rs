@@ -131,8 +131,8 @@ impl Traefiks {
         };
         let Some(id) = held.iter().find(is_lost) else { return Ok(()) };
 
-        let cause = "rules left unchanged: they depend on Traefik settings from a \
-            container or file that no longer exists";
+        let cause = "rules left unchanged: they depend on Traefik settings from a container or \
+                     file that no longer exists";
         Err(CommandFailure::usage(cause).next(format!(
             "pass these settings with --traefik-config FILE, or delete rule {id} if no route needs \
              them"

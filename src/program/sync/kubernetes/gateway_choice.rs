@@ -99,8 +99,8 @@ pub(super) fn shared_address(place: GatewayPlace) -> Option<RouteCondition> {
         }
         GatewayPlace::OwnAndShared => {
             let message = format!(
-                "routes already published at the shared address stay published until the Gateway is \
-                 annotated with {SHARED_ADDRESS_ANNOTATION}: \"false\""
+                "routes already published at the shared address stay published until the Gateway \
+                 is annotated with {SHARED_ADDRESS_ANNOTATION}: \"false\""
             );
             Some(RouteCondition { holds: true, reason: "StillPublished", message })
         }

@@ -79,7 +79,7 @@ impl<'a> ListenerStatusContext<'a> {
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
             let message = "new routes on this port require it to be listed in --listener-port or \
-                 --map-listener";
+                           --map-listener";
             RouteCondition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
         });
 
@@ -132,7 +132,7 @@ impl<'a> ListenerStatusContext<'a> {
 
         if let Some(reason) = conflict {
             let message = "the Gateway or an older ListenerSet already uses this port with a \
-                different protocol or an identical hostname";
+                           different protocol or an identical hostname";
             return RouteCondition::fails(reason, message);
         }
 
@@ -147,7 +147,8 @@ impl<'a> ListenerStatusContext<'a> {
             return RouteCondition::fails(
                 if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },
                 "only HTTP, HTTPS and TLS passthrough are supported by default; TCP and TLS \
-                 Terminate listeners require --gateway-services, or --map-listener with a named port",
+                 Terminate listeners require --gateway-services, or --map-listener with a named \
+                 port",
             );
         }
 

@@ -129,7 +129,7 @@ impl StatusWriter {
 
         if count == MAX_REPEATS {
             let what = "another process reverted this status update; if several fleets sync from \
-                this cluster, give each a different --controller";
+                        this cluster, give each a different --controller";
             tracing::warn!(path = patch.path, "{what}");
         }
         self.recent.insert(key, StatusWrite { version, content, count, at: Instant::now() });

@@ -82,8 +82,7 @@ impl Purging {
         }
 
         tracing::warn!(
-            "purge backlog too large; clearing all cache entries \
-             for the affected hosts"
+            "purge backlog too large; clearing all cache entries for the affected hosts"
         );
         self.change(|stamps| stamps.shrink_to(SHRUNK_TABLE_BYTES));
 

@@ -263,8 +263,8 @@ pub(super) fn choose_target(
             let text = match left_out.count() {
                 count if count == known.len() => format!("all targets are excluded: {why}"),
                 count => format!(
-                    "no target available: balance.regions excludes {count} on this node, and \
-                     the rest are failing health checks or have weight 0"
+                    "no target available: balance.regions excludes {count} on this node, and the \
+                     rest are failing health checks or have weight 0"
                 ),
             };
             return step(text).refuses(TARGETS, RequestFailure::NoAllowedTarget);
@@ -318,8 +318,7 @@ pub(super) fn hedging(request: &RoutedRequest<'_>) -> Option<ExplainedStep> {
     let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
         (Some(reason), _) => format!("does not hedge, because {reason}"),
         _ if groups.len() == rule.upstreams.len() => {
-            "does not hedge, because hedging requires two targets with the same `group` or \
-             weight"
+            "does not hedge, because hedging requires two targets with the same `group` or weight"
                 .to_owned()
         }
         (None, Some(delay)) => match hedging.obstacle() {

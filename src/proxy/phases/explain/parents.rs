@@ -35,10 +35,7 @@ pub(super) fn describe(
                 let names = parents.iter().map(|it| format!("{} in {}", it.node, it.region));
                 format!(
                     "is forwarded to parent cache {}",
-                    names.collect::<Vec<_>>().join(
-                        ", or \
-                    else to "
-                    )
+                    names.collect::<Vec<_>>().join(", or else to ")
                 )
             }
             Err(reason) => format!("does not use a parent cache, because {}", explanation(reason)),
@@ -60,8 +57,8 @@ fn explanation(reason: NoParent) -> &'static str {
     match reason {
         NoParent::Off => "the filter has `parent: none`",
         NoParent::NoneInRegion => {
-            "none is available in the regions allowed by `parent`, `via` and `balance.regions`; start \
-             nodes there with --relay-listen"
+            "none is available in the regions allowed by `parent`, `via` and `balance.regions`; \
+             start nodes there with --relay-listen"
         }
         NoParent::OtherRegion => "`via` does not allow the `parent` region to reach the target",
         NoParent::Unmeasured => "no parent cache has measured its latency to the target yet",

@@ -137,8 +137,8 @@ fn before_routing(
 ) -> Flow {
     // Phase: acme::answer_challenge
     if parts.uri.path().starts_with(acme::PATH) {
-        let text = "the node answers the ACME challenge if the fleet is ordering a certificate \
-            for this host";
+        let text = "the node answers the ACME challenge if the fleet is ordering a certificate for \
+                    this host";
         trace.steps.push(ExplainedStep::new("acme", None, text).with_result(StepResult::Depends));
         trace.assume("the fleet is not ordering a certificate for this host".to_owned());
     }
@@ -399,7 +399,8 @@ fn has_client_address(alternative: &Alternative) -> bool {
 }
 
 const FORWARDED_CLIENT: &str = "`explain` does not read the client address from `X-Forwarded-For` \
-    or `Forwarded`, even for trusted proxies; pass the original client address with `--from`";
+                                or `Forwarded`, even for trusted proxies; pass the original client \
+                                address with `--from`";
 const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. Without `--from`, \
     `clientAddress` never matches, per-address limits are never reached, and `peerAddress` only \
     matches if `--peer` is set";

@@ -90,8 +90,7 @@ impl TargetCheck {
             path.failed(PathFailure::CheckFails(VERDICT_TTL), now);
             if is_lasting {
                 path.log_failure(
-                    "the health check fails through this relay but passes through \
-                    another",
+                    "the health check fails through this relay but passes through another",
                     now,
                 );
             }

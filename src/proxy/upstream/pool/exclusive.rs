@@ -57,8 +57,8 @@ pub(super) fn suspend_sharing_on_overuse(connection: &Multiplexed, to: &Endpoint
                 url = %to.address,
                 ip = to.ip().map(tracing::field::display),
                 minutes = SUSPENSION.as_secs() / 60,
-                "target closed an HTTP/2 connection with ENHANCE_YOUR_CALM (usually caused by \
-                 many cancelled requests); no longer sharing connections to this target"
+                "target closed an HTTP/2 connection with ENHANCE_YOUR_CALM (usually caused by many \
+                 cancelled requests); no longer sharing connections to this target"
             );
         }
     });

@@ -100,8 +100,7 @@ fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) ->
     let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list(key) {
         let error = InvalidValue::new(
-            "is empty, so any certificate issued by the listed CAs would be \
-                accepted",
+            "is empty, so any certificate issued by the listed CAs would be accepted",
         );
         findings.add(
             &settings.pointer_to(key),

@@ -46,10 +46,7 @@ fn read(
         let error = InvalidValue::new("has no effect with omitBody").code(ProblemCode::Conflict);
         findings.add(
             &settings.pointer_to("maxBody"),
-            error.hint(
-                "remove either `maxBody` or \
-            `omitBody`",
-            ),
+            error.hint("remove either `maxBody` or `omitBody`"),
         );
     }
 

@@ -47,10 +47,7 @@ pub(super) fn read_edits(
             .code(ProblemCode::Conflict);
         findings.add(
             &settings.pointer_to("security"),
-            error.hint(
-                "move `security` to \
-            responseHeaders",
-            ),
+            error.hint("move `security` to responseHeaders"),
         );
     }
 

@@ -303,8 +303,7 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
     (
         "RuleData",
         "site",
-        "put the site's hosts and filters at the same level as `site`, and set \
-        site: {}",
+        "put the site's hosts and filters at the same level as `site`, and set site: {}",
     ),
     (
         "RuleData",

@@ -96,8 +96,7 @@ fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &
     let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
         if is_hidden {
-            let hint = "fetch the rule with a token that has write access, or \
-                        set a new value";
+            let hint = "fetch the rule with a token that has write access, or set a new value";
             findings
                 .add(&check.pointer_to(key), InvalidValue::new("the value is redacted").hint(hint));
         }
@@ -216,8 +215,7 @@ fn service_name(text: &str) -> Result<String, InvalidValue> {
     } else {
         let error = InvalidValue::new(format!("{} is not a valid service name", quoted(text)));
         Err(error.hint(
-            "use the full name, such as shop.v1.Cart, or omit this key to check the whole \
-                server",
+            "use the full name, such as shop.v1.Cart, or omit this key to check the whole server",
         ))
     }
 }

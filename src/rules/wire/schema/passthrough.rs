@@ -107,14 +107,12 @@ fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(Strin
         }
         WithPassthrough::HealthChecks => {
             let detail = format!(
-                "has no effect with {name}, because nodes do not verify the target's \
-                    certificate"
+                "has no effect with {name}, because nodes do not verify the target's certificate"
             );
-            rule.health.active.is_none().then_some((
-                detail,
-                "remove this filter unless you \
-                configure health.active",
-            ))
+            rule.health
+                .active
+                .is_none()
+                .then_some((detail, "remove this filter unless you configure health.active"))
         }
         WithPassthrough::ByAddress | WithPassthrough::Handshake | WithPassthrough::Refused => {
             Some((

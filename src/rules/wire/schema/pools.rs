@@ -19,7 +19,7 @@ pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<Po
         let error = InvalidValue::new("a rule with `pool` can only have targets")
             .code(ProblemCode::Conflict);
         let hint = "move this setting to the rules that reference the pool with targets: [{ pool: \
-            NAME }]";
+                    NAME }]";
         findings.add(&data.pointer_to(key), error.hint(hint));
     }
 

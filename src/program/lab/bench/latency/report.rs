@@ -62,8 +62,8 @@ pub(super) fn scenario(
     if troubled {
         let left = LEFT_SHARE * 100.0;
         say!(
-            "SHARE: traffic share before the fault; LEFT: time to drop below {left} %; BACK: \
-            time to regain half of SHARE; inf: never"
+            "SHARE: traffic share before the fault; LEFT: time to drop below {left} %; BACK: time \
+             to regain half of SHARE; inf: never"
         );
     }
 }

@@ -21,7 +21,8 @@ use super::settings::{GatewayServices, Template};
 use crate::sync::kubernetes::resources::object_path;
 
 const NO_PORT: &str = "no free ports on the nodes (released ports become reusable after five \
-    minutes); increase sync.gatewayServices.ports in the chart, or --gateway-ports";
+                       minutes); increase sync.gatewayServices.ports in the chart, or \
+                       --gateway-ports";
 
 /// The changes to Services that have to be sent to the API server.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -68,8 +68,8 @@ impl FromStr for PortRange {
 
         range.filter(|it| is_port_name(&it.name(it.count - 1))).ok_or_else(|| {
             format!(
-                "expected NAME:SIZE, where NAME is a port range from the nodes' --port and SIZE \
-                 is at most {PORTS_PER_NODE}, such as fra-gateway:128"
+                "expected NAME:SIZE, where NAME is a port range from the nodes' --port and SIZE is \
+                 at most {PORTS_PER_NODE}, such as fra-gateway:128"
             )
         })
     }
