@@ -53,7 +53,7 @@ pub(crate) fn changed_since(
         // With `next_only`, skip a rule that the next commit did not change.
         let versions = records.store.history(&current.id)?;
         let active_versions =
-            || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_active());
+            || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_in_force());
         let next = since.revision.next();
         if since.next_only && !active_versions().any(|one| one.record.revision == next) {
             continue;

@@ -155,7 +155,7 @@ fn has_moved_protection(
 /// failing store is reported as a problem of its own.
 fn active_versions(records: &LedgerRecords, id: &RuleId) -> Vec<RuleHistoryEntry> {
     let history = records.store.history(id).unwrap_or_default();
-    history.into_iter().map(|entry| entry.filed).filter(RuleHistoryEntry::was_active).collect()
+    history.into_iter().map(|entry| entry.filed).filter(RuleHistoryEntry::was_in_force).collect()
 }
 
 fn outline(record: &Record) -> Option<Outline> {

@@ -49,7 +49,7 @@ words! {
 impl RuleHistoryEntry {
     /// Whether the version served requests, which means that it lost in neither a merge nor an
     /// adoption.
-    pub fn was_active(&self) -> bool {
+    pub fn was_in_force(&self) -> bool {
         !matches!(self.kind, HistoryKind::Conflict | HistoryKind::Orphaned | HistoryKind::Archived)
     }
 

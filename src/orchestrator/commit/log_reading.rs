@@ -134,7 +134,7 @@ impl LogReading {
             let next = after.record(id);
             let stays = own.map(|record| &record.body) == next.map(|record| &record.body);
             for filed in &versions[common..] {
-                let lost = !stays && filed.was_active();
+                let lost = !stays && filed.was_in_force();
                 if !lost {
                     lacking.push(filed.clone());
                 } else if !own.is_some_and(|own| is_same(own, &filed.record)) {

@@ -39,7 +39,7 @@ impl Store {
 
         let history = self.history(id)?;
         let versions = history.iter().map(|entry| &entry.filed);
-        let Some(in_force) = versions.clone().find(|it| it.was_active()) else { return Ok(None) };
+        let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
         let has_lost =
             |it: &&RuleHistoryEntry| it.needs_decision() && it.record.body != in_force.record.body;
         let lost = versions.take_while(|it| !ends_conflict(it)).find(has_lost);

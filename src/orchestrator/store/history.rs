@@ -60,7 +60,7 @@ impl Store {
         // Add the current version if it came with a merge, because it is then only in the ledger.
         let held = held.map(|record| decode_record(&record)).transpose();
         let held = held.map_err(corrupt("a rule"))?;
-        let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_active());
+        let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
         if let Some(held) = held.filter(|held| !is_filed(held, newest.map(|newest| &newest.record)))
         {
             let number = filed.first().map_or(0, |newest| newest.cursor.number + 1);
@@ -140,7 +140,7 @@ impl HistoryState {
                         read.next = key.value().1 + 1;
                         read.rollout = filed.as_ref().and_then(replaceable_stage);
                     }
-                    let in_force = filed.filter(RuleHistoryEntry::was_active);
+                    let in_force = filed.filter(RuleHistoryEntry::was_in_force);
                     read.in_force = read.in_force.or(in_force.map(|filed| filed.record));
                 }
 
@@ -174,7 +174,7 @@ impl HistoryState {
         self.numbers.push_back(self.next);
         self.next += 1;
         self.rollout = replaceable_stage(filed);
-        if filed.was_active() {
+        if filed.was_in_force() {
             self.in_force = Some(filed.record.clone());
         }
 

@@ -90,7 +90,7 @@ impl RecentChange {
         after: &Ledger,
         filed: &[RuleHistoryEntry],
     ) -> Vec<RecentChange> {
-        let in_force = |filed: &&RuleHistoryEntry| filed.was_active();
+        let in_force = |filed: &&RuleHistoryEntry| filed.was_in_force();
         let mut versions: BTreeMap<&RuleId, Option<u64>> = BTreeMap::new();
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
 
@@ -233,7 +233,7 @@ impl RecentChanges {
 /// predecessor, or 0 if the rule did not exist.
 fn active_versions(history: &[HistoryEntry]) -> Vec<(&RuleHistoryEntry, u64)> {
     let all: Vec<&RuleHistoryEntry> =
-        history.iter().map(|it| &it.filed).filter(|it| it.was_active()).collect();
+        history.iter().map(|it| &it.filed).filter(|it| it.was_in_force()).collect();
     let before = |at: usize, record: &Record| match all.get(at + 1) {
         Some(earlier) => live_version(&earlier.record).unwrap_or(0),
         None if record.created == record.changed => 0,
