@@ -64,6 +64,8 @@ STATIC_BINARY = "a static --binary, such as that of packaging/pgo.sh"
 TESTS = [
     Test("tour", "The tour in docs/start/demo.md",
          "tests/readme.sh tour {binary}", tools="curl"),
+    Test("guides", "The walkthroughs in docs/guides; --update regenerates their output",
+         "tests/system/guides.py {binary}", tools="curl jq git openssl pebble oauth2-proxy ip unshare"),
     Test("reflection", "A gRPC client that uses only reflection",
          "tests/system/reflection.py {binary}", packages="grpcio grpcio-reflection grpcio-status"),
     Test("clients", "Real HTTP, WebSocket and gRPC clients, and the dashboard in Chromium",
