@@ -100,7 +100,9 @@ class Terminal:
         (folder / "bin/tradewind").symlink_to(binary)
         self.logs: list[Path] = []
 
-        environment = {"HOME": str(folder), "PATH": f"{folder}/bin:{os.environ['PATH']}:/usr/sbin", "LANG": "C.UTF-8"}
+        # The demo names its temporary folder after its process id, which repeats in other PID namespaces.
+        environment = {"HOME": str(folder), "TMPDIR": str(folder), "LANG": "C.UTF-8"}
+        environment["PATH"] = f"{folder}/bin:{os.environ['PATH']}:/usr/sbin"
         self.shell = subprocess.Popen(
             ["bash", "--norc"], cwd=self.folder, env=environment, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
