@@ -3743,7 +3743,9 @@ components:
       description: "Fault injection: deliberately fails some requests."
       properties:
         percent:
-          description: The percentage of requests to fail.
+          description: >-
+            The percentage of requests that get a 500 without reaching a target. With
+            `passthrough` or `tcp`, their connections are closed.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
       required:
@@ -3782,7 +3784,7 @@ components:
             - $ref: "#/components/schemas/RuleAlternative"
           type: array
         status:
-          description: The status for refused requests, from 400 to 599. Defaults to 403.
+          description: The status for refused requests. Defaults to `403`.
           maximum: 599
           minimum: 400
           type: integer
@@ -3792,9 +3794,7 @@ components:
       description: Whether requests are written to the access log.
       properties:
         "off":
-          description: >-
-            If true, requests are not logged. Otherwise they are logged even if a site has
-            turned the log off.
+          description: "If true, requests are not logged. With `accessLog: {}`, they are logged even if a site has turned the log off."
           type: boolean
       type: object
     RuleActiveHealth:
@@ -3811,54 +3811,60 @@ components:
         exclusive:
           description: >-
             Only one target may have the role. If several pass the check, a node keeps
-            using the holder unless it saw another target being promoted. Requires selectsRole.
+            using the holder unless it saw another target being promoted. Requires `selectsRole`.
           type: boolean
         expect:
-          description: The string that the response to a tcp check must contain.
+          description: A string that the first 64 KiB of the response to a `tcp` check must contain.
           type: string
         expectBody:
           description: >-
-            A string that the first 64 KiB of the response body must contain, for a path
+            A string that the first 64 KiB of the response body must contain, for a `path`
             check.
           type: string
         fall:
           description: >-
-            The number of consecutive failed checks that mark a target as down; 2 by
-            default.
+            The number of consecutive failed checks that mark a target as down. A target's
+            first result applies immediately. Defaults to `2`.
           maximum: 100
           minimum: 1
           type: integer
         grpc:
           allOf:
           - $ref: "#/components/schemas/RuleGrpcHealth"
-          description: A grpc.health.v1 check, which must return SERVING.
+          description: >-
+            A `grpc.health.v1` check, which must return SERVING. Targets must use
+            `https://` or `h2c://`.
         headers:
           additionalProperties:
             type: string
           description: >-
-            Headers for a path or grpc check. Their values are hidden from users without
-            write access to the rule.
+            Headers for a `path` or `grpc` check. Tokens without write access to the rule
+            see "…" instead of the values.
           type: object
         host:
-          description: The Host header to send. Defaults to the one used for the rule's requests.
+          description: >-
+            The `Host` header to send. Defaults to `rewrite.host`, then `serverName`, then
+            the first exact name in `match.hosts`.
           type: string
         interval:
-          description: The time between two checks; "10s" by default.
+          description: The time between two checks. Defaults to "10s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         path:
-          description: The path for a GET request, which must return one of the statuses.
+          description: The path for a GET request, which must return one of the `statuses`.
           pattern: ^/
           type: string
         port:
-          description: The port to check. Defaults to the target's port.
+          description: >-
+            The port to check. If the target is `h2c://`, a `path` check uses HTTP/1.1 on
+            this port. Defaults to the target's port.
           maximum: 65535
           minimum: 1
           type: integer
         rise:
           description: >-
-            The number of consecutive passed checks that mark a target as up again; 2 by
-            default.
+            The number of consecutive passed checks that mark a target as up again.
+            Defaults to `2`.
           maximum: 100
           minimum: 1
           type: integer
@@ -3868,7 +3874,7 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\". By default, the check uses TLS if the target does."
+          description: Whether the check uses TLS. By default, it does if the target does.
           type: string
         selectsRole:
           description: >-
@@ -3878,11 +3884,13 @@ components:
           type: boolean
         send:
           description: >-
-            The string that a tcp check sends. It is hidden from users without write access
-            to the rule.
+            The string that a `tcp` check sends. Tokens without write access to the rule
+            see "…" instead.
           type: string
         statuses:
-          description: The statuses or status classes that pass a path check. Defaults to 2xx and 3xx.
+          description: >-
+            The statuses or status classes that pass a `path` check. Defaults to `["2xx",
+            "3xx"]`.
           items:
             maximum: 599
             minimum: 200
@@ -3894,10 +3902,13 @@ components:
           type: array
         tcp:
           const: true
-          description: Checks that the target accepts a connection; can only be true.
+          description: >-
+            Checks that the target's port is open. Without `send`, `expect` and a PROXY
+            header, the application sees no connection, so MySQL and MariaDB do not count an
+            error.
           type: boolean
         timeout:
-          description: The timeout for one check, at most the interval; "2s" by default.
+          description: The timeout for one check, at most `interval`. Defaults to "2s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
@@ -3932,12 +3943,14 @@ components:
           description: A regular expression for the whole host, without its port.
           type: string
         methods:
-          description: Methods in upper case. Defaults to any method. GET does not include HEAD.
+          description: >-
+            Methods in upper case. GET does not include HEAD, and CONNECT and TRACE are
+            never forwarded. Defaults to any method.
           items:
             type: string
           type: array
         not:
-          description: Alternatives that must not match.
+          description: Alternatives, none of which may match. `not` cannot be nested.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleCondition"
@@ -3945,7 +3958,7 @@ components:
         path:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
-          description: A condition on the path. Defaults to any path.
+          description: "A condition on the path: exactly one of `prefix`, `exact` and `regex`. Defaults to any path."
         peerAddress:
           description: >-
             Networks or single addresses, one of which must contain the connection's source
@@ -3974,7 +3987,9 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "The scheme that the client used: \"http\" or \"https\". Defaults to either."
+          description: >-
+            The scheme that the client used, or that one of the `--trusted-proxies`
+            reports. Defaults to either.
           type: string
       type: object
     RuleBalance:
@@ -3990,9 +4005,9 @@ components:
         hash:
           allOf:
           - $ref: "#/components/schemas/RuleHashKey"
-          description: The hash key. Required for the "hash" policy.
+          description: "The key of the \"hash\" policy, which requires it: exactly one of `header`, `cookie` and `clientIp`."
         policy:
-          description: "\"latency\" (default), \"least_requests\", \"round_robin\", \"first\" or \"hash\"."
+          description: How a node chooses a target within a target group. Defaults to "latency".
           enum:
           - latency
           - least_requests
@@ -4002,16 +4017,18 @@ components:
           type: string
         regions:
           description: >-
-            The regions whose targets a node uses. The first entry that matches the node's
-            region applies. By default, all regions are treated equally.
+            The regions whose targets a node uses. A node follows the first entry for its
+            region, and uses no target if there is none. By default, all regions are treated
+            equally.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleRegionPreference"
           type: array
         spillBelow:
           description: >-
-            If less than this share of a level's weight is available, traffic also spills
-            over to the next level. By default, that only happens when no target is left.
+            If less than this share of a priority level or a step of `regions` is
+            available, by weight, the next one gets requests too. By default, that only happens when
+            no target is left.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
         sticky:
@@ -4031,7 +4048,7 @@ components:
       description: Basic authentication (RFC 7617). Requires users, usersFile or both.
       properties:
         forward:
-          description: Whether to forward the `Authorization` header to the target.
+          description: Forwards the `Authorization` header to the target. By default, it is removed.
           type: boolean
         realm:
           description: The realm that browsers show. Defaults to "Restricted".
@@ -4040,12 +4057,18 @@ components:
           description: The header in which the target receives the user name.
           type: string
         users:
-          description: "Entries in htpasswd format: a name, a colon and a bcrypt, apr1 or SHA crypt hash. Generate one with `tradewind password NAME`. Tokens without write access to the rule see \"…\" instead of the hash."
+          description: >-
+            Up to 1,000 entries in htpasswd format, "NAME:HASH" or "NAME:HASH:COMMENT",
+            with a bcrypt, apr1, SHA-256 crypt or SHA-512 crypt hash. Generate one with
+            `tradewind password NAME`. If a name is repeated, the first entry applies. Tokens without
+            write access to the rule see "…" instead of the hash.
           items:
             type: string
           type: array
         usersFile:
-          description: An htpasswd file in the `logins` directory under each node's --data.
+          description: >-
+            An htpasswd file in the `logins` directory under each node's `--data`. It can
+            be combined with `users`.
           type: string
       type: object
     RuleBuffering:
@@ -4056,14 +4079,15 @@ components:
       properties:
         request:
           description: >-
-            Request bodies up to this size are buffered before a target is chosen. Defaults
-            to "64KiB" for bodies of known length.
+            Request bodies up to this size, at most "1GiB", are buffered before a target is
+            chosen. gRPC calls are never buffered. By default, bodies of a known length up
+            to "64KiB" are buffered, unless the request has `Expect`.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
         response:
           description: >-
-            How much of a response to buffer ahead of the client. By default, responses are
-            not buffered.
+            How much of a response to read ahead of a slow client, at most "1GiB". This
+            does not delay the response. By default, responses are not buffered.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
       type: object
@@ -4083,10 +4107,12 @@ components:
             type: string
           type: array
         "off":
-          description: Turns off a site's cache for these requests.
+          description: >-
+            Turns off the cache of a site or of a later entry for these requests, even for
+            other spellings of their path.
           type: boolean
         parent:
-          description: "Where to send a cache miss: \"auto\" (default) for a node near the target, \"none\" for the target itself, or a region name for a node in that region."
+          description: "Where to send a cache miss: \"auto\" for a node near the target, \"none\" for the target itself, or a region name for a node in that region. Defaults to \"auto\"."
           type: string
         purgeFrom:
           description: >-
@@ -4099,7 +4125,7 @@ components:
           description: >-
             The cookies that personalise a response; "*" in a name is a wildcard. A request
             with one of them bypasses the cache, and cookies are stripped from other
-            cacheable requests. Use [none] if no cookie affects responses. By default, all cookies
+            cacheable requests. Use `[none]` if no cookie affects responses. By default, all cookies
             are forwarded and treated as credentials.
           items:
             type: string
@@ -4108,13 +4134,14 @@ components:
         staleIfError:
           description: >-
             How long to serve a stale response while all targets are failing, unless the
-            response has stale-if-error. Defaults to "1h".
+            response has `stale-if-error`. "0s" turns this off. The default is "1h", but a
+            response with `s-maxage` is only served stale if you set this field.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         staleWhileRevalidate:
           description: >-
             How long to serve a stale response while revalidating it, unless the response
-            has stale-while-revalidate.
+            has `stale-while-revalidate`. By default, clients wait.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         ttl:
@@ -4131,13 +4158,14 @@ components:
       properties:
         ca:
           description: >-
-            Up to 64 PEM-encoded CA certificates. One of these CAs must have issued the
-            client certificate.
+            Up to 64 PEM-encoded CA certificates, one of which must have issued the client
+            certificate. You can also list a client's own certificate. A self-signed one is
+            also a CA, unless it has `CA:FALSE`.
           type: string
         commonNames:
           description: >-
-            The common name in the certificate's subject must be one of these. Defaults to
-            any name.
+            Up to 1,024 names, one of which must be the common name in the certificate's
+            subject. If `names` is also set, both must match. Defaults to any name.
           items:
             type: string
           minItems: 1
@@ -4147,31 +4175,31 @@ components:
             type: string
           description: >-
             Certificate fields to forward to the target, mapped to header names. The fields
-            are name, subject, issuer, pem and verified.
+            are `name`, `subject`, `issuer`, `pem` and `verified`.
           type: object
         names:
           description: >-
-            The certificate must have one of these as a DNS name, a URI or its common name.
-            Defaults to any name.
+            Up to 1,024 names. The certificate must have one of them as a DNS name, a URI
+            or its common name. Defaults to any name.
           items:
             type: string
           minItems: 1
           type: array
         optional:
           description: >-
-            Whether to allow clients without a certificate. Clients with an invalid
-            certificate are always refused.
+            Allows clients without a certificate. Clients with an invalid certificate are
+            always refused.
           type: boolean
         revokedFingerprints:
-          description: Client certificates with these SHA-256 fingerprints are refused.
+          description: Up to 1,024 SHA-256 fingerprints of client certificates that are refused.
           items:
             pattern: ^:*([0-9A-Fa-f]:*){64}$
             type: string
           type: array
         revokedSerials:
           description: >-
-            Client certificates with these hexadecimal serial numbers are refused,
-            regardless of the issuing CA.
+            Up to 1,024 hexadecimal serial numbers of client certificates that are refused,
+            whichever of the filter's CAs has issued them.
           items:
             pattern: ^[0-9A-Fa-f:]+$
             type: string
@@ -4190,8 +4218,8 @@ components:
       properties:
         codings:
           description: >-
-            Any of "zstd", "br" and "gzip". Defaults to all three. If the client has no
-            preference, the first one is used.
+            The codings to offer. Their order applies only if the client has no preference.
+            The compression levels are fixed. Defaults to `["zstd", "br", "gzip"]`.
           items:
             enum:
             - zstd
@@ -4242,14 +4270,16 @@ components:
           description: A regular expression for the whole host, without its port.
           type: string
         methods:
-          description: Methods in upper case. Defaults to any method. GET does not include HEAD.
+          description: >-
+            Methods in upper case. GET does not include HEAD, and CONNECT and TRACE are
+            never forwarded. Defaults to any method.
           items:
             type: string
           type: array
         path:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
-          description: A condition on the path. Defaults to any path.
+          description: "A condition on the path: exactly one of `prefix`, `exact` and `regex`. Defaults to any path."
         peerAddress:
           description: >-
             Networks or single addresses, one of which must contain the connection's source
@@ -4278,7 +4308,9 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "The scheme that the client used: \"http\" or \"https\". Defaults to either."
+          description: >-
+            The scheme that the client used, or that one of the `--trusted-proxies`
+            reports. Defaults to either.
           type: string
       type: object
     RuleConnections:
@@ -4287,13 +4319,14 @@ components:
       properties:
         closeWithTarget:
           description: >-
-            Closes TCP, passthrough and WebSocket connections when their target fails its
-            health check or is removed from the rule, or when the rule is deleted.
+            Closes TCP, passthrough and WebSocket connections when their target or its
+            address fails its health check or is removed from the rule, and when the rule is
+            deleted. It applies to connections that begin after you set it.
           type: boolean
         reuse:
           description: >-
-            If false, each request uses a new connection. Useful for servers that handle
-            one connection at a time.
+            If false, each request uses a new connection, which suits servers that handle
+            one connection at a time. Defaults to `true`.
           type: boolean
       type: object
     RuleCors:
@@ -4314,8 +4347,8 @@ components:
           type: array
         headers:
           description: >-
-            The request headers that a preflight response allows. Defaults to the requested
-            headers.
+            The request headers that a preflight response allows. By default, all are
+            allowed.
           items:
             type: string
           type: array
@@ -4324,12 +4357,12 @@ components:
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         methods:
-          description: The methods that a preflight response allows. Defaults to the requested method.
+          description: The methods that a preflight response allows. By default, all are allowed.
           items:
             type: string
           type: array
         origins:
-          description: "\"*\", \"https://shop.example\" or \"https://*.shop.example\" (one or more labels). Apps and browser extensions have schemes of their own, such as \"capacitor://localhost\"."
+          description: "The allowed origins: \"*\", \"https://shop.example\" or \"https://*.shop.example\", where \"*.\" stands for one or more labels. Apps and browser extensions have schemes of their own, such as \"capacitor://localhost\"."
           items:
             type: string
           minItems: 1
@@ -4360,15 +4393,13 @@ components:
         by:
           allOf:
           - $ref: "#/components/schemas/RuleDispatchKey"
-          description: >-
-            The value that selects the rule. Without a value, the rule's own targets get
-            the request.
+          description: "The value that selects the rule: exactly one of `identity` and `header`. If it is missing or empty, the rule's own targets get the request."
         rules:
           additionalProperties:
             type: string
           description: >-
-            Up to 1,024 values, each with the id of an internal rule. Any other value gets
-            a 503.
+            Up to 1,024 values, each with the id of an internal rule. Values are compared
+            exactly, and any other value gets a 503.
           type: object
       required:
       - by
@@ -4384,7 +4415,7 @@ components:
         - header
       properties:
         header:
-          description: The value of this header of the client.
+          description: The value that the client sends in this header.
           type: string
         identity:
           description: >-
@@ -4402,7 +4433,9 @@ components:
           description: The reason, which `tradewind status` and the dashboard show.
           type: string
         region:
-          description: The region, matching the --region of its nodes.
+          description: >-
+            The region, matching the `--region` of its nodes. The rule's id must be
+            "tradewind.drain." followed by the region in lower case, with "--" for "/".
           type: string
       required:
       - region
@@ -4637,19 +4670,21 @@ components:
       properties:
         file:
           description: >-
-            A file that contains the page, used instead of html. The path is relative to
-            the directory of the rules file.
+            A file that contains the page, used instead of `html`. Only for rule files; the
+            path is relative to the rule file's directory.
           type: string
         html:
           description: >-
-            The HTML of the page, which may be empty. {status}, {reason}, {detail} and
-            {requestId} are substituted; all other braces are literal.
+            Up to 64 KiB of HTML, which may be empty. `{status}`, `{reason}`, `{detail}`
+            and `{requestId}` are substituted; all other braces are literal.
           type: string
         replaceTargets:
-          description: Also replaces error responses from targets.
+          description: >-
+            Also replaces error responses from targets, keeping their `Cache-Control`. By
+            default, only the node's own errors are replaced.
           type: boolean
         statuses:
-          description: Statuses from 400 to 599, "4xx" or "5xx".
+          description: "The statuses of this page: numbers from 400 to 599, \"4xx\" or \"5xx\"."
           items:
             anyOf:
             - enum:
@@ -4673,7 +4708,7 @@ components:
       description: Custom error pages.
       properties:
         pages:
-          description: The first page that matches the status is used.
+          description: Up to 64 pages. The first one that lists the status is used.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleErrorPage"
@@ -4755,8 +4790,8 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleCache"
           description: >-
-            Caches shareable responses and serves later requests from the cache. Use {} for
-            the defaults.
+            Caches shareable responses and serves later requests from the cache. Use `{}`
+            for the defaults.
         clientCertificate:
           allOf:
           - $ref: "#/components/schemas/RuleClientCertificate"
@@ -4765,12 +4800,12 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleClientHeaders"
           description: >-
-            Sends the address and the port that the client used in X-Real-IP and
-            X-Forwarded-Port.
+            Sends the client's address in `X-Real-IP`, and the port that it used in
+            `X-Forwarded-Port`.
         compression:
           allOf:
           - $ref: "#/components/schemas/RuleCompression"
-          description: Compresses responses for clients that accept it. Use {} for the defaults.
+          description: Compresses responses for clients that accept it. Use `{}` for the defaults.
         cors:
           allOf:
           - $ref: "#/components/schemas/RuleCors"
@@ -4796,7 +4831,7 @@ components:
         jwt:
           allOf:
           - $ref: "#/components/schemas/RuleJwt"
-          description: "Requires a signed token (JWT) in `Authorization: Bearer`."
+          description: Requires a signed token (JWT).
         mirror:
           allOf:
           - $ref: "#/components/schemas/RuleMirror"
@@ -4815,8 +4850,8 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleRedirect"
           description: >-
-            Redirects clients before the rule responds. Ignored if the result is the
-            requested URL.
+            Redirects clients before the rule responds. It is ignored if it would lead to
+            the requested URL.
         replay:
           allOf:
           - $ref: "#/components/schemas/RuleReplay"
@@ -4838,7 +4873,7 @@ components:
         targetTls:
           allOf:
           - $ref: "#/components/schemas/RuleTargetTls"
-          description: Which certificates to trust for this rule's https:// targets.
+          description: Sets which certificates are trusted for this rule's `https://` targets.
         tcp:
           allOf:
           - $ref: "#/components/schemas/RuleTcp"
@@ -4900,18 +4935,20 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleRememberBy"
           description: >-
-            Reuses an approval for all paths of the host if the credentials are the same.
-            Requires `remember`. Only use this if the auth service grants a user either all
-            paths or none.
+            Reuses a cached approval for all paths of the host if the credentials are the
+            same. Requires `remember`, and at least one of `cookies` and `headers`. Only use
+            this if the auth service grants a user either all paths or none.
         rule:
-          description: The id of the rule whose targets are the auth service.
+          description: >-
+            The id of the rule whose targets are the auth service. That rule's timeouts,
+            retries and health checks apply.
           pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
           type: string
         signInUrl:
           description: >-
-            The page to redirect the client to if the auth service responds with 401. The
-            URL can contain {scheme} and {host}. Its query can contain {url} for the requested
-            URL, and {uri} for the requested path and query.
+            The URL or path to redirect the client to if the auth service responds with
+            401. It can contain `{scheme}` and `{host}`, and its query can also contain `{url}`,
+            `{uri}`, `{path}` and `{method}`.
           pattern: ^(/|(https?|\{scheme\})://)
           type: string
       required:
@@ -4934,10 +4971,10 @@ components:
             - $ref: "#/components/schemas/RuleHeader"
           type: array
         group:
-          description: The `group` of these targets.
+          description: The `group` of the targets that receive the edited headers.
           type: string
         pool:
-          description: The pool that these targets come from. Use instead of group.
+          description: The pool that the targets come from. Use instead of `group`.
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
         remove:
@@ -4973,13 +5010,15 @@ components:
       properties:
         clientIp:
           const: true
-          description: The client address; can only be true.
+          description: Hashes the client address.
           type: boolean
         cookie:
-          description: The value of this cookie. The proxy does not set it.
+          description: Hashes the value of this cookie of your application. The proxy does not set it.
           type: string
         header:
-          description: The value of this header.
+          description: >-
+            Hashes the value of this header. If authentication sets the header, that value
+            is used.
           type: string
       type: object
     RuleHeader:
@@ -4996,9 +5035,10 @@ components:
           type: string
         template:
           description: >-
-            A template to use instead of value, only in filters. It can contain captured
-            groups, and the request's {clientAddress}, {host}, {scheme}, {method}, {path},
-            {query}, {header.NAME} or {query.NAME}. Use {{ for a literal brace.
+            A template to use instead of `value`, only in filters. It can contain captured
+            groups, and the request's `{clientAddress}`, `{host}`, `{scheme}`, `{method}`,
+            `{path}`, `{query}`, `{header.NAME}` or `{query.NAME}`. Use `{{` for a literal
+            brace.
           type: string
         value:
           description: A literal value.
@@ -5022,7 +5062,7 @@ components:
             type: string
           type: array
         security:
-          description: "Only for responses: adds Strict-Transport-Security, X-Content-Type-Options, X-Frame-Options and Referrer-Policy, unless the response already has them."
+          description: "Only in `responseHeaders`: adds `Strict-Transport-Security` (one year, over TLS only), `X-Content-Type-Options`, `X-Frame-Options: SAMEORIGIN` and `Referrer-Policy`, unless the response already has them."
           type: boolean
         set:
           description: Headers to set, replacing any existing values.
@@ -5039,23 +5079,29 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleActiveHealth"
           description: >-
-            Active health checks for every target; disabled by default. Set exactly one of
-            path, grpc and tcp.
+            Active health checks for every target. Set exactly one of `path`, `grpc` and
+            `tcp`. By default, there are no checks.
         outlier:
           allOf:
           - $ref: "#/components/schemas/RuleOutlier"
-          description: Ejects targets that fail client requests. Enabled by default.
+          description: >-
+            Passive health checks, which eject targets that fail client requests. They are
+            on by default.
         standby:
           allOf:
           - $ref: "#/components/schemas/RuleActiveHealth"
-          description: The health check to use instead of active for targets with a priority above 0.
+          description: >-
+            The health check to use instead of `active` for targets with a `priority` above
+            0.
       type: object
     RuleInternal:
       additionalProperties: false
       description: The settings of an internal rule.
       properties:
         from:
-          description: The ids of the rules and sites whose filters may send requests to this rule.
+          description: >-
+            The ids of 1 to 1,024 rules and sites whose filters may send requests to this
+            rule.
           items:
             pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
             type: string
@@ -5074,7 +5120,7 @@ components:
         - keysFile
       properties:
         audience:
-          description: Accepted values of the aud claim. Defaults to any audience.
+          description: The `aud` claim must contain one of these values. Defaults to any audience.
           items:
             type: string
           type: array
@@ -5082,9 +5128,9 @@ components:
           additionalProperties:
             type: string
           description: >-
-            Other claims that the token must have. A name with dots also matches a nested
-            claim, such as realm_access.roles. For scope and scp, the token must contain every
-            listed word.
+            Other claims that the token must have. Each claim must equal the value, or be a
+            list that contains it. `scope` and `scp` must contain every listed word. A name
+            with dots, such as `realm_access.roles`, also matches a nested claim.
           type: object
         copyClaims:
           additionalProperties:
@@ -5092,28 +5138,26 @@ components:
           description: Claims to forward to the target, mapped to header names.
           type: object
         issuer:
-          description: The required value of the iss claim. Defaults to any issuer.
+          description: The required value of the `iss` claim. Defaults to any issuer.
           type: string
         issuers:
-          description: Accepted values of the iss claim, instead of or in addition to issuer.
+          description: Accepted values of the `iss` claim, instead of or in addition to `issuer`.
           items:
             type: string
           type: array
         keysFile:
-          description: >-
-            A file with the issuer's keys, in the `logins` directory under each node's
-            --data.
+          description: A JWKS file in the `logins` directory under each node's `--data`.
           type: string
         keysUrl:
-          description: The URL of the issuer's keys (JWKS, RFC 7517).
+          description: The URL of the issuer's keys (JWKS, RFC 7517). Set either this or `keysFile`.
           type: string
         tokenCookie:
           description: >-
-            The cookie that contains the token. If tokenHeader is also set, a token in that
-            header takes precedence.
+            The cookie that contains the token. A token in `tokenHeader` takes precedence.
+            Give the cookie a `SameSite` attribute to prevent cross-site requests.
           type: string
         tokenHeader:
-          description: "The header that contains the token. If neither this nor tokenCookie is set, `Authorization: Bearer` is used."
+          description: "The header that contains the token. If neither this nor `tokenCookie` is set, the node reads `Authorization: Bearer`."
           type: string
       type: object
     RuleLimits:
@@ -5123,12 +5167,14 @@ components:
         maxInFlight:
           description: >-
             The maximum number of concurrent requests for this rule on each node. Excess
-            requests get a 503.
+            requests get a 503 with `Retry-After`.
           maximum: 4294967295
           minimum: 1
           type: integer
         maxRequestBody:
-          description: Larger request bodies get a 413.
+          description: >-
+            Larger request bodies get a 413. The node's `--max-request-body` applies as
+            well.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
       type: object
@@ -5137,23 +5183,26 @@ components:
       description: Which requests a rule handles.
       properties:
         any:
-          description: Alternatives, at least one of which must match. Defaults to all requests.
+          description: >-
+            Alternatives, at least one of which must match. All conditions within an
+            alternative must hold. Defaults to all requests.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
           type: array
         hosts:
           description: >-
-            Hosts such as "shop.example.com" or "*.shop.example.com" (one or more labels).
-            Defaults to any host.
+            Host names without a port. A leading "*." stands for one or more labels, so
+            "*.example.com" does not match "example.com". Write international names as "xn--…",
+            and IPv6 addresses in brackets. Defaults to any host.
           items:
             type: string
           type: array
         ports:
           description: >-
-            The names of ports that nodes open with --port; "default" means --listen and
-            --listen-tls. If omitted, a rule applies to "default", and a site or maintenance
-            rule applies to every port.
+            The names of ports that nodes open with `--port`; "default" means `--listen`
+            and `--listen-tls`. If omitted, a rule applies to "default", and a site or
+            maintenance rule applies to every port.
           items:
             pattern: ^[a-z][-a-z0-9]{0,62}$
             type: string
@@ -5164,18 +5213,20 @@ components:
       description: Mirrors requests to another rule's targets.
       properties:
         maxBody:
-          description: Requests with a larger body are not mirrored. Defaults to 1MiB.
+          description: Requests with a larger body are not mirrored. Defaults to "1MiB".
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
         omitBody:
           description: Sends mirrored requests without a body.
           type: boolean
         percent:
-          description: The percentage of requests to mirror. Defaults to 100%.
+          description: The percentage of requests to mirror. Defaults to "100%".
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
         rule:
-          description: The id of the rule whose targets receive the mirrored requests.
+          description: >-
+            The id of the rule whose targets receive the copies. A limited token must be
+            allowed to change that rule.
           pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
           type: string
       required:
@@ -5188,10 +5239,12 @@ components:
         labels:
           additionalProperties:
             type: string
-          description: Nodes that have all of these labels (--label).
+          description: >-
+            The node must have all of these labels, as in `--label tier=edge`. Case is
+            ignored.
           type: object
         regions:
-          description: Nodes with one of these values of --region.
+          description: The node's `--region` must be one of these. Case is ignored.
           items:
             type: string
           type: array
@@ -5201,18 +5254,18 @@ components:
       description: Outlier detection, based on the responses to real requests.
       properties:
         consecutive:
-          description: The number of consecutive failures that eject a target; 5 by default.
+          description: The number of consecutive failures that eject a target. Defaults to `5`.
           maximum: 1000
           minimum: 1
           type: integer
         ejectFor:
-          description: The maximum ejection time; "30s" by default.
+          description: The maximum ejection time. Defaults to "30s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         maxEjected:
           description: >-
-            The share of the targets of a set that may be ejected; "50%" by default, and
-            "0%" turns ejection off.
+            The share of a target group that may be ejected at the same time. One target
+            can always be ejected, but "0%" turns ejection off. Defaults to "50%".
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
       type: object
@@ -5227,8 +5280,8 @@ components:
           type: boolean
         startTls:
           description: >-
-            The protocol that clients may use to request TLS before the handshake. Only
-            "postgres" is supported.
+            With "postgres", the node also accepts PostgreSQL clients, which ask for TLS
+            before their handshake.
           enum:
           - postgres
           type: string
@@ -5257,7 +5310,9 @@ components:
           pattern: ^/
           type: string
         regex:
-          description: A regular expression for the whole path, without look-around or back-references.
+          description: >-
+            A regular expression for the whole path, without look-around or
+            back-references. `\w`, `\d` and `\s` match only ASCII.
           type: string
       type: object
     RulePool:
@@ -5265,9 +5320,7 @@ components:
       description: The pool that a rule adds its targets to.
       properties:
         name:
-          description: >-
-            The name that rules use to refer to the pool. Any number of rules may add
-            targets to the same pool.
+          description: "The name by which rules refer to the pool: 1 to 253 characters from a-z, 0-9 and, except at the ends, \"-\", \"_\", \".\" and \"/\". Any number of rules may add targets to the same pool."
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
       required:
@@ -5278,7 +5331,7 @@ components:
       description: Limits each client's request rate.
       properties:
         burst:
-          description: How many requests are allowed in a burst. Defaults to the count in the rate.
+          description: How many requests are allowed in a burst. Defaults to the number in `rate`.
           maximum: 1000000
           minimum: 1
           type: integer
@@ -5290,15 +5343,13 @@ components:
         key:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimitKey"
-          description: >-
-            The key by which requests are counted. Defaults to the client address, or its
-            /64 for IPv6.
+          description: "What identifies a client: exactly one of `header`, `cookie`, `template` and `identity`. Requests without a key are counted by their IPv4 address or IPv6 /64."
         onlyFor:
           additionalProperties:
             type: string
           description: >-
-            Applies the limit only to clients for which authentication has set these
-            headers to these values, or has not set them. Requires key.identity.
+            Applies the limit only if authentication has set each of these headers to this
+            value or to a list that contains it, or has not set it. Requires `key.identity`.
           type: object
         rate:
           description: >-
@@ -5307,7 +5358,9 @@ components:
           pattern: ^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$
           type: string
         scope:
-          description: "\"node\" (default) applies the limit to each node separately. \"fleet\" shares it across all nodes."
+          description: >-
+            With "node", each node allows the full rate. With "fleet", all nodes share it.
+            Defaults to "node".
           enum:
           - node
           - fleet
@@ -5339,12 +5392,13 @@ components:
         identity:
           description: >-
             The value that authentication has set for this header, such as a claim in
-            jwt.copyClaims. The client's own value is never used.
+            `jwt.copyClaims`. The client's own value is never used. Such a limit runs after
+            authentication.
           type: string
         template:
           description: >-
-            A template with {clientAddress}, {host}, {scheme}, {method}, {path}, {query},
-            {header.NAME}, {query.NAME} or captured groups.
+            A template with `{clientAddress}`, `{host}`, `{scheme}`, `{method}`, `{path}`,
+            `{query}`, `{header.NAME}`, `{query.NAME}` or captured groups.
           type: string
       type: object
     RuleReady:
@@ -5354,9 +5408,7 @@ components:
         nothing else is required.
       properties:
         rules:
-          description: >-
-            The ids of up to 16 rules, each of which needs a target that passes its
-            health.active check.
+          description: "The ids of up to 16 rules. The node is ready only if each of them has a target that passes its `health.active` check. With `ready: {}`, targets do not matter."
           items:
             pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
             type: string
@@ -5371,16 +5423,16 @@ components:
       minProperties: 1
       properties:
         host:
-          description: The host, with an optional port. Defaults to the host of the request.
+          description: The new host, optionally with a port. Defaults to the host of the request.
           type: string
         hostTemplate:
-          description: "A template to use instead of host. It can contain {host} and values captured by the rule's conditions: {subdomain} for the part matched by \"*.\", and the named groups of regex and hostRegex."
+          description: "A template to use instead of `host`. It can contain `{host}` and values captured by the rule's conditions: `{subdomain}` for the part matched by \"*.\", and the named groups of `regex` and `hostRegex`."
           type: string
         keepPort:
           const: true
           description: >-
             Keeps the port of the request, even if the scheme or host changes. Use instead
-            of port.
+            of `port`.
           type: boolean
         path:
           description: "Replaces the path. The request's query is kept unless this value has its own: \"/new?\" drops it."
@@ -5388,20 +5440,20 @@ components:
           type: string
         pathTemplate:
           description: >-
-            A template to use instead of path. It can contain request values, such as
-            {path}, and captured groups.
+            A template to use instead of `path`. It can contain request values, such as
+            `{path}`, and captured groups. The query is kept unless the template has one.
           type: string
         port:
           description: >-
-            Defaults to the port of the request, or to the scheme's default port if the
-            scheme or host changes.
+            The new port. Defaults to the port of the request, or to the scheme's default
+            port if the scheme or host changes.
           maximum: 65535
           minimum: 1
           type: integer
         prefix:
           description: >-
-            Replaces the matched prefix. Requires a path prefix in every alternative, and
-            cannot be combined with path.
+            Replaces the matched prefix. Requires a `path.prefix` in every alternative of
+            `match.any`, and cannot be combined with `path`.
           pattern: ^/
           type: string
         scheme:
@@ -5410,12 +5462,12 @@ components:
             - http
             - https
           - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
-          description: "\"http\" or \"https\". Defaults to the scheme of the request."
+          description: The new scheme. Defaults to the scheme of the request.
           type: string
         status:
           description: >-
-            301, 302 (default), 303, 307 or 308. 301 and 308 are permanent; 307 and 308
-            preserve the method and body.
+            The status of the redirect. 301 and 308 are permanent; 307 and 308 preserve the
+            method and body. Defaults to `302`.
           enum:
           - 301
           - 302
@@ -5437,8 +5489,8 @@ components:
           type: array
         use:
           description: >-
-            Up to four steps, each a list of regions, "own" or "any". These nodes never use
-            a target that is not in any step.
+            Up to four steps in order of preference, each a list of regions, "own" or
+            "any", as in `[[own], [any]]`. These nodes never use a target that is not in any step.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleRegionStep"
@@ -5449,13 +5501,17 @@ components:
       type: object
     RuleRegionStep:
       additionalProperties: false
-      description: Names of regions, "own" or "any".
+      description: >-
+        Names of regions, "own" or "any". This is protobuf's JSON form of a step, which
+        is otherwise a plain list.
       items:
         type: string
       minItems: 1
       properties:
         regions:
-          description: Names of regions, "own" or "any".
+          description: >-
+            Names of regions, "own" or "any". This is protobuf's JSON form of a step, which
+            is otherwise a plain list.
           items:
             type: string
           minItems: 1
@@ -5499,7 +5555,9 @@ components:
       description: How targets ask for a replay, and where they may send requests.
       properties:
         header:
-          description: The response header that asks for a replay. Defaults to proxy-replay.
+          description: >-
+            The response header that asks for a replay. It cannot begin with "tradewind-".
+            Defaults to "proxy-replay".
           type: string
         rules:
           additionalProperties:
@@ -5514,16 +5572,20 @@ components:
       description: A fixed response.
       properties:
         body:
-          description: At most 64 KiB, sent as text/plain unless the headers have a content-type.
+          description: >-
+            The body, at most 64 KiB. Its type is `text/plain; charset=utf-8` unless
+            `headers` has a `Content-Type`.
           type: string
         headers:
-          description: Headers of the response, with fixed values.
+          description: >-
+            Headers of the response, with fixed values. For templates, use the
+            `responseHeaders` filter.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleFixedHeader"
           type: array
         status:
-          description: 200 to 599. Defaults to 200, or 503 for maintenance.
+          description: The status of the response. Defaults to 200, or to 503 in `maintenance`.
           maximum: 599
           minimum: 200
           type: integer
@@ -5546,7 +5608,9 @@ components:
         budget:
           allOf:
           - $ref: "#/components/schemas/RuleRetryBudget"
-          description: Limits the retries of the rule at each node.
+          description: >-
+            Limits the rule's retries at each node. When the budget is used up, the client
+            gets the response of the failed attempt.
         grpcStatuses:
           description: >-
             The statuses on which to retry a gRPC call. Setting this declares all of the
@@ -5577,17 +5641,17 @@ components:
         hedge:
           description: >-
             Sends a copy of a GET or HEAD without a body to a second target if the response
-            is unusually late, and uses the first good response. It is off by default.
+            is unusually late, and uses the first good response. Defaults to `false`.
           type: boolean
         methods:
           description: >-
-            Additional methods that are safe to retry, even if a target may already have
-            processed the request.
+            Additional methods that are safe to retry even if a target may already have
+            processed the request, such as POST for a search API.
           items:
             type: string
           type: array
         "on":
-          description: "The failures to retry: \"connect_failure\", \"refused_stream\" or a status code such as \"503\". By default, connection failures are retried, as is a GET, HEAD or OPTIONS without a body whose connection closes before any response."
+          description: "The failures to retry: \"connect_failure\", \"refused_stream\" or a status from 400 to 599. Your list replaces the default, which retries connection failures, and a GET, HEAD or OPTIONS without a body whose connection closes before any response."
           items:
             anyOf:
             - enum:
@@ -5610,19 +5674,19 @@ components:
       properties:
         minPerSecond:
           description: >-
-            Retries per second that are allowed in addition to the share; 10 by default.
-            They cannot be used for timeouts while most attempts are failing.
+            Retries per second that are allowed in addition to `percent`. They cannot be
+            used for timeouts while most attempts are failing. Defaults to `10`.
           maximum: 1000000
           minimum: 0
           type: integer
         percent:
           description: >-
-            The allowed retries, as a share of the successful requests in the window; "20%"
-            by default.
+            The allowed retries, as a share of the successful requests in the window.
+            Defaults to "20%".
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
         window:
-          description: The time over which requests are counted; "10s" by default.
+          description: The time over which requests are counted. Defaults to "10s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
@@ -5634,15 +5698,18 @@ components:
       minProperties: 1
       properties:
         host:
-          description: The Host header that the target receives.
+          description: The `Host` header that the target receives, optionally with a port.
           type: string
         hostTemplate:
-          description: A template to use instead of host. It can contain {host} and captured groups.
+          description: >-
+            A template to use instead of `host`. It can contain `{host}` and captured
+            groups.
           type: string
         mapPaths:
           description: >-
-            Also maps relative URLs and cookie paths in responses back to the original
-            prefix.
+            Restores the original prefix in cookie paths, and in the URLs of `Location`,
+            `Content-Location` and `Refresh`. Use it for applications that ignore
+            `X-Forwarded-Prefix`.
           type: boolean
         path:
           description: Replaces the path and keeps the query.
@@ -5650,14 +5717,14 @@ components:
           type: string
         pathTemplate:
           description: >-
-            A template to use instead of path. It can contain request values, such as
-            {path}, and captured groups.
+            A template to use instead of `path`. It can contain request values, such as
+            `{path}`, and captured groups. The query is kept unless the template has one.
           type: string
         prefix:
           description: >-
-            Replaces the matched prefix; "/" removes it. Requires a path prefix in every
-            alternative. The rest of the path is unchanged, and the target receives the
-            original prefix in X-Forwarded-Prefix.
+            Replaces the matched prefix; "/" removes it. Requires a `path.prefix` in every
+            alternative of `match.any`. The rest of the path is unchanged, and the target
+            receives the original prefix in `X-Forwarded-Prefix`.
           pattern: ^/
           type: string
       type: object
@@ -5702,9 +5769,7 @@ components:
         drain:
           allOf:
           - $ref: "#/components/schemas/RuleDrain"
-          description: >-
-            Makes the ready rules in one region respond with 503. `tradewind drain
-            --region` creates this rule.
+          description: "Takes a region out of service: its `ready` rules respond with 503. `tradewind drain --region` creates this rule."
         filters:
           description: >-
             Filters that check or modify requests and responses. Each entry has one filter
@@ -5725,8 +5790,9 @@ components:
           type: string
         hostHeader:
           description: >-
-            The Host header that targets receive. "client" (default) forwards the client's
-            value. "target" sends each target its own name, as hosting platforms require.
+            The `Host` header that targets receive. "client" forwards the client's value.
+            "target" sends each target its own name, as hosting platforms require. Defaults to
+            "client".
           enum:
           - client
           - target
@@ -5734,7 +5800,7 @@ components:
         internal:
           allOf:
           - $ref: "#/components/schemas/RuleInternal"
-          description: "Makes the rule internal: it has no `match`, and gets requests only from other rules, through dispatch, replay, mirror or forwardAuth."
+          description: "Makes the rule internal: it has no `match`, and gets requests only from other rules, through `dispatch`, `replay`, `mirror` or `forwardAuth`."
         limits:
           allOf:
           - $ref: "#/components/schemas/RuleLimits"
@@ -5743,8 +5809,8 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleRespond"
           description: >-
-            A fixed response that takes precedence over all other rules for the hosts; its
-            default status is 503.
+            A fixed response that takes precedence over all other rules for its hosts,
+            except `ready` rules. Its status is 503 unless you set another.
         match:
           allOf:
           - $ref: "#/components/schemas/RuleMatch"
@@ -5756,7 +5822,8 @@ components:
         notify:
           description: >-
             If false, failures of this rule and its targets never trigger notifications or
-            alerts. Useful for staging and preview environments.
+            alerts, which suits staging and preview environments. Only for rules with
+            targets. Defaults to `true`.
           type: boolean
         pool:
           allOf:
@@ -5767,7 +5834,7 @@ components:
         ready:
           allOf:
           - $ref: "#/components/schemas/RuleReady"
-          description: "Responds to health checks from DNS providers and BGP speakers: 200 while this node should receive traffic, and 503 otherwise. It takes precedence over all other rules."
+          description: "Responds to health checks from DNS providers, load balancers and BGP speakers: 200 while this node should receive traffic, and 503 otherwise. It takes precedence over all other rules."
         redirect:
           allOf:
           - $ref: "#/components/schemas/RuleRedirect"
@@ -5777,7 +5844,7 @@ components:
         respond:
           allOf:
           - $ref: "#/components/schemas/RuleRespond"
-          description: A fixed response; its default status is 200.
+          description: A fixed response, with the status 200 unless you set another.
         retry:
           allOf:
           - $ref: "#/components/schemas/RuleRetry"
@@ -5785,7 +5852,7 @@ components:
         site:
           allOf:
           - $ref: "#/components/schemas/RuleSite"
-          description: "Makes the rule a site. A site does not handle requests itself: its filters, limits, timeouts and retry apply to every request for its match.hosts, whichever rule handles it."
+          description: "With `site: {}`, the rule is a site. A site does not handle requests itself: its `filters`, `limits`, `timeouts` and `retry` apply to every request for its `match.hosts`, whichever rule handles it."
         targets:
           description: The servers that requests are forwarded to.
           items:
@@ -5824,12 +5891,12 @@ components:
           type: string
         maxAge:
           description: >-
-            How long the cookie lasts without a request, at most "24h". By default, it
-            lasts until the browser is closed.
+            How long the cookie lasts without a request, at most "24h". It is renewed while
+            the client is active. By default, it lasts until the browser is closed.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         path:
-          description: The path of the cookie. Defaults to "/".
+          description: The cookie's `Path` attribute. Defaults to "/".
           pattern: ^/
           type: string
         sameSite:
@@ -5839,7 +5906,7 @@ components:
             - strict
             - none
           - pattern: ^([Ll][Aa][Xx]|[Ss][Tt][Rr][Ii][Cc][Tt]|[Nn][Oo][Nn][Ee])$
-          description: "\"lax\" (default), \"strict\" or \"none\"."
+          description: The cookie's `SameSite` attribute. Defaults to "lax".
           type: string
       required:
       - cookie
@@ -5861,17 +5928,18 @@ components:
           type: integer
         group:
           description: >-
-            The name of the set that the target belongs to. Targets without a group form
-            one set per weight, even if other targets of the rule have a group.
+            The name of the target's group. Targets without a name form one group per
+            weight, even if other targets of the rule have one.
           type: string
         idleTimeout:
           description: >-
-            How long the target keeps an idle connection open. Defaults to the timeout that
-            the target announces, or the one that is observed.
+            How long the target keeps an idle connection open. The node stops reusing a
+            connection shortly before then. Defaults to the timeout that the target announces,
+            or the one that the node observes.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         latencyHint:
-          description: The expected round-trip time, used until there are measurements.
+          description: The round-trip time to assume until it has been measured, at most "60s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         leaving:
@@ -5880,13 +5948,13 @@ components:
             sticky cookie selects it.
           type: boolean
         pool:
-          description: Uses all targets of this pool as one set with this weight. Use instead of url.
+          description: >-
+            Adds all targets of this pool as one target group. Use instead of `url`. The
+            entry can also have `weight`, `priority` and `capacity`.
           pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
           type: string
         priority:
-          description: >-
-            From 0 (default) to 7. Targets with a higher number only receive requests while
-            too few targets with lower numbers are available.
+          description: "Targets with a higher number are standbys: they only receive requests while too few targets with lower numbers are available. Defaults to `0`."
           maximum: 7
           minimum: 0
           type: integer
@@ -5896,47 +5964,52 @@ components:
             - http/1.1
           - pattern: ^([Hh][Tt][Tt][Pp][/][1][.][1])$
           description: >-
-            Set to "http/1.1" to disable HTTP/2 for an https:// target. By default, the
-            protocol is negotiated.
+            Turns off HTTP/2 for an `https://` target. By default, the protocol is
+            negotiated.
           type: string
         region:
-          description: The target's region, matching the --region of nodes.
+          description: >-
+            The target's region, matching the `--region` of nodes, for `balance.regions`. A
+            node that has not measured latencies yet prefers its own region.
           type: string
         serverName:
           description: >-
-            The DNS name to send as SNI and to verify in the certificate of an https://
-            target. Defaults to the host in url. "{host}" uses the name in the Host header that
-            the target receives.
+            The DNS name to send as SNI and to verify in the certificate of an `https://`
+            target. "{host}" uses the name in the `Host` header that the target receives.
+            Defaults to the host in `url`.
           type: string
         url:
-          description: http://, https://, h2c:// or tcp:// with a host and a port, and without a path.
+          description: >-
+            The target's address, without a path. Required unless `pool` is set. "http://"
+            is HTTP/1.1, "https://" negotiates HTTP/2 or HTTP/1.1, "h2c://" is HTTP/2 without
+            TLS, and "tcp://" is for the `tcp` filter. A host name stands for all of its
+            addresses.
           pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc]|[Tt][Cc][Pp])://[^/]+/?$
           type: string
         via:
-          description: |-
-            "region": only nodes in the target's region connect to it, and other nodes relay their requests through one of them. The same url can then appear in a rule once per region.
-
-            "fallback": every node connects directly, and uses a relay in the target's region while it cannot.
+          description: >-
+            With "region", only nodes in the target's `region` connect to it, and other
+            nodes relay their requests through one of them. With "fallback", every node connects
+            directly, and uses such a relay only while it cannot.
           enum:
           - region
           - fallback
           type: string
         weight:
           description: >-
-            The target's share of the traffic. Defaults to 1; 0 means no traffic. Each set
-            of targets receives the sum of its weights, and the balance policy chooses within
-            the set. The split between sets does not depend on load or latency. If a set has
-            no available target, its share is divided proportionally among the others. The
-            "hash" policy gives each set its share of the keys, and "first" ignores shares and
-            sets.
+            The target's share of the requests; with 0 it gets none. Each target group gets
+            requests in proportion to the sum of its weights, regardless of load and
+            latency, and the policy chooses within the group. If a group has no available target,
+            the others divide its share. The "hash" policy gives each group its share of the
+            keys, and "first" ignores shares and groups. Defaults to `1`.
           maximum: 1000000
           minimum: 0
           type: integer
         zone:
           description: >-
-            The target's availability zone, matching the --zone of nodes. Requires region.
-            With the latency policy, a node keeps requests in its own zone until the targets
-            there are busy or failing.
+            The target's availability zone, matching the `--zone` of nodes. Case is
+            ignored. Requires `region`. With the "latency" policy, a node keeps requests in its own
+            zone until the targets there are busy or failing.
           type: string
       then:
         oneOf:
@@ -5959,13 +6032,13 @@ components:
         - insecureSkipVerify
       properties:
         ca:
-          description: The PEM-encoded certificates of the trusted CAs.
+          description: The PEM-encoded certificates of the only CAs that this rule trusts.
           type: string
         insecureSkipVerify:
           const: true
           description: >-
-            Accepts any certificate. Connections are encrypted, but the target is not
-            authenticated.
+            Accepts any certificate. Connections are still encrypted, but an attacker who
+            can intercept them can read them.
           type: boolean
       type: object
     RuleTcp:
@@ -5975,7 +6048,9 @@ components:
         all connections on match.ports.
       properties:
         alpn:
-          description: The protocols that the node offers in the TLS handshake (ALPN).
+          description: >-
+            The protocols that the node offers in the TLS handshake (ALPN). A client that
+            offers only other protocols is refused.
           items:
             type: string
           type: array
@@ -5986,15 +6061,15 @@ components:
           type: boolean
         startTls:
           description: >-
-            With terminateTls, the protocol that clients may use to request TLS. Only
-            "postgres" is supported.
+            With "postgres", the node also accepts PostgreSQL clients, which ask for TLS
+            before their handshake. Requires `terminateTls`.
           enum:
           - postgres
           type: string
         terminateTls:
           description: >-
-            Terminates the client's TLS at the node. The server name (SNI) is matched
-            against match.hosts.
+            Terminates the client's TLS at the node. The rule can then have `match.hosts`,
+            which are matched against the server name (SNI).
           type: boolean
       type: object
     RuleTextMatch:
@@ -6022,12 +6097,14 @@ components:
           description: Ignores the case of ASCII letters.
           type: boolean
         name:
-          description: The name of the header or of the parameter.
+          description: >-
+            The name of the header or query parameter. Add exactly one of `exact`,
+            `contains`, `regex` and `present`.
           type: string
         present:
           description: >-
-            If true, a value must be present, even an empty one. If false, it must be
-            absent.
+            If true, the header or parameter must be present, even if it is empty. If
+            false, it must be absent.
           type: boolean
         regex:
           description: >-
@@ -6045,30 +6122,36 @@ components:
         that can never be reached.
       properties:
         connect:
-          description: The timeout for connecting to a target. Defaults to "3s".
+          description: >-
+            The timeout for connecting to a target, including TLS. A value in the rule is a
+            hard limit. By default, it is "3s", which the node extends while no other target
+            works.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         idle:
           description: >-
-            The maximum time between reads or writes in bodies, streams and tunnels.
-            Defaults to "5m".
+            The longest pause within a body, stream or WebSocket. A client that stops
+            reading gets at least 60 s. The `passthrough` and `tcp` filters raise the default to
+            "1h". Defaults to "5m".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         perTry:
           description: >-
-            The timeout for one attempt, until the response headers arrive. No separate
-            limit by default. If retry.on includes "504", an attempt that times out is retried.
+            The timeout for one attempt, until the response headers arrive. An attempt that
+            times out is only retried if `retry.on` includes "504". Defaults to "0s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         request:
           description: >-
             The timeout for all attempts together, until the response headers arrive.
-            Defaults to "60s", or to perTry if that is longer. gRPC calls have no default, because
-            their callers set their own deadlines.
+            Defaults to "60s", or to `perTry` if that is longer. By default, gRPC calls are
+            limited only by their `grpc-timeout`.
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
         total:
-          description: The timeout for the whole exchange, until the last byte. No limit by default.
+          description: >-
+            The timeout for the whole exchange, including streams and WebSockets. Defaults
+            to "0s".
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object

@@ -1,4 +1,4 @@
-//! The comments of `rule.proto`: a description and an example for each message and field.
+//! The comments of `rule.proto`: the description, default and example of each message and field.
 //!
 //! The JSON Schema and the hints use these comments. They are parsed on first use, so a node that
 //! only reads valid rules does not keep them in memory.
@@ -16,6 +16,7 @@ use crate::schema::tree::Tree;
 /// The comment above a message or a field.
 struct Comment {
     description: String,
+    default: Option<Tree>,
     example: Option<Tree>,
 }
 
@@ -31,6 +32,14 @@ pub(crate) fn description(
     field: Option<&FieldDescriptor>,
 ) -> Option<&'static str> {
     comment(message, field).map(|comment| comment.description.as_str())
+}
+
+/// The value that a field has when it is omitted, if its comment states one.
+pub(crate) fn field_default(
+    message: &MessageType,
+    field: &FieldDescriptor,
+) -> Option<&'static Tree> {
+    comment(message, Some(field))?.default.as_ref()
 }
 
 pub(crate) fn message_example(message: &MessageType) -> Option<Tree> {
@@ -82,16 +91,22 @@ fn read() -> Comments {
 
 impl Comment {
     fn parse(text: &str) -> Comment {
-        let (text, example) = text.split_once("\n Example: ").unwrap_or((text, ""));
+        let (text, example) = split_value(text, "\n Example: ");
+        let (text, default) = split_value(text, "\n Default: ");
+
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         let paragraphs = lines.split(|line| line.is_empty()).map(|lines| lines.join(" "));
         let paragraphs: Vec<String> =
             paragraphs.filter(|paragraph| !paragraph.starts_with("Releases ")).collect();
 
-        let example = match example.trim() {
-            "" => None,
-            example => serde_saphyr::from_str(example).ok(),
-        };
-        Comment { description: paragraphs.join("\n\n"), example }
+        Comment { description: paragraphs.join("\n\n"), default, example }
+    }
+}
+
+/// Splits a comment into the text before a label and the YAML value after it.
+fn split_value<'t>(text: &'t str, label: &str) -> (&'t str, Option<Tree>) {
+    match text.split_once(label) {
+        Some((before, value)) => (before, serde_saphyr::from_str(value.trim()).ok()),
+        None => (text, None),
     }
 }

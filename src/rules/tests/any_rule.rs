@@ -1,8 +1,8 @@
 //! Arbitrary rules, made from the descriptors and the manual: a new field needs nothing here.
 //!
-//! Each document has any of the declared fields, with values that the manual and the examples give
-//! them, values of other fields, and arbitrary ones. What the schema refuses is taken away again, so
-//! that the rest is a valid rule.
+//! Each document has any of the declared fields, with values from the schema and the manual's
+//! examples, values of other fields, and arbitrary ones. What the schema refuses is taken away
+//! again, so that the rest is a valid rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -22,7 +22,7 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 use crate::tests::manual_examples::EXAMPLES;
-use crate::tests::rules_manual::{covers, documented_values, shared_path};
+use crate::tests::schema_fields::SchemaField;
 use crate::wire::schema::read_data;
 use crate::wire::text::parse_text;
 
@@ -109,7 +109,7 @@ fn collect(value: &Value, path: &str, samples: &mut BTreeMap<String, Vec<Value>>
 
 fn any_message(message: &'static MessageType, above: &str, share: f64) -> BoxedStrategy<Value> {
     let fields = message.declared().map(|field| {
-        let value = any_field(field, &format!("{above}{}", field.name));
+        let value = any_field(message, field, &format!("{above}{}", field.name));
         let name = field.name.clone();
         weighted(share, value).prop_map(move |value| Some((name.clone(), value?))).boxed()
     });
@@ -117,7 +117,8 @@ fn any_message(message: &'static MessageType, above: &str, share: f64) -> BoxedS
     fields.prop_map(|given| Value::Object(given.into_iter().flatten().collect())).boxed()
 }
 
-fn any_field(field: &FieldDescriptor, path: &str) -> BoxedStrategy<Value> {
+fn any_field(message: &MessageType, field: &FieldDescriptor, path: &str) -> BoxedStrategy<Value> {
+    let suggested = SchemaField::of(&message.name, &field.name).suggested_strings();
     let below = format!("{path}{}", if field.repeated { "[]" } else { "" });
     let one = match field.kind {
         FieldKind::Message(inner) => {
@@ -135,18 +136,29 @@ fn any_field(field: &FieldDescriptor, path: &str) -> BoxedStrategy<Value> {
         FieldKind::Map(_) => {
             // The keys of `copyFields` are words of the schema.
             let name = "[a-z][a-z0-9-]{0,8}|subject";
-            let any = proptest::collection::btree_map(name, any_text(&format!("{path}.*")), 0..3);
+            let any = proptest::collection::btree_map(name, any_text(path, suggested), 0..3);
             return any.prop_map(|entries| json!(entries)).boxed();
         }
-        FieldKind::Text | FieldKind::Other => any_text(&below),
+        FieldKind::Text | FieldKind::Other => any_text(&below, suggested),
     };
     if field.repeated { vec(one, 0..4).prop_map(Value::from).boxed() } else { one }
 }
 
-fn any_text(path: &str) -> BoxedStrategy<Value> {
+/// The path under which the samples of a message are found, if it is used in several places.
+fn shared_path(message: &MessageType) -> Option<&'static str> {
+    match message.name.as_str() {
+        "Alternative" | "Condition" => Some("match.any[]."),
+        "Redirect" => Some("redirect."),
+        _ => None,
+    }
+}
+
+/// A string for the field at this path, or for its values if it is a map.
+fn any_text(path: &str, suggested: Vec<Value>) -> BoxedStrategy<Value> {
     let is_text = |value: &&Value| value.is_string();
-    let found = SAMPLES.iter().filter(|(known, _)| covers(path, known)).flat_map(|(_, it)| it);
-    let own = found.filter(is_text).cloned().chain(documented_values(path));
+    let is_own = |known: &str| known == path || known.starts_with(&format!("{path}."));
+    let found = SAMPLES.iter().filter(|(known, _)| is_own(known)).flat_map(|(_, it)| it);
+    let own = found.filter(is_text).cloned().chain(suggested);
     let own: Vec<Value> = own.collect();
     let all: Vec<Value> = SAMPLES.values().flatten().filter(is_text).cloned().collect();
     let any = "([!-~]([ -~]{0,10}[!-~])?)?".prop_map(Value::from);

@@ -1,8 +1,11 @@
-//! Tests that span several modules: the manual's examples, hints, and selection by written rules.
+//! Tests that span several modules: the manual, defaults, hints, and selection by written rules.
 
 pub(crate) mod any_rule;
+mod field_tables;
 mod levels;
 pub(crate) mod manual_examples;
+mod rule_defaults;
 mod rule_hints;
-pub(crate) mod rules_manual;
+mod rules_manual;
+mod schema_fields;
 mod sticky;

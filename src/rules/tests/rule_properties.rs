@@ -78,6 +78,14 @@ fn every_rule_field_is_validated_and_stored() {
     given_fields(rule_data(), &stored_tree(&read(&tenants).data).unwrap(), &mut found);
     assert_eq!(unvalidated_fields(&tenants), [""; 0]);
 
+    // A valid `dispatch` by header is rare too.
+    let cells = serde_json::json!({
+        "filters": [{ "dispatch": { "by": { "header": "x-org" }, "rules": { "acme": "cell" } } }],
+        "targets": [{ "url": "http://10.0.0.1" }],
+    });
+    given_fields(rule_data(), &stored_tree(&read(&cells).data).unwrap(), &mut found);
+    assert_eq!(unvalidated_fields(&cells), [""; 0]);
+
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {

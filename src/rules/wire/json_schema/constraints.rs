@@ -171,8 +171,8 @@ pub(super) fn define_variants(definitions: &mut Map<String, Value>) {
     if let Some(page) = definitions.get_mut("ErrorPage") {
         page["properties"]["file"] = json!({
             "type": "string",
-            "description": "A file that contains the page, used instead of html. The path is \
-                            relative to the directory of the rules file.",
+            "description": "A file that contains the page, used instead of `html`. Only for \
+                            rule files; the path is relative to the rule file's directory.",
             "examples": ["errors/50x.html"],
         });
     }

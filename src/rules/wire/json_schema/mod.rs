@@ -1,5 +1,6 @@
-//! The JSON Schema of rule files, for editors: keys and types from the descriptors, descriptions
-//! and examples from the comments of `rule.proto`, and formats from `constraints`.
+//! The JSON Schema of rule files, for editors: keys and types from the descriptors, descriptions,
+//! defaults and examples from the comments of `rule.proto`, and formats from `constraints`. The
+//! manual's field tables are generated from the schema.
 //!
 //! The schema uses draft 7, which all common editors support.
 //!
@@ -13,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::schema::comments;
 use crate::schema::descriptor::{self, FieldDescriptor, FieldKind, MessageType};
+use crate::schema::tree::Tree;
 use crate::wire::document::METADATA_KEYS;
 
 /// The schema of one YAML or JSON document with rules.
@@ -116,7 +118,11 @@ fn property(message: &MessageType, field: &FieldDescriptor) -> Value {
         property["minItems"] = json!(1);
     }
 
-    property["description"] = json!(comments::description(message, Some(field)));
+    property["description"] = json!(description(message, field));
+    if let Some(default) = default(message, field) {
+        property["default"] = default;
+    }
+
     // Mappings and booleans need no example, because editors complete them anyway.
     if field.message().is_none() && !matches!(field.kind, FieldKind::Flag) {
         let example = comments::field_example(message, field);
@@ -124,6 +130,29 @@ fn property(message: &MessageType, field: &FieldDescriptor) -> Value {
     }
 
     property
+}
+
+/// A field's description, followed by its default, because editors show only the description.
+fn description(message: &MessageType, field: &FieldDescriptor) -> String {
+    let description = comments::description(message, Some(field)).unwrap_or_default();
+    match comments::field_default(message, field) {
+        Some(Tree::Text(default)) => format!("{description} Defaults to \"{default}\"."),
+        Some(default) => format!("{description} Defaults to `{}`.", default.inline()),
+        None => description.to_owned(),
+    }
+}
+
+/// The value that has the same effect as omitting the field, if there is one.
+fn default(message: &MessageType, field: &FieldDescriptor) -> Option<Value> {
+    if let Some(default) = comments::field_default(message, field) {
+        return Some(Value::from(default.clone()));
+    }
+
+    // Protobuf does not distinguish an omitted boolean from `false`, unless it is `optional`. Some
+    // booleans are constrained to be `true`, though.
+    let is_plain_flag = matches!(field.kind, FieldKind::Flag) && !field.optional;
+    let is_constrained = constraints::of_value(message, field).is_some();
+    (is_plain_flag && !is_constrained).then_some(Value::Bool(false))
 }
 
 /// Adds the keywords of `more` to a schema, overwriting existing ones.
