@@ -1,7 +1,6 @@
 //! The byte stream of a client's connection, as the HTTP server reads it. Replays bytes that were
 //! read too early, and records the connection's activity.
 
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::Pin;
@@ -58,22 +57,17 @@ impl<T> ClientStream<T> {
 }
 
 impl<T: AsyncRead + Unpin> ClientStream<T> {
-    /// Waits until the stream is readable. Returns false at the end of the stream. Allocates memory
-    /// only for bytes that were received.
-    pub(crate) async fn readable(&mut self) -> io::Result<bool> {
-        if !self.unread.is_empty() {
-            return Ok(true);
-        }
-
-        self.unread = poll_fn(|cx| {
+    /// Returns `Ready` once the stream is readable, with false at its end. Allocates memory only for
+    /// bytes that were received.
+    pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        if self.unread.is_empty() {
             let mut space = [MaybeUninit::uninit(); 512];
             let mut buffer = ReadBuf::uninit(&mut space);
             ready!(Pin::new(&mut self.inner).poll_read(cx, &mut buffer))?;
-            Poll::Ready(io::Result::Ok(Bytes::copy_from_slice(buffer.filled())))
-        })
-        .await?;
+            self.unread = Bytes::copy_from_slice(buffer.filled());
+        }
 
-        Ok(!self.unread.is_empty())
+        Poll::Ready(Ok(!self.unread.is_empty()))
     }
 }
 

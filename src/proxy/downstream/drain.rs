@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The lifecycle phase of the traffic threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +111,12 @@ impl DrainSignal<()> {
     }
 }
 
+impl<F> DrainSignal<F> {
+    pub(crate) fn into_phase(self) -> watch::Receiver<TrafficPhase> {
+        self.phase
+    }
+}
+
 impl<F: Future<Output = bool>> Future for DrainSignal<F> {
     type Output = bool;
 
@@ -124,17 +130,26 @@ impl<F: Future<Output = bool>> Future for DrainSignal<F> {
     }
 }
 
-async fn drained(mut phase: watch::Receiver<TrafficPhase>, hand_over_grace: Duration) -> bool {
-    let grace = match phase.wait_for(|phase| *phase != TrafficPhase::Serving).await.as_deref() {
-        Ok(TrafficPhase::Draining(DrainCause::HandOver)) => hand_over_grace,
-        Ok(_) => ACCEPT_GRACE,
-        Err(_) => return false,
-    };
+/// Every connection holds this future, so it is kept small: an `async fn` would store its arguments
+/// twice, and the timer is boxed.
+#[expect(clippy::manual_async_fn)]
+fn drained(
+    mut phase: watch::Receiver<TrafficPhase>,
+    hand_over_grace: Duration,
+) -> impl Future<Output = bool> {
+    async move {
+        while *phase.borrow_and_update() == TrafficPhase::Serving {
+            if phase.changed().await.is_err() {
+                return false;
+            }
+        }
 
-    // Wait for a request that may already be in flight, so that its response can announce that the
-    // connection closes.
-    tokio::time::sleep(grace).await;
-    true
+        // Wait for a request that may already be in flight, so that its response can announce that
+        // the connection closes.
+        let is_hot_restart = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
+        Box::pin(sleep(if is_hot_restart { hand_over_grace } else { ACCEPT_GRACE })).await;
+        true
+    }
 }
 
 /// How long a draining node still accepts connections and requests.

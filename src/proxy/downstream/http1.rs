@@ -39,47 +39,59 @@ use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::TunnelEnd;
 
 /// Serves requests until the connection ends. Switches to HTTP/2 if the client sends its preface.
-pub(crate) async fn serve<T>(
+///
+/// The future is much of an idle connection's memory. An `async fn` would store each argument twice.
+pub(crate) fn serve<T>(
     stream: T,
     service: ConnectionService,
     phase: watch::Receiver<TrafficPhase>,
-) where
+) -> impl Future<Output = ()>
+where
     T: TunnelEnd + 'static,
 {
-    let bounds = &service.pipeline.worker.bounds;
-    let mut drain =
-        pin!(DrainSignal::with_hot_restart_grace(phase.clone(), bounds.hand_over_grace));
-    let check_after = bounds.rest.min(bounds.head);
-    let mut check = Timer::new(Instant::now() + check_after);
+    let grace = service.pipeline.worker.bounds.hand_over_grace;
+    let mut drain = DrainSignal::with_hot_restart_grace(phase, grace);
+    let mut check = Timer::new(first_check(&service));
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
     let mut state = State { closing: false, fields_max: USUAL_FIELDS };
 
-    loop {
-        // Let hyper serve requests until it gives the stream back.
-        let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
+    async move {
+        let finishing = loop {
+            // Let hyper serve requests until it gives the stream back.
+            let serving =
+                serve_requests(stream, &service, Pin::new(&mut drain), &mut check, &mut state);
 
-        // Assign to `stream` instead of binding it again. A second binding would enlarge this
-        // future, which is most of an idle connection's memory.
-        let is_idle;
-        (stream, is_idle) = match Box::pin(serving).await {
-            ConnectionStep::Idle(stream) => (stream, true),
-            ConnectionStep::ReadHead(stream) => (stream, false),
-            ConnectionStep::Close => return,
-            last => return Box::pin(finish(last, service, phase)).await,
+            // Assign to `stream`, because a second binding would enlarge this future.
+            let is_idle;
+            (stream, is_idle) = match Box::pin(serving).await {
+                ConnectionStep::Idle(stream) => (stream, true),
+                ConnectionStep::ReadHead(stream) => (stream, false),
+                ConnectionStep::Close => return,
+                last => break Box::pin(finish(last, service, drain.into_phase())),
+            };
+
+            // Wait for the next request, or buffer the head that hyper could not read.
+            if is_idle {
+                let end = wait_idle(&mut stream, &service, Pin::new(&mut drain), &mut check).await;
+                match end {
+                    IdleEnd::Request => {}
+                    IdleEnd::ClosedByClient => return,
+                    IdleEnd::Shutdown => return Box::pin(shut_down(&mut stream)).await,
+                }
+            } else if !Box::pin(read_head(&mut stream, &service, &mut state)).await {
+                return;
+            }
+
+            check.reset(first_check(&service));
         };
-
-        // Wait for the next request, or buffer the head that hyper could not read.
-        let is_open = if is_idle {
-            wait_idle(&mut stream, &service, drain.as_mut(), &mut check).await
-        } else {
-            Box::pin(read_head(&mut stream, &service, &mut state)).await
-        };
-        if !is_open {
-            return;
-        }
-
-        check.reset(Instant::now() + check_after);
+        finishing.await;
     }
+}
+
+/// When the deadlines of a connection are first checked after hyper has begun to serve it.
+fn first_check(service: &ConnectionService) -> Instant {
+    let bounds = &service.pipeline.worker.bounds;
+    Instant::now() + bounds.rest.min(bounds.head)
 }
 
 /// Takes the last step of a connection after HTTP/1.1 has ended: serves HTTP/2, shuts down or
@@ -339,25 +351,41 @@ fn drive<T>(
     })
 }
 
-/// Waits for the next request without holding buffers. Returns false if the connection has ended.
-async fn wait_idle<T>(
+/// How the wait of an idle connection has ended.
+enum IdleEnd {
+    Request,
+    ClosedByClient,
+    /// The connection was idle for too long, or the node drains.
+    Shutdown,
+}
+
+/// Waits for the next request without holding buffers.
+fn wait_idle<T>(
     stream: &mut ClientStream<T>,
     service: &ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,
     check: &mut Timer,
-) -> bool
+) -> impl Future<Output = IdleEnd>
 where
-    T: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + Unpin,
 {
-    let _gauge = GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.resting);
+    let gauge = GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.resting);
     service.client.timer.clear();
 
-    loop {
-        tokio::select! {
-            biased;
-            readable = stream.readable() => return matches!(readable, Ok(true)),
-            _ = drain.as_mut() => break,
-            () = &mut *check => match service.liveness() {
+    poll_fn(move |cx| {
+        let _held = &gauge;
+        match stream.poll_readable(cx) {
+            Poll::Ready(Ok(true)) => return Poll::Ready(IdleEnd::Request),
+            Poll::Ready(_) => return Poll::Ready(IdleEnd::ClosedByClient),
+            Poll::Pending => {}
+        }
+        if drain.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(IdleEnd::Shutdown);
+        }
+
+        loop {
+            ready!(Pin::new(&mut *check).poll(cx));
+            match service.liveness() {
                 ClientLiveness::Late => break,
                 ClientLiveness::Idle { close_at } if close_at <= Instant::now() => break,
                 ClientLiveness::Active { check_at: at } | ClientLiveness::Idle { close_at: at } => {
@@ -365,10 +393,8 @@ where
                 }
             }
         }
-    }
-
-    Box::pin(shut_down(stream)).await;
-    false
+        Poll::Ready(IdleEnd::Shutdown)
+    })
 }
 
 /// Closes the sending direction. Over TLS this shows the client that no data was truncated (RFC

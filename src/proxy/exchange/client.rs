@@ -1,7 +1,7 @@
 //! The client of a connection: its address, the server certificate that it was shown, and the hosts
 //! and schemes that it may request. The socket belongs to `listener/connection.rs`.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ use crate::transport::splice::connection::Splicing;
 use crate::upstream::connection_auth::BoundConnections;
 
 /// What is known of a load balancer or proxy between the client and this node.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Gateway {
     /// Whether the gateway begins connections with a PROXY header, which states the client's
     /// address.
@@ -32,10 +32,11 @@ pub(crate) struct Gateway {
     /// The client's port, if the PROXY header states it.
     pub(crate) port: Option<u16>,
     /// The address to which the client has connected, if the PROXY header states it.
-    pub(crate) destination: Option<SocketAddr>,
+    pub(crate) destination: Option<Rc<SocketAddr>>,
 }
 
-/// The client of a connection; shared by all requests on it.
+/// The client of a connection; shared by all requests on it. What only some clients have is behind
+/// a pointer, because an idle connection keeps this value.
 pub(crate) struct Client {
     address: IpAddr,
     /// The named port to which the client has connected.
@@ -43,7 +44,7 @@ pub(crate) struct Client {
     /// The address as text.
     text: HeaderValue,
     /// The server certificate that the client was shown. `None` without TLS.
-    identity: Option<SelectedCertificate>,
+    identity: Option<Box<SelectedCertificate>>,
     /// The client's certificates, if the handshake requested any.
     chain: Option<Box<ClientChain>>,
     gateway: Gateway,
@@ -58,7 +59,7 @@ pub(crate) struct Client {
     /// A timer that successive responses on this connection reuse.
     pub(crate) timer: TimerSlot,
     /// The tunnel that the connection becomes once the 101 response is written.
-    pub(crate) tunnel: RefCell<Option<Box<Tunnel>>>,
+    pub(crate) tunnel: Cell<Option<Box<Tunnel>>>,
     /// Whether the client's socket is a `SplicingStream`.
     pub(crate) can_splice: Cell<bool>,
     /// The state that the socket shares with spliced bodies. Created on first use, because most
@@ -84,15 +85,15 @@ impl Client {
             address,
             port: None,
             text: address_text(address),
-            gateway,
             may_be_gateway: is_known || network::is_private(address),
             uses_tls: identity.is_some() || gateway.ended_tls,
-            identity,
+            gateway,
+            identity: identity.map(Box::new),
             chain: None,
             has_sent_request: Cell::new(false),
             activity,
             timer: TimerSlot::default(),
-            tunnel: RefCell::default(),
+            tunnel: Cell::default(),
             can_splice: Cell::new(false),
             splicing: OnceCell::new(),
             bound: OnceCell::new(),
@@ -146,8 +147,8 @@ impl Client {
     }
 
     /// The load balancer or proxy in front of this node.
-    pub(crate) fn gateway(&self) -> Gateway {
-        self.gateway
+    pub(crate) fn gateway(&self) -> &Gateway {
+        &self.gateway
     }
 
     /// Whether the connection uses TLS.

@@ -225,7 +225,8 @@ impl Exchange {
     /// shares nothing with the client's connection, and its timeouts begin now.
     pub(crate) fn for_mirror(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
         let recorder = self.recorder.for_mirror(&parts);
-        let gateway = Gateway { ended_tls: self.scheme() == "https", ..self.client.gateway() };
+        let gateway =
+            Gateway { ended_tls: self.scheme() == "https", ..self.client.gateway().clone() };
         let client = Rc::new(Client::new(self.client.address(), None, gateway));
 
         let mut copy = Exchange {

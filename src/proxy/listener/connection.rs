@@ -37,19 +37,39 @@ use crate::transport::node_identity::{
     OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
 
+/// The future that serves a connection whose protocol is known. It is boxed, so it takes only the
+/// memory that this kind of connection needs.
+type Serving = Pin<Box<dyn Future<Output = ()>>>;
+
 /// Serves one connection until either side closes it. The permit is dropped last.
-///
-/// Rarely needed parts are boxed, because this future is most of an idle connection's memory.
-pub(crate) async fn serve(
-    _permit: OwnedSemaphorePermit,
+pub(crate) fn serve(
+    permit: OwnedSemaphorePermit,
+    stream: TcpStream,
+    peer: SocketAddr,
+    port: Rc<TrafficPort>,
+    pipeline: Rc<Pipeline>,
+    phase: watch::Receiver<TrafficPhase>,
+) -> impl Future<Output = ()> {
+    let gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
+    // Boxed, so that an idle connection does not keep the memory that opening it needs.
+    let opening = Box::pin(open(stream, peer, port, pipeline, phase));
+
+    async move {
+        let Some(serving) = opening.await else { return };
+        serving.await;
+        drop((gauge, permit));
+    }
+}
+
+/// Finds out who the client is and which protocol it speaks. Returns `None` if the connection has
+/// ended before that.
+async fn open(
     mut stream: TcpStream,
     peer: SocketAddr,
     port: Rc<TrafficPort>,
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<TrafficPhase>,
-) {
-    let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
-
+) -> Option<Serving> {
     // Find out whether the peer is a known load balancer or proxy.
     let mut address = peer.ip();
     let is_trusted =
@@ -79,14 +99,15 @@ pub(crate) async fn serve(
                 address = announced.client.unwrap_or(address);
                 gateway.ended_tls = announced.uses_tls;
                 gateway.port = announced.port;
-                gateway.destination = announced.destination;
+                gateway.destination = announced.destination.map(Rc::new);
                 // Check the announced address too, because the load balancer may pass on the
                 // connections of a trusted proxy.
                 gateway.is_trusted |= is_trusted(address);
             }
             failed => {
                 let has_hung_up = matches!(failed, Ok(Err(error)) if is_hang_up(&error));
-                return note_missing_header(&pipeline, address, has_hung_up);
+                note_missing_header(&pipeline, address, has_hung_up);
+                return None;
             }
         }
     }
@@ -102,7 +123,9 @@ pub(crate) async fn serve(
     if of_whole_port == Some(Carried::Tcp) {
         pipeline.worker.metrics.connection_outcomes.usable();
         let stream = StallGuard::new(stream, client.activity.clone());
-        return Box::pin(passthrough::serve_tcp(stream, &client, &pipeline)).await;
+        return Some(Box::pin(async move {
+            passthrough::serve_tcp(stream, &client, &pipeline).await;
+        }));
     }
 
     // Serve clear-text HTTP, or begin TLS.
@@ -113,14 +136,10 @@ pub(crate) async fn serve(
         pipeline.worker.metrics.connection_outcomes.usable();
         let stream =
             StallGuard::new(SplicingStream::new(stream, client.clone()), client.activity.clone());
-        http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
+        Some(Box::pin(http1::serve(stream, ConnectionService { pipeline, client }, phase)))
     } else {
         let stream = StallGuard::new(stream, client.activity.clone());
-        let serving =
-            Box::pin(begin_tls(stream, client, &port, is_only_for_nodes, pipeline, phase)).await;
-        if let Some(serving) = serving {
-            serving.await;
-        }
+        Box::pin(begin_tls(stream, client, &port, is_only_for_nodes, pipeline, phase)).await
     }
 }
 
@@ -147,10 +166,7 @@ fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) 
     cuts::note_client(Cut::Handshake, address, "no PROXY header");
 }
 
-/// Performs the TLS handshake, and returns the future that serves the connection. The future is
-/// boxed, so it takes only the memory that this kind of connection needs.
-///
-/// Closes the connection and returns `None` if the handshake fails or times out.
+/// Performs the TLS handshake. Closes the connection and returns `None` if it fails or times out.
 async fn begin_tls(
     stream: StallGuard<TcpStream>,
     plain: Rc<Client>,
@@ -158,7 +174,7 @@ async fn begin_tls(
     is_only_for_nodes: bool,
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<TrafficPhase>,
-) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+) -> Option<Serving> {
     let address = plain.address();
     let metrics = &pipeline.worker.metrics;
     let outcomes = &metrics.connection_outcomes;
@@ -219,7 +235,7 @@ async fn serve_secured(
     phase: watch::Receiver<TrafficPhase>,
 ) {
     let address = plain.address();
-    let gateway = plain.gateway();
+    let gateway = plain.gateway().clone();
     let metrics = pipeline.worker.metrics.clone();
     let Secured { stream, identity, chain, is_tcp } = secured;
 

@@ -128,7 +128,7 @@ async fn left_during_wait(socket: &TcpStream, client: &Client) {
 /// Returns the `Client` that rules see for a forwarded connection. It is marked as using TLS, so
 /// that the settings of sites for plain HTTP do not apply.
 fn passthrough_client(plain: &Client) -> Rc<Client> {
-    let gateway = Gateway { ended_tls: true, ..plain.gateway() };
+    let gateway = Gateway { ended_tls: true, ..plain.gateway().clone() };
     Client::new(plain.address(), None, gateway).succeeding(plain)
 }
 
@@ -140,7 +140,8 @@ fn proxy_header(
 ) -> Option<impl Fn(&Passthrough) -> Vec<u8> + use<>> {
     let port = client.gateway().port.unwrap_or(socket.peer_addr().ok()?.port());
     let source = SocketAddr::new(client.address(), port);
-    let destination = client.gateway().destination.unwrap_or(socket.local_addr().ok()?);
+    let destination =
+        client.gateway().destination.as_deref().copied().unwrap_or(socket.local_addr().ok()?);
 
     Some(move |settings: &Passthrough| {
         if settings.proxy_protocol {

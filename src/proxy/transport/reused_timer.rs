@@ -4,7 +4,7 @@
 //! timer that will fire before the new deadline is therefore left running, and is reset when it
 //! fires. At worst, an idle connection is woken once without need.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
@@ -21,7 +21,7 @@ pub(crate) struct Timer {
 
 /// Keeps the timer between requests.
 #[derive(Default)]
-pub(crate) struct TimerSlot(RefCell<Option<Timer>>);
+pub(crate) struct TimerSlot(Cell<Option<Timer>>);
 
 /// A timer that a request has taken from its `TimerSlot`, to which it returns on drop.
 pub(crate) struct ReusedTimer<'d> {
@@ -103,7 +103,7 @@ impl ReusedTimer<'_> {
 impl Drop for ReusedTimer<'_> {
     fn drop(&mut self) {
         if let Some(timer) = self.timer.take() {
-            self.slot.0.replace(Some(timer));
+            self.slot.0.set(Some(timer));
         }
     }
 }

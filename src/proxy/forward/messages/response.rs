@@ -194,6 +194,6 @@ fn switch_protocols(
     UpgradeRequest::Connection(chosen).announce(|name, value| {
         parts.headers.insert(name, value);
     });
-    exchange.client.tunnel.replace(Some(Box::new(tunnel)));
+    exchange.client.tunnel.set(Some(Box::new(tunnel)));
     Ok(Response::from_parts(parts, ProxyBody::empty()))
 }
