@@ -169,6 +169,7 @@ fn prune_requires_confirmation_before_deleting_rules() {
     let (code, said) = with("diff", &["--prefix", "a-"]);
     assert!(code == Some(3) && said.contains("- a-2 (v1, not in the rule files)"), "{said}");
     assert!(!said.contains("b-1"), "{said}");
+    assert!(said.contains(&format!("tradewind apply -f {file} --prune --prefix a-")), "{said}");
 
     let (code, said) = with("apply", &[]);
     assert!(

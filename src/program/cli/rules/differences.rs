@@ -117,7 +117,11 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
         effects.print(format);
     }
 
-    let prune = if gone.is_empty() { "" } else { " --prune" };
+    let prune = match arguments.prune.prefix.as_str() {
+        _ if gone.is_empty() => String::new(),
+        "" => " --prune".to_owned(),
+        prefix => format!(" --prune --prefix {prefix}"),
+    };
     let recursive = if arguments.what.paths.recursive { " --recursive" } else { "" };
     let all = plural(rules.len() + gone.len(), "rule");
     Err(CommandFailure::not_met(format!("differences in {} of {all}", differences.len()))
