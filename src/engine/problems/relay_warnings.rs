@@ -11,7 +11,7 @@ use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::balance::RegionPreference;
 
 use super::relay_problems::reported;
-use super::relay_regions::{Diagnosis, RelayRegions, names};
+use super::relay_regions::{Diagnosis, RelayRegions, names, relay_address};
 use crate::fleet::followers::Follower;
 use crate::protection::warnings::Warning;
 use crate::traffic::fleet_traffic::FleetTraffic;
@@ -85,11 +85,17 @@ fn obstacles(
             && RegionPreference::allows(&written.preferences, &hello.region, region);
         knows_relays && is_selected && !node.shut_down && hello.region != region
     };
+
+    // Every relay has a certificate. If one has not shown it, as in the demo, then the nodes do not
+    // use their certificates with the orchestrator.
+    let has_shown_certificate = |node: &Follower| node.hello.certified_by.is_some();
+    let mut relays = regions.followers.iter().filter(|node| relay_address(node).is_some());
+    let are_certificates_shown = relays.all(has_shown_certificate);
     let (certified, uncertified): (Vec<&Follower>, Vec<&Follower>) = regions
         .followers
         .iter()
         .filter(needs_relay)
-        .partition(|node| node.hello.certified_by.is_some());
+        .partition(|node| has_shown_certificate(node) || !are_certificates_shown);
 
     // Report the nodes that lack a certificate.
     let mut found = Vec::new();

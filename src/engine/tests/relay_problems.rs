@@ -177,6 +177,19 @@ fn reports_node_that_lacks_certificate_for_relays() {
 }
 
 #[test]
+fn no_certificate_warning_if_relays_connect_without_one_too() {
+    let mut followers = Followers::default();
+    for (name, relay_address) in [("fra1", "none"), ("sin1", RELAY)] {
+        let (region, relay_address) = (name[..3].to_owned(), relay_address.to_owned());
+        followers.hello(Hello { region, relay_address, ..hello(name) }, NOW);
+    }
+
+    let found = warnings(&[written("shop", "sin", &[])], &followers, &FleetTraffic::default());
+
+    assert!(found.is_empty(), "{found:?}");
+}
+
+#[test]
 fn relay_state_reflects_connection_and_peer_reports() {
     let mut followers =
         fleet(&[("fra1", "none"), ("sin1", RELAY), ("sin2", RELAY), ("sin3", RELAY)]);
