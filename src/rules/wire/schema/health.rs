@@ -14,6 +14,7 @@ use crate::schema::quantity::{Percent, show_duration};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
+use crate::schema::tree::Tree;
 
 pub(super) fn read(data: &mut Section<'_>, state: &ReadState, findings: &mut Findings) -> Health {
     let Some(mut section) = data.section("health", findings) else { return Health::default() };
@@ -49,7 +50,9 @@ fn check(
     if let Some(probe) = &probe {
         refuse_useless_fields(&section, probe, findings);
     }
-    if options.is_exclusive && !options.selects_role {
+    // An invalid `selectsRole` has its own error.
+    let lacks_role = matches!(section.tree("selectsRole"), None | Some(Tree::Flag(false)));
+    if options.is_exclusive && lacks_role {
         let error = InvalidValue::new("only a role can be exclusive").code(ProblemCode::Conflict);
         findings.add(&section.pointer_to("exclusive"), error.hint("add selectsRole: true"));
     }
