@@ -8,7 +8,8 @@
 //! - `{certificate}` and `{key}` are PEM files, and `{both}` is one file with both.
 //! - `{access_log}` and `{dir}` are the proxy's log file and folder.
 //! - A line of a file with `{target}` or `{target_port}` is repeated for each origin, whose index
-//!   is `{number}`. `{pair}` is half of that index.
+//!   is `{number}`. `{pair}` is half of that index, and `{backup}` is `backup` except for the first
+//!   pair.
 //!
 //! With `--work site`, `{site.KEY}` expands to an entry of the table `site`. In other workloads it
 //! expands to the entry of `without_site`, or to nothing.
@@ -208,6 +209,7 @@ fn expand_targets(text: &str, targets: &[SocketAddr]) -> String {
             let line = line.replace("{target_port}", &targets[number].port().to_string());
             line.replace("{number}", &number.to_string())
                 .replace("{pair}", &(number / 2).to_string())
+                .replace("{backup}", if number < 2 { "" } else { "backup" })
         })
     });
     lines.collect()

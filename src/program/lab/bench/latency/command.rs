@@ -80,7 +80,8 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     // Run the scenarios with pods, all at the same time.
     let workloads: Vec<_> = scenarios.iter().copied().filter_map(Workload::of).collect();
     if !workloads.is_empty() {
-        results.extend(with_pods(&workloads, &contenders, &plan, runs, directory).await?);
+        let flat: Vec<_> = contenders.iter().filter(|it| it.suits_one_region()).cloned().collect();
+        results.extend(with_pods(&workloads, &flat, &plan, runs, directory).await?);
         save(&results)?;
     }
 

@@ -24,12 +24,15 @@ pub(super) enum DistanceSimulation {
 }
 
 /// A proxy in the comparison.
+#[derive(Clone)]
 pub(super) enum LatencyContender {
     OwnNode(OwnNode),
     /// Another proxy, with the TOML text of its description.
     Other {
         name: String,
         text: String,
+        /// Whether the description prefers the nearest targets.
+        is_tiered: bool,
     },
 }
 
@@ -60,9 +63,14 @@ impl LatencyContender {
             all.push(LatencyContender::OwnNode(hedged));
         }
 
-        for text in OTHERS.map(String::from).into_iter().chain([envoy_with_priorities()]) {
+        let flat = OTHERS.map(|text| (text.to_string(), false));
+        for (text, is_tiered) in flat.into_iter().chain(tiered().map(|text| (text, true))) {
             let installed = Description::installed(vec![describe(&text, PER_TRY)?]).pop();
-            all.extend(installed.map(|it| LatencyContender::Other { name: it.name, text }));
+            all.extend(installed.map(|it| LatencyContender::Other {
+                name: it.name,
+                text,
+                is_tiered,
+            }));
         }
 
         if references {
@@ -83,6 +91,11 @@ impl LatencyContender {
             LatencyContender::OwnNode(node) => node.name,
             LatencyContender::Other { name, .. } => name,
         }
+    }
+
+    /// Whether the proxy takes part in scenarios whose targets are all in one region.
+    pub(super) fn suits_one_region(&self) -> bool {
+        !matches!(self, LatencyContender::Other { is_tiered: true, .. })
     }
 
     /// Starts the proxy in front of `targets`, with its own folder below `directory`.
@@ -117,9 +130,7 @@ impl LatencyContender {
                 Ok(RunningProxy::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
             }
             LatencyContender::Other { text, .. } => {
-                // All pods are in one locality.
-                let text = text.replace("priority: {pair}", "priority: 0");
-                describe(&text, PER_TRY_OF_PODS)?.start(directory, pods)
+                describe(text, PER_TRY_OF_PODS)?.start(directory, pods)
             }
         }
     }
@@ -182,12 +193,23 @@ impl NodeSetup {
     }
 }
 
-/// Envoy with a priority for each pair of equally distant targets. It uses the nearest pair, and the next
-/// one only as far as the nearer targets are unhealthy.
-fn envoy_with_priorities() -> String {
-    ENVOY
-        .replace("name = \"envoy\"", "name = \"envoy-priorities\"")
-        .replace("priority: 0", "priority: {pair}")
+/// The other proxies as their users would configure them for several regions: they prefer the
+/// nearest pair of targets, and use the others when it is unhealthy.
+///
+/// nginx and HAProxy have one tier of backups. Envoy has a priority for each distance.
+fn tiered() -> [String; 3] {
+    [
+        NGINX
+            .replace("name = \"nginx\"", "name = \"nginx-backups\"")
+            .replace("server {target};", "server {target} {backup};"),
+        HAPROXY
+            .replace("name = \"haproxy\"", "name = \"haproxy-backups\"")
+            .replace("balance leastconn", "balance leastconn\n  option allbackups")
+            .replace("{target} pool-max-conn", "{target} {backup} pool-max-conn"),
+        ENVOY
+            .replace("name = \"envoy\"", "name = \"envoy-priorities\"")
+            .replace("priority: 0", "priority: {pair}"),
+    ]
 }
 
 fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
@@ -206,12 +228,49 @@ fn distances(targets: &[SocketAddr]) -> String {
     rtt + &regions
 }
 
+const NGINX: &str = include_str!("nginx.toml");
+const HAPROXY: &str = include_str!("haproxy.toml");
 const ENVOY: &str = include_str!("envoy.toml");
-const OTHERS: [&str; 4] =
-    [include_str!("nginx.toml"), include_str!("haproxy.toml"), ENVOY, include_str!("traefik.toml")];
+const OTHERS: [&str; 4] = [NGINX, HAPROXY, ENVOY, include_str!("traefik.toml")];
 const NODE_FLAGS: [&str; 6] = ["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
 /// The timeout of an attempt.
 const PER_TRY: &str = "2s";
 /// The timeout of an attempt in the scenarios with pods. It equals the request timeout, because
 /// requests for `/report` and waits in a queue take seconds.
 const PER_TRY_OF_PODS: &str = "10s";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tiered_peers_prefer_only_the_nearest_pair() {
+        let directory = tempfile::tempdir().unwrap();
+        let targets: Vec<SocketAddr> = (1..=8).map(|port| ([127, 0, 0, 1], port).into()).collect();
+        let files = ["nginx.conf", "haproxy.cfg", "envoy.yaml"];
+
+        for (text, file) in tiered().iter().zip(files) {
+            // Only the configuration file matters here, so `true` runs instead of the proxy.
+            let program = file.split('.').next().unwrap();
+            let text = text.replace(&format!("\"{program}\", \"-"), "\"true\", \"-");
+            let description = describe(&text, PER_TRY).unwrap();
+            description.start(directory.path(), &targets).unwrap();
+
+            let path = directory.path().join(&description.name).join(file);
+            let written = std::fs::read_to_string(path).unwrap();
+            let is_standby = |line: &str| {
+                line.contains(" backup")
+                    || line.contains("priority:") && !line.contains("priority: 0")
+            };
+            let standbys: Vec<bool> = written
+                .lines()
+                .filter(|line| {
+                    line.contains("127.0.0.1:") && line.contains("server ")
+                        || line.contains("priority:")
+                })
+                .map(is_standby)
+                .collect();
+            assert_eq!(standbys, [false, false, true, true, true, true, true, true], "{written}");
+        }
+    }
+}
