@@ -1,4 +1,4 @@
-//! Limits that a fleet shares: both sides of the guarantee in docs/guides/rate-limits.md.
+//! Limits that a fleet shares: both sides of the guarantee in docs/reference/access.md.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

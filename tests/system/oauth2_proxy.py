@@ -3,7 +3,7 @@
 
     tests/system/oauth2_proxy.py target/release/tradewind
 
-The rules and the flags of oauth2-proxy are those of docs/guides/authentication.md. The identity provider is a mock
+The rules and the flags of oauth2-proxy follow docs/guides/authentication.md. The identity provider is a mock
 that accepts each refresh token once, as real ones with token rotation do. So a browser that misses
 one renewed cookie has to sign in again, which fails the test.
 

@@ -48,7 +48,13 @@ fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) {
 fn code_blocks(page: &str) -> Vec<(usize, String)> {
     let mut blocks = Vec::new();
     let mut lines = page.lines().enumerate();
+    let mut previous = "";
     while let Some((number, line)) = lines.next() {
+        // A block that continues a file is incomplete. tests/system/guides.py tests it.
+        if std::mem::replace(&mut previous, line).starts_with("<!-- append: ") {
+            continue;
+        }
+
         let here = line.split_once("<<").and_then(|(_, rest)| rest.split_whitespace().next());
         let end = match here.map(|word| word.trim_matches(['\'', '"', '-'])) {
             _ if matches!(line.trim(), "```yaml" | "```yml" | "```json") => "```",

@@ -1,7 +1,7 @@
 //! The fleet as one JSON document: `GET /v1/fleet`, which the dashboard, commands and scripts read.
 //!
-//! docs/internals/protocol.md describes the fields. Times are milliseconds since 1970, and an
-//! `Option<Option<_>>` is written as absent, `null` or a value.
+//! `openapi.yaml` and docs/internals/protocol.md describe the fields. Times are milliseconds since
+//! 1970, and an `Option<Option<_>>` is written as absent, `null` or a value.
 //!
 //! Invariant: documents of other releases can be read. Missing fields have defaults, unknown keys
 //! are ignored, and states and kinds are strings.

@@ -124,7 +124,7 @@ class Traffic:
         return wrong
 
     def judge_limit(self):
-        """The guarantee of docs/guides/rate-limits.md holds for every period."""
+        """The guarantee of docs/reference/access.md holds for every period."""
         requests = self.since(0, kind="greedy")
         admitted = [request for request in requests if request.get("status") == 200]
         allowed = len({request["node"] for request in requests}) * (BURST + RATE * REPORT_DELAY)
