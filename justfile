@@ -40,6 +40,11 @@ slow *filter:
 fuzz seconds="300" *targets:
     fuzz/run "$@"
 
+# Builds the manual as a site in target/site, and checks its links (needs mdbook and mdbook-mermaid)
+[group('checks')]
+site:
+    packaging/manual_site.py
+
 # Everything that a change must pass; installs missing tools as root
 [group('checks')]
 ci:
@@ -62,7 +67,7 @@ system +arguments: release
 
 # The tables and charts of the benchmark page (needs root, and an idle machine)
 [group('benchmarks')]
-bench-page: pgo
+bench-page: pgo dist
     cargo build --locked -p tradewind --release --example http3_load
     benches/page.py target/pgo/tradewind
 

@@ -17,6 +17,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+import nginx_config
+
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests/system"))
 
 from harness.ports import free_port, is_listening, loopback
@@ -50,16 +52,12 @@ def cpu_seconds(pid: int) -> float:
 
 def nginx(folder: Path, name: str, settings: str, server: str) -> Proxy:
     port = free_port()
-    paths = " ".join(
-        f"{kind}_temp_path {folder}/{name}-{kind};"
-        for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    )
     file = folder / f"{name}.conf"
     file.write_text(f"""
-        daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null; events {{ }}
-        http {{ {paths} keepalive_requests 100000000; {settings}
+        {nginx_config.USER} daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null; events {{ }}
+        http {{ {nginx_config.TEMPORARY_PATHS} keepalive_requests 100000000; {settings}
                 server {{ listen 127.0.0.1:{port}; {server} }} }}""")
-    return started(["nginx", "-c", str(file), "-p", str(folder)], port), port
+    return started(["nginx", "-e", "stderr", "-c", str(file), "-p", str(folder)], port), port
 
 
 def caching_nginx(folder: Path, origin: int) -> Proxy:

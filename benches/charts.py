@@ -26,8 +26,13 @@ PROXIES = {
     "tradewind": "Tradewind",
     "tradewind-hedged": "Tradewind, hedged",
     "tradewind, HTTP/2": "Tradewind, HTTP/2",
+    "tradewind-dist": "Tradewind, no PGO",
+    "nginx-backups": "nginx, backups",
     "haproxy": "HAProxy",
+    "haproxy-backups": "HAProxy, backups",
     "envoy": "Envoy",
+    "envoy-priorities": "Envoy, priorities",
+    "pingora": "Pingora",
     "caddy": "Caddy",
 }
 POD_SCENARIOS = {

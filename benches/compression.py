@@ -17,6 +17,8 @@ import sys
 import tempfile
 import time
 
+import nginx_config
+
 ROUNDS, SECONDS = 5, 3
 LEVELS = range(1, 10)
 SIZE_TOLERANCE = 1.02
@@ -53,14 +55,13 @@ def started(command, port, **more):
 def nginx(folder, name, port, server, upstream=""):
     path = f"{folder}/{name}.conf"
     with open(path, "w") as file:
-        file.write(f"""daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null;
+        file.write(f"""{nginx_config.USER} daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null;
             events {{ }}
             http {{ access_log off; types {{ application/javascript js; }}
                     keepalive_requests 1000000; {upstream}
-                    client_body_temp_path {folder}/a; proxy_temp_path {folder}/b;
-                    fastcgi_temp_path {folder}/c; uwsgi_temp_path {folder}/d; scgi_temp_path {folder}/e;
+                    {nginx_config.TEMPORARY_PATHS}
                     server {{ listen 127.0.0.1:{port}; {server} }} }}""")
-    return started(["nginx", "-c", path, "-p", folder], port)
+    return started(["nginx", "-e", "stderr", "-c", path, "-p", folder], port)
 
 
 def cpu(process):

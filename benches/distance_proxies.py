@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 
 import envoy_config
+import nginx_config
 from line import FAR, SERVER
 
 Address = tuple[str, int]
@@ -66,9 +67,9 @@ class Proxies:
         folder = self.folder()
         port = next(PORTS)
         (folder / "nginx.conf").write_text(f"""
-master_process off; daemon off; pid {folder}/pid; events {{ }}
+{nginx_config.USER} master_process off; daemon off; pid pid; error_log stderr; events {{ }}
 http {{
-  access_log off; client_max_body_size 0; client_body_temp_path {folder}/body; proxy_temp_path {folder}/proxy;
+  access_log off; client_max_body_size 0; {nginx_config.TEMPORARY_PATHS}
   proxy_request_buffering off; proxy_buffering off; proxy_buffers 4 128k; proxy_buffer_size 128k;
   # The default window of 64 KiB limits an HTTP/2 upload to 1 MiB/s.
   http2_body_preread_size 4m; client_body_buffer_size 16m;
@@ -79,7 +80,7 @@ http {{
   }}
 }}
 """)
-        return self.start(["nginx", "-e", "stderr", "-c", f"{folder}/nginx.conf"], port)
+        return self.start(["nginx", "-e", "stderr", "-p", str(folder), "-c", "nginx.conf"], port)
 
     def haproxy(self, target: Address, _http2: bool) -> int:
         file = self.folder() / "haproxy.cfg"

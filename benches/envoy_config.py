@@ -20,11 +20,20 @@ def http2_listener(port: int, routes: dict[str, str]) -> Settings:
     return {"address": address(port), "filter_chains": [{"filters": [connection_manager("HTTP2", routes)]}]}
 
 
+def https_listener(port: int, routes: dict[str, str], chain: Path, key: Path) -> Settings:
+    context = {"tls_certificates": [certificate(chain, key)], "alpn_protocols": ["h2"]}
+    tls = extension("transport_sockets.tls.v3.DownstreamTlsContext", common_tls_context=context)
+    transport = {"name": "envoy.transport_sockets.tls", "typed_config": tls}
+    return {
+        "address": address(port),
+        "filter_chains": [{"filters": [connection_manager("HTTP2", routes)], "transport_socket": transport}],
+    }
+
+
 def http3_listener(port: int, routes: dict[str, str], chain: Path, key: Path) -> Settings:
-    certificate = {"certificate_chain": {"filename": str(chain)}, "private_key": {"filename": str(key)}}
     quic = extension(
         "transport_sockets.quic.v3.QuicDownstreamTransport",
-        downstream_tls_context={"common_tls_context": {"tls_certificates": [certificate]}},
+        downstream_tls_context={"common_tls_context": {"tls_certificates": [certificate(chain, key)]}},
     )
     transport = {"name": "envoy.transport_sockets.quic", "typed_config": quic}
     return {
@@ -33,6 +42,10 @@ def http3_listener(port: int, routes: dict[str, str], chain: Path, key: Path) ->
         "udp_listener_config": {"quic_options": {}, "downstream_socket_config": {"prefer_gro": True}},
         "filter_chains": [{"filters": [connection_manager("HTTP3", routes)], "transport_socket": transport}],
     }
+
+
+def certificate(chain: Path, key: Path) -> Settings:
+    return {"certificate_chain": {"filename": str(chain)}, "private_key": {"filename": str(key)}}
 
 
 def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") -> Settings:

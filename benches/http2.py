@@ -22,6 +22,7 @@ import time
 import cpu_time
 import envoy_config
 import forwarding_fields
+import nginx_config
 
 ROUNDS, REQUESTS, CLIENTS, STREAMS = 15, 10_000, 8, 16
 QUIET = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -52,6 +53,13 @@ def load(port, grpc, folder):
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     if f"{REQUESTS} succeeded" not in said:
         sys.exit(f"requests failed:\n{said}")
+
+
+def node(binary, folder, port):
+    return ["taskset", "-c", "0", binary, "node", "--id", "http2", "--data", folder / f"data-{port}",
+            "--listen", f"127.0.0.1:{port}", "--peer-listen", "127.0.0.1:0",
+            "--rules", folder / "rules.yaml", "--allow-target", "127.0.0.0/8", "--access-log", "off",
+            "--traffic-threads", "1"]
 
 
 def haproxy(folder, port, origin, calls):
@@ -86,11 +94,11 @@ def envoy(folder, port, origin, calls):
     return envoy_config.command(folder, listener, clusters)
 
 
-def main(binary):
+def main(binary, dist):
     folder = pathlib.Path(tempfile.mkdtemp())
     (folder / "Call").write_bytes(b"\0\0\0\0\x40" + b"x" * 64)
     (folder / "call").write_bytes(b"\0\0\0\0\x40" + b"y" * 64)
-    origin, calls, peer = (free_port() for _ in range(3))
+    origin, calls = free_port(), free_port()
     listen = {"tradewind": free_port(), "nginx": free_port(), "nginx calls": free_port()}
     (folder / "rules.yaml").write_text(f"""
 - id: calls
@@ -101,10 +109,10 @@ def main(binary):
   data: {{ targets: [{{ url: "http://127.0.0.1:{origin}" }}] }}
 """)
     (folder / "nginx.conf").write_text(f"""
-worker_processes 1; daemon off; pid {folder}/pid; error_log stderr crit;
+{nginx_config.USER} worker_processes 1; daemon off; pid {folder}/pid; error_log stderr crit;
 events {{ worker_connections 1024; }}
 http {{
-  access_log off;
+  access_log off; {nginx_config.TEMPORARY_PATHS}
   # Connections to clients and targets are kept. By default, they end after 1,000 requests.
   keepalive_requests 1000000000;
   upstream origin {{ server 127.0.0.1:{origin}; keepalive 256; keepalive_requests 1000000000; }}
@@ -124,13 +132,12 @@ http {{
                    f"127.0.0.1:{origin}"],
         "calls": ["taskset", "-c", "1", "nghttpd", "--no-tls", "-a", "127.0.0.1", "-d", folder,
                   "--trailer=grpc-status: 0", str(calls)],
-        "tradewind": ["taskset", "-c", "0", binary, "node", "--id", "http2", "--data",
-                      folder / "data", "--listen", f"127.0.0.1:{listen['tradewind']}",
-                      "--peer-listen", f"127.0.0.1:{peer}", "--rules", folder / "rules.yaml",
-                      "--allow-target", "127.0.0.0/8", "--access-log", "off",
-                      "--traffic-threads", "1"],
+        "tradewind": node(binary, folder, listen["tradewind"]),
         "nginx": ["taskset", "-c", "0", "nginx", "-p", folder, "-c", folder / "nginx.conf"],
     }
+    if dist:
+        listen["tradewind-dist"] = free_port()
+        programs["tradewind-dist"] = node(dist, folder, listen["tradewind-dist"])
     for name, prepare in (("haproxy", haproxy), ("envoy", envoy)):
         if shutil.which(name):
             listen[name] = free_port()
@@ -158,7 +165,8 @@ if __name__ == "__main__":
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=pathlib.Path)
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the results")
+    parser.add_argument("--dist", metavar="FILE", help="also measure this build without PGO")
     arguments = parser.parse_args()
-    measured = main(str(arguments.binary.resolve()))
+    measured = main(str(arguments.binary.resolve()), arguments.dist)
     if arguments.json:
         arguments.json.write_text(json.dumps(measured))

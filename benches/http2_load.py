@@ -8,6 +8,8 @@ import pathlib
 import subprocess
 from collections.abc import Iterator
 
+import nginx_config
+
 CLIENTS, STREAMS = 8, 8
 BROWSER = [
     'sec-ch-ua: "Chromium";v="140", "Not=A?Brand";v="24"',
@@ -38,8 +40,8 @@ def target(is_grpc: bool, folder: pathlib.Path, port: int) -> Iterator[str]:
         command += ["--no-content-length", "--trailer=grpc-status: 0", str(port)]
     else:
         (folder / "target.conf").write_text(
-            "daemon off; master_process off; pid target.pid; events {} "
-            "http { access_log off; keepalive_requests 1000000; "
+            f"{nginx_config.USER} daemon off; master_process off; pid target.pid; error_log stderr; events {{}} "
+            f"http {{ {nginx_config.TEMPORARY_PATHS} access_log off; keepalive_requests 1000000; "
             f"server {{ listen 127.0.0.1:{port}; add_header Cache-Control no-store; return 200 {'x' * 1024}; }} }}"
         )
         command = ["nginx", "-e", "stderr", "-p", ".", "-c", "target.conf"]

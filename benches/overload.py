@@ -3,8 +3,9 @@
 
     unshare -rn sh -c 'ip link set lo up && benches/overload.py target/release/tradewind'
 
-Needs two idle cores. An RSA key of 4,096 bits makes a handshake expensive for the proxy alone. Clients leave
-after 3 s. A bystander sends ten requests a second over a connection that is already open.
+Needs two idle cores. An RSA key of 6,144 bits makes a handshake expensive for the proxy alone; with a smaller key,
+the clients' core is overloaded too. Clients leave after 3 s. A bystander sends ten requests a second over a
+connection that is already open.
 """
 
 import asyncio
@@ -20,12 +21,15 @@ import tempfile
 import time
 from collections.abc import Iterator
 
+import nginx_config
+
 FACTOR, SECONDS, PATIENCE = 2, 20, 3
 # In a shorter time, one slow moment of a virtual machine can halve the measured capacity.
 CAPACITY_SECONDS = 12
 TLS = ssl._create_unverified_context()
-NGINX = """daemon off; master_process off; pid %s.pid; error_log /dev/null; events { worker_connections 8000; }
-http { access_log off; keepalive_requests 1000000; %s }"""
+NGINX = f"""{nginx_config.USER} daemon off; master_process off; pid %s.pid; error_log /dev/null;
+events {{ worker_connections 8000; }}
+http {{ {nginx_config.TEMPORARY_PATHS} access_log off; keepalive_requests 1000000; %s }}"""
 NGINX_PROXY = """upstream target { server 127.0.0.1:9000; keepalive 64; }
 server {
     listen 127.0.0.1:8443 ssl backlog=4096; ssl_protocols TLSv1.3; ssl_certificate site.pem; ssl_certificate_key site.pem;
@@ -48,7 +52,7 @@ listen site
 """,
 }
 NODE = "node --id one --data data --rules rules.yaml --listen-tls 127.0.0.1:8443 --certificate site.pem --traffic-threads 1"
-CERTIFICATE = "openssl req -x509 -newkey rsa:4096 -nodes -subj /CN=a.example -addext subjectAltName=DNS:a.example -keyout -"
+CERTIFICATE = "openssl req -x509 -newkey rsa:6144 -nodes -subj /CN=a.example -addext subjectAltName=DNS:a.example -keyout -"
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -104,10 +108,14 @@ async def measure() -> str:
     for number in range(int(SECONDS * rate)):
         await asyncio.sleep(begun + number / rate - time.monotonic())
         visits.append(asyncio.create_task(visit()))
+    if time.monotonic() - begun > SECONDS + 1:
+        sys.exit(f"the clients cannot open {rate:.0f} connections a second; stop other programs, or use a larger key")
+
     recovery = await seconds_until_served()
-    second_half = (await asyncio.gather(*visits))[len(visits) // 2 :]
+    outcomes = await asyncio.gather(*visits)
+    first, second = (FACTOR * statistics.mean(half) for half in (outcomes[: len(visits) // 2], outcomes[len(visits) // 2 :]))
     return (
-        f"serves {FACTOR * statistics.mean(second_half):.0%} of its {capacity:.0f} connections a second, "
+        f"serves {second:.0%} ({first:.0%} in the first half) of its {capacity:.0f} connections a second, "
         f"the bystander waits {1000 * statistics.median(await times):.0f} ms, recovers after {recovery:.1f} s"
     )
 

@@ -3,7 +3,7 @@
 
     benches/passthrough.py target/release/tradewind
 
-Needs nginx with its stream module (Debian: libnginx-mod-stream). Each proxy has one thread. They take turns,
+Needs Debian's nginx with its stream module (libnginx-mod-stream). Each proxy has one thread. They take turns,
 and the median of the ratios is printed. After its hello, a client sends plain bytes, which no proxy can tell.
 """
 
@@ -23,6 +23,8 @@ sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1] / "tests/syst
 from harness.ports import free_port
 from harness.waiting import wait_until
 
+# The build of conda-forge lacks ssl_preread, so this is always Debian's.
+NGINX = "/usr/sbin/nginx"
 NGINX_STREAM_MODULE = pathlib.Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 HOST = "db.example"
 ROUNDS = 7
@@ -89,7 +91,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), contextlib.ExitStack() as stack:
         target = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         proxies = []
-        for program, prepare in ((binary, node), ("nginx", nginx)):
+        for program, prepare in ((binary, node), (NGINX, nginx)):
             port = free_port()
             process = stack.enter_context(subprocess.Popen([program, *prepare(port, target.getsockname()[1])]))
             stack.callback(process.kill)

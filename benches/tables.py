@@ -30,7 +30,7 @@ DISTANCE_ROWS = {
     },
     "http3": {"2 MiB over HTTP/3 at 1 % loss": r", jitter 0 s: median (\S+ s)"},
 }
-NAMES = {"tradewind": "Tradewind", "haproxy": "HAProxy", "envoy": "Envoy", "br": "Brotli"}
+NAMES = {"tradewind": "Tradewind", "haproxy": "HAProxy", "envoy": "Envoy", "pingora": "Pingora", "br": "Brotli"}
 
 
 def of_page(results: Path) -> dict[str, str]:
@@ -61,6 +61,11 @@ def of_page(results: Path) -> dict[str, str]:
             "overload",
             r"^(\w+) serves (\d+)% .* waits (\S+ ms), recovers after (\S+ s)",
             "proxy", "served, in % of its capacity", "median on an open connection", "recovers after",
+        ),
+        "first-request": table(
+            "first-request",
+            r"^\| (\w+) \| (\d.*?) \| (.*?) \| (.*?) \| (.*?) \|$",
+            "proxy", "HTTP/2, ECDSA", "HTTP/2, RSA", "HTTP/3, ECDSA", "HTTP/3, RSA",
         ),
         "idle": table(
             "idle",

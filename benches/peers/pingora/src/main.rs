@@ -4,9 +4,11 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use async_trait::async_trait;
-use pingora::http::RequestHeader;
+use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::proxy::{ProxyHttp, Session, http_proxy_service};
 use pingora::server::Server;
 use pingora::upstreams::peer::HttpPeer;
@@ -16,30 +18,50 @@ struct ToOrigin(SocketAddr);
 
 #[async_trait]
 impl ProxyHttp for ToOrigin {
-    type CTX = ();
+    /// The request's id.
+    type CTX = String;
 
-    fn new_ctx(&self) {}
+    fn new_ctx(&self) -> String {
+        static REQUESTS: AtomicU64 = AtomicU64::new(0);
+        REQUESTS.fetch_add(1, Relaxed).to_string()
+    }
 
     async fn upstream_peer(
         &self,
         _session: &mut Session,
-        _ctx: &mut (),
+        _id: &mut String,
     ) -> pingora::Result<Box<HttpPeer>> {
         Ok(Box::new(HttpPeer::new(self.0, false, String::new())))
     }
 
-    /// What the other proxies say of the client, too.
+    /// Adds the fields that Tradewind adds.
     async fn upstream_request_filter(
         &self,
         session: &mut Session,
         request: &mut RequestHeader,
-        _ctx: &mut (),
+        id: &mut String,
     ) -> pingora::Result<()> {
-        let client = session.client_addr().and_then(|address| address.as_inet());
-        match client {
-            Some(address) => request.insert_header("X-Forwarded-For", address.ip().to_string()),
-            None => Ok(()),
+        if let Some(address) = session.client_addr().and_then(|address| address.as_inet()) {
+            request.insert_header("X-Forwarded-For", address.ip().to_string())?;
         }
+        if let Some(host) = request.headers.get("host").cloned() {
+            request.insert_header("X-Forwarded-Host", host)?;
+        }
+
+        let uses_tls = session.digest().is_some_and(|digest| digest.ssl_digest.is_some());
+        request.insert_header("X-Forwarded-Proto", if uses_tls { "https" } else { "http" })?;
+        request.insert_header("Via", "1.1 bench")?;
+        request.insert_header("CDN-Loop", "bench")?;
+        request.insert_header("X-Request-Id", id.as_str())
+    }
+
+    async fn response_filter(
+        &self,
+        _session: &mut Session,
+        response: &mut ResponseHeader,
+        id: &mut String,
+    ) -> pingora::Result<()> {
+        response.insert_header("X-Request-Id", id.as_str())
     }
 }
 
