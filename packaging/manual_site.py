@@ -22,6 +22,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 DOCS = ROOT / "docs"
 SITE = ROOT / "target/site"
+# The field tables and the commands' output need more room than prose.
+STYLE = ":root { --content-max-width: 960px } table { margin: 0 } table td, table thead th { padding: 4px 10px }"
 CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\]\(([^)\s]+)\)", re.MULTILINE | re.DOTALL)
 
 
@@ -81,8 +83,13 @@ def build(book: Path, repository: str | None) -> None:
             shutil.copy(file, copy)
     (book / "src/SUMMARY.md").write_text(summary())
     shutil.copy(ROOT / "packaging/book.toml", book)
+    (book / "manual.css").write_text(STYLE)
 
+    # mdbook-mermaid 0.17 looks for the theme buttons under the ids that they had before mdBook 0.5.
     subprocess.run(["mdbook-mermaid", "install", book], check=True, capture_output=True)
+    script = book / "mermaid-init.js"
+    script.write_text(re.sub(r"getElementById\((\w+Theme)\)", r"getElementById('mdbook-theme-' + \1)", script.read_text()))
+
     built = subprocess.run(["mdbook", "build", "--dest-dir", SITE, book], check=False, capture_output=True, text=True)
     # mdBook only warns of text such as <name>, which a browser would hide.
     if built.returncode != 0 or "WARN" in built.stderr:
