@@ -128,18 +128,8 @@ impl<T> HandshakeBacklog<T> {
     /// Queues a handshake, or drops it if the queue is full.
     fn push(&mut self, handshake: T) {
         self.arrived += 1;
-        if self.waiting.len() < self.limit {
+        if self.waiting.len() <= self.limit {
             self.waiting.push_back(handshake);
-        }
-    }
-
-    /// Takes the oldest handshake, unless the queue is longer than its limit. Shedding has then just
-    /// begun, and the oldest clients would give up before their handshake is complete.
-    fn pop(&mut self) -> Option<T> {
-        if self.waiting.len() > self.limit {
-            self.waiting.pop_back()
-        } else {
-            self.waiting.pop_front()
         }
     }
 
@@ -148,9 +138,9 @@ impl<T> HandshakeBacklog<T> {
     fn serve(&mut self, count: usize, now: Instant, mut start: impl FnMut(T) -> bool) {
         let goal = self.served.saturating_add(count);
         while self.served < goal
-            && let Some(handshake) = self.pop()
+            && let Some(oldest) = self.waiting.pop_front()
         {
-            if start(handshake) {
+            if start(oldest) {
                 self.served += 1;
             } else {
                 self.left += 1;
@@ -167,7 +157,7 @@ impl<T> HandshakeBacklog<T> {
         let is_shedding = self.limit < usize::MAX;
         let loses_clients = self.left * SERVED_PER_LEAVER > self.served;
         let sheds = self.growths == BURST_INTERVALS && (is_shedding || loses_clients);
-        self.limit = if sheds { within_target as usize + 1 } else { usize::MAX };
+        self.limit = if sheds { within_target as usize } else { usize::MAX };
 
         self.since = now;
         self.arrived = 0;
@@ -216,18 +206,6 @@ mod tests {
             // drain.
             let drained = 3 * timeout as usize + 2_000;
             assert!(waits[drained..].iter().all(|wait| *wait <= 501), "{factor} {timeout}");
-        }
-    }
-
-    #[test]
-    fn little_work_goes_to_clients_that_are_about_to_leave() {
-        const ROUND_TRIP: u64 = 100;
-        for timeout in [3_000, 10_000] {
-            let waits = waits(timeout, |_| 2);
-            let wasted = waits.iter().filter(|wait| **wait + ROUND_TRIP > timeout).count();
-
-            // It takes up to an interval to notice that clients leave.
-            assert!(wasted < 1_500, "{wasted} handshakes at a timeout of {timeout}");
         }
     }
 
