@@ -192,7 +192,9 @@ impl DemoFleet {
     ) -> Result<DemoFleet, CommandFailure> {
         let mut targets = Vec::new();
         for (index, at) in addresses.targets.iter().enumerate() {
-            targets.push(DemoTarget::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
+            let started = DemoTarget::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await;
+            let advice = "if another demo is running, stop it with Ctrl-C, or pass --free-ports";
+            targets.push(started.map_err(|failure| failure.or_next(advice))?);
         }
 
         let orchestrator = start_orchestrator(directory, &addresses).await?;
@@ -629,6 +631,18 @@ mod tests {
     fn demo_clients_try_nearest_region_first() {
         assert_eq!(by_distance_from(0), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(by_distance_from(7), [7, 8, 6, 1, 2, 0, 4, 5, 3]);
+    }
+
+    #[tokio::test]
+    async fn taken_port_suggests_stopping_other_demo() {
+        let home = tempfile::tempdir().unwrap();
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut addresses = DemoAddresses::anywhere().unwrap();
+        addresses.targets[0] = taken.local_addr().unwrap();
+
+        let failure = DemoFleet::start(home.path(), addresses, 0).await.err().unwrap();
+
+        assert!(failure.next_step().unwrap().contains("another demo"));
     }
 
     #[tokio::test(flavor = "multi_thread")]
