@@ -115,7 +115,7 @@ def check_source(programs: Programs) -> None:
         # Under sudo, the checkout belongs to another user.
         return subprocess.check_output(["git", "-c", "safe.directory=*", *arguments], cwd=REPOSITORY, text=True)
 
-    if changes := git("status", "--porcelain", "--", ".", *(f":!{file}" for file in OUTPUTS)):
+    if changes := git("status", "--porcelain", "--untracked-files=normal", "--", ".", *(f":!{file}" for file in OUTPUTS)):
         sys.exit(f"the tree is modified; commit or remove these changes, and build again:\n{changes}")
 
     head = git("rev-parse", "HEAD").strip()
