@@ -8,8 +8,8 @@
 //! - `{certificate}` and `{key}` are PEM files, and `{both}` is one file with both.
 //! - `{access_log}` and `{dir}` are the proxy's log file and folder.
 //! - A line of a file with `{target}` or `{target_port}` is repeated for each origin, whose index
-//!   is `{number}`. `{pair}` is half of that index, and `{backup}` is `backup` except for the first
-//!   pair.
+//!   is `{number}`. `{priority}` is 0 for a primary, and grows with each further pair of origins.
+//!   `{backup}` is `backup` unless the origin is a primary.
 //!
 //! With `--work site`, `{site.KEY}` expands to an entry of the table `site`. In other workloads it
 //! expands to the entry of `without_site`, or to nothing.
@@ -47,6 +47,9 @@ pub(super) struct Description {
     /// The description as it was written, with its comments.
     #[serde(skip)]
     pub(super) text: String,
+    /// The number of origins at the start of the list that are primaries.
+    #[serde(skip)]
+    pub(super) primaries: usize,
 }
 
 /// A running proxy in a benchmark. Dropping this value stops its process.
@@ -171,7 +174,7 @@ impl Description {
 
         // Write the proxy's files, and start it.
         for (name, text) in &self.files {
-            std::fs::write(own.join(name), fill(&expand_targets(text, origins)))?;
+            std::fs::write(own.join(name), fill(&expand_targets(text, origins, self.primaries)))?;
         }
 
         let program = self.program().ok_or("a required program is not installed")?;
@@ -197,7 +200,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// Repeats each line that has a target placeholder once for each target.
-fn expand_targets(text: &str, targets: &[SocketAddr]) -> String {
+fn expand_targets(text: &str, targets: &[SocketAddr], primaries: usize) -> String {
     let lines = text.split_inclusive('\n').flat_map(|line| {
         let times = if line.contains("{target}") || line.contains("{target_port}") {
             targets.len()
@@ -207,9 +210,10 @@ fn expand_targets(text: &str, targets: &[SocketAddr]) -> String {
         (0..times).map(move |number| {
             let line = line.replace("{target}", &targets[number].to_string());
             let line = line.replace("{target_port}", &targets[number].port().to_string());
+            let priority = number.checked_sub(primaries).map_or(0, |further| 1 + further / 2);
             line.replace("{number}", &number.to_string())
-                .replace("{pair}", &(number / 2).to_string())
-                .replace("{backup}", if number < 2 { "" } else { "backup" })
+                .replace("{priority}", &priority.to_string())
+                .replace("{backup}", if priority == 0 { "" } else { "backup" })
         })
     });
     lines.collect()

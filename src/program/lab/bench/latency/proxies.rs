@@ -98,11 +98,13 @@ impl LatencyContender {
         !matches!(self, LatencyContender::Other { is_tiered: true, .. })
     }
 
-    /// Starts the proxy in front of `targets`, with its own folder below `directory`.
+    /// Starts the proxy in front of `targets`, with its own folder below `directory`. A tiered proxy
+    /// prefers the nearest `primaries` of them.
     pub(super) fn start(
         &self,
         directory: &Path,
         targets: &[SimulatedTarget],
+        primaries: usize,
         ours: &NodeSetup,
     ) -> Result<RunningProxy, AnyError> {
         match self {
@@ -111,7 +113,9 @@ impl LatencyContender {
             }
             LatencyContender::Other { text, .. } => {
                 let far: Vec<SocketAddr> = targets.iter().map(|target| target.far).collect();
-                describe(text, PER_TRY)?.start(directory, &far)
+                let mut description = describe(text, PER_TRY)?;
+                description.primaries = primaries;
+                description.start(directory, &far)
             }
         }
     }
@@ -194,7 +198,7 @@ impl NodeSetup {
 }
 
 /// The other proxies as their users would configure them for several regions: they prefer the
-/// nearest pair of targets, and use the others when it is unhealthy.
+/// nearest targets, and use the others when those are unhealthy.
 ///
 /// nginx and HAProxy have one tier of backups. Envoy has a priority for each distance.
 fn tiered() -> [String; 3] {
@@ -208,7 +212,7 @@ fn tiered() -> [String; 3] {
             .replace("{target} pool-max-conn", "{target} {backup} pool-max-conn"),
         ENVOY
             .replace("name = \"envoy\"", "name = \"envoy-priorities\"")
-            .replace("priority: 0", "priority: {pair}"),
+            .replace("priority: 0", "priority: {priority}"),
     ]
 }
 
@@ -244,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tiered_peers_prefer_only_the_nearest_pair() {
+    fn tiered_peers_keep_all_but_the_primaries_on_standby() {
         let directory = tempfile::tempdir().unwrap();
         let targets: Vec<SocketAddr> = (1..=8).map(|port| ([127, 0, 0, 1], port).into()).collect();
         let files = ["nginx.conf", "haproxy.cfg", "envoy.yaml"];
@@ -253,7 +257,8 @@ mod tests {
             // Only the configuration file matters here, so `true` runs instead of the proxy.
             let program = file.split('.').next().unwrap();
             let text = text.replace(&format!("\"{program}\", \"-"), "\"true\", \"-");
-            let description = describe(&text, PER_TRY).unwrap();
+            let mut description = describe(&text, PER_TRY).unwrap();
+            description.primaries = 4;
             description.start(directory.path(), &targets).unwrap();
 
             let path = directory.path().join(&description.name).join(file);
@@ -270,7 +275,7 @@ mod tests {
                 })
                 .map(is_standby)
                 .collect();
-            assert_eq!(standbys, [false, false, true, true, true, true, true, true], "{written}");
+            assert_eq!(standbys, [false, false, false, false, true, true, true, true], "{written}");
         }
     }
 }

@@ -187,7 +187,8 @@ pub(super) async fn run(
     // Start each proxy in front of its own targets.
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
-        let proxy = contender.start(directory, targets, &plan.ours)?;
+        let proxy =
+            contender.start(directory, targets, primaries(scenario, plan.rate), &plan.ours)?;
         proxy.process.wait_until_up(&LoadClientPool::new(proxy.at, &requests())).await?;
         running.push(proxy);
     }
@@ -206,6 +207,20 @@ pub(super) async fn run(
     // The proxies are kept running until all measurements have finished.
     drop(running);
     Ok(runs)
+}
+
+/// How many of the nearest targets an operator would make primaries: the fewest pairs that carry the
+/// usual load. Backups take over only on failures, so fewer primaries would be overloaded.
+fn primaries(scenario: Scenario, rate: f64) -> usize {
+    const MAX_UTILISATION: f64 = 0.8;
+
+    let has_spare_servers = matches!(scenario, Scenario::Mixed | Scenario::Stalling);
+    if has_spare_servers || scenario.slow_targets() > 0 {
+        return 2;
+    }
+
+    let pair_capacity = 2.0 * targets::capacity() / targets::ROUND_TRIPS_MS.len() as f64;
+    2 * (rate / (MAX_UTILISATION * pair_capacity)).ceil() as usize
 }
 
 async fn measure_proxy(
