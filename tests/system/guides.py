@@ -26,12 +26,14 @@ import difflib
 import os
 import re
 import select
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+
+from harness.ports import is_listening, loopback
+from harness.waiting import poll
 
 ROOT = Path(__file__).resolve().parents[2]
 WALKTHROUGH = "<!-- walkthrough -->"
@@ -128,16 +130,11 @@ class Terminal:
         log.touch()
         self.run(f"( {command}\n) >{log} 2>&1 &")
 
-        deadline = time.monotonic() + TIMEOUT_SECONDS / 4
-        while not (accepts(int(sign)) if sign.isdigit() else sign in log.read_text()):
-            if time.monotonic() > deadline:
-                raise BrokenGuideError(f"`{command.strip()}` did not start; it printed:\n{log.read_text()}")
-            time.sleep(0.1)
+        def has_started() -> bool:
+            return is_listening(loopback(int(sign))) if sign.isdigit() else sign in log.read_text()
 
-
-def accepts(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+        if not poll(has_started, TIMEOUT_SECONDS / 4, interval=0.1):
+            raise BrokenGuideError(f"`{command.strip()}` did not start; it printed:\n{log.read_text()}")
 
 
 def transcript(block: Block, terminal: Terminal) -> str:
