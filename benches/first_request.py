@@ -147,11 +147,11 @@ def envoy(proxies: Proxies, target: Address, certificate: Certificate, http3: bo
     return proxies.start_envoy(listener, port, target)
 
 
-def round_trips(profile: Path, port: int, certificate: Certificate, http3: bool, flags: list[str]) -> float:
+def round_trips(profile: Path, port: int, certificate: Certificate, http3: bool) -> float:
     """Visits the site with a new profile, so that Chromium has no session or address token."""
     public_key = subprocess.check_output(["openssl", "pkey", "-pubout", "-outform", "der", "-in", certificate.key])
     pin = base64.b64encode(hashlib.sha256(public_key).digest()).decode()
-    command = ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--dump-dom", *flags]
+    command = ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--dump-dom"]
     command += [f"--user-data-dir={profile}", f"--ignore-certificate-errors-spki-list={pin}"]
     command += [f"--host-resolver-rules=MAP {HOST} {FAR}, MAP * ~NOTFOUND"]
     command += [f"--origin-to-force-quic-on={HOST}:{port}" if http3 else "--disable-quic", f"https://{HOST}:{port}/"]
@@ -167,7 +167,7 @@ Starter = Callable[[Proxies, Address, Certificate, bool], int | None]
 PEERS: dict[str, Starter] = {"nginx": nginx, "Caddy": caddy, "Envoy": envoy}
 
 
-def measure(binary: str, flags: list[str], stack: contextlib.ExitStack) -> None:
+def measure(binary: str, stack: contextlib.ExitStack) -> None:
     stack.enter_context(opened(Line()))
     origin = stack.enter_context(http.server.ThreadingHTTPServer((SERVER, 0), Origin))
     threading.Thread(target=origin.serve_forever, daemon=True).start()
@@ -184,7 +184,7 @@ def measure(binary: str, flags: list[str], stack: contextlib.ExitStack) -> None:
         for http3, kind in columns:
             certificate = certificates[kind]
             if port := start(proxies, target, certificate, http3):
-                counts = [round_trips(proxies.folder(), port, certificate, http3, flags) for _ in range(VISITS)]
+                counts = [round_trips(proxies.folder(), port, certificate, http3) for _ in range(VISITS)]
                 cells.append(f"{min(counts):.1f}")
             else:
                 cells.append("not built in")
@@ -194,14 +194,13 @@ def measure(binary: str, flags: list[str], stack: contextlib.ExitStack) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--flag", action="append", default=[], help="a further flag for Chromium (repeatable)")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.isolated:
         os.execvp("unshare", ["unshare", "--net", sys.executable, "-u", *sys.argv, "--isolated"])
 
     with contextlib.ExitStack() as stack:
-        measure(arguments.binary, arguments.flag, stack)
+        measure(arguments.binary, stack)
 
 
 if __name__ == "__main__":
