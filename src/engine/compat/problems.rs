@@ -264,7 +264,7 @@ pub fn traffic_problems(
         overview,
         traffic,
         &current_rules(rules),
-        &current_versions(&Versions::new()),
+        &Default::default(),
         now,
     ))
 }
