@@ -263,19 +263,20 @@ mod tests {
 
             let path = directory.path().join(&description.name).join(file);
             let written = std::fs::read_to_string(path).unwrap();
-            let is_standby = |line: &str| {
+            let is_standby = |target: &&SocketAddr| {
+                let envoy_port = format!("port_value: {} ", target.port());
+                let line = written
+                    .lines()
+                    .find(|line| {
+                        line.contains(&format!(" {target} ")) || line.contains(&envoy_port)
+                    })
+                    .unwrap();
                 line.contains(" backup")
                     || line.contains("priority:") && !line.contains("priority: 0")
             };
-            let standbys: Vec<bool> = written
-                .lines()
-                .filter(|line| {
-                    line.contains("127.0.0.1:") && line.contains("server ")
-                        || line.contains("priority:")
-                })
-                .map(is_standby)
-                .collect();
-            assert_eq!(standbys, [false, false, false, false, true, true, true, true], "{written}");
+            let standbys: Vec<u16> =
+                targets.iter().filter(is_standby).map(SocketAddr::port).collect();
+            assert_eq!(standbys, [5, 6, 7, 8], "{written}");
         }
     }
 }
