@@ -9,7 +9,8 @@ use tradewind_control::port::background;
 use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
-use super::fleet::{DemoAddresses, DemoFleet};
+use super::fleet::DemoFleet;
+use super::layout::DemoAddresses;
 use super::{control, load, target};
 use crate::build_info::unoptimised_warning;
 use crate::console::client::{ClientWrite, OrchestratorClient};

@@ -10,6 +10,7 @@ mod certificates;
 mod clients;
 mod control;
 mod fleet;
+mod layout;
 mod links;
 mod load;
 mod target;
