@@ -31,9 +31,9 @@ export function remedy(problem, fleet) {
       link("nodes", problem.node, "Open the node")));
 }
 
-function fields({ what, title, places = [], causes = [], evidence = [], severity, urgency, resolution }) {
+function fields({ subject, title, what, places = [], causes = [], evidence = [], severity, urgency, resolution }) {
   const rows = [
-    ["What", [what !== title && what]],
+    ["What", [!`${subject} ${title}`.includes(what) && what]],
     ["Where", places],
     ["Cause", causes],
     ["Evidence", evidence],
