@@ -37,6 +37,19 @@ impl CliUser {
         assert!(output.status.success(), "{words:?}: {}", all(&output));
         all(&output)
     }
+
+    /// Runs a command on a pseudo-terminal, and returns what that shows. Uses util-linux's `script`.
+    #[cfg(target_os = "linux")]
+    pub fn on_terminal(&self, arguments: &str) -> String {
+        let line = format!("'{}' {arguments}", env!("CARGO_BIN_EXE_tradewind"));
+        let mut script = crate::harness::isolated("script");
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        script.stdin(Stdio::null()).current_dir(self.0.path()).env("HOME", self.0.path());
+
+        let output = script.output().unwrap();
+        assert!(output.status.success(), "{arguments}: {}", all(&output));
+        all(&output)
+    }
 }
 
 pub fn all(output: &Output) -> String {

@@ -202,6 +202,11 @@ fn single_server_can_grow_into_fleet() {
         machine.serve_https(&[&acme[..], &["--advertise", grpc, "--region", "fra"]].concat());
     let second = Machine { application: machine.application.clone(), ..Machine::new() };
     let token = machine.user.ok(&["join-token", "--id", "two", "--region", "iad"]);
+    #[cfg(target_os = "linux")]
+    {
+        let shown = machine.user.on_terminal("join-token --id three");
+        assert!(shown.contains("only reachable from this machine"), "{shown}");
+    }
     let node = |machine: &Machine, flags: &[&str]| {
         let (http, https) = (machine.http.to_string(), machine.https.to_string());
         let mut node = machine.user.command(&["node", "--listen", &http, "--listen-tls", &https]);
