@@ -141,7 +141,7 @@ TESTS = [
          "tests/system/netns/whole_fleet/run.py {binary}", root=True, tools=WHOLE_FLEET_TOOLS),
     Test("upgrade", "Upgrading and downgrading a fleet under load",
          "tests/system/netns/upgrade.py {old} {binary}", root=True, tools=WHOLE_FLEET_TOOLS,
-         old=OldBinary("PREVIOUS_BINARY", "3c704b9")),
+         old=OldBinary("PREVIOUS_BINARY", "7d57cf1")),
     Test("ha", "The Compose fleet with several orchestrators",
          "tests/docker/ha.sh", docker=True, tools="etcd"),
     Test("compose", "The Compose fleet while parts of it are stopped",

@@ -3,7 +3,7 @@
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit 3c704b9. Its fleet has three orchestrators on etcd, six nodes with certificates in
+OLD_BINARY is a build of commit 7d57cf1. Its fleet has three orchestrators on etcd, six nodes with certificates in
 three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
 rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet/run.py`.
 
@@ -30,6 +30,8 @@ PURGE_URLS = f"https://{NAME}/product https://{NAME}/stock/product https://{NAME
 UPGRADE_ORDER = NODES["sin"] + NODES["fra"] + NODES["iad"]
 # A short run stays within the guarantee of the shared limit even if every request is admitted.
 GREEDY_REQUESTS = 120
+# The old release does not know `fall`.
+NEWER_HEALTH = {"active": {"path": "/healthz", "fall": 4}}
 
 
 def set_up(fleet, users):
@@ -135,9 +137,9 @@ def extra_rule(**fields):
 
 
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a rule with `waitForTarget`."""
-    file = write(fleet.operator, "early.json", json.dumps(extra_rule(waitForTarget="5s")))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a rule with `waitForTarget` was accepted"
+    """Old nodes would reject a rule with `fall`."""
+    file = write(fleet.operator, "early.json", json.dumps(extra_rule(health=NEWER_HEALTH)))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a rule with `fall` was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
@@ -149,8 +151,8 @@ def finish_the_rollout(fleet, traffic):
 
 
 def use_new_features(fleet, traffic):
-    """`waitForTarget` is accepted, and purges and renewals still work."""
-    fleet.apply([extra_rule(waitForTarget="5s")])
+    """`fall` is accepted, and purges and renewals still work."""
+    fleet.apply([extra_rule(health=NEWER_HEALTH)])
     traffic.purge(["product"], PURGE_URLS)
     former = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
