@@ -58,6 +58,13 @@ fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec
     series
 }
 
+fn with_urgency(mut series: Vec<(String, String)>, urgency: &str) -> Vec<(String, String)> {
+    for (name, _) in &mut series {
+        *name = name.replace("silenced", &format!("urgency={urgency:?},silenced"));
+    }
+    series
+}
+
 #[test]
 #[ignore = "slow"]
 fn every_error_kind_fires_one_alert_unless_silenced() {
@@ -109,16 +116,29 @@ fn low_urgency_downgrades_only_unhealthy_target_alert() {
         ("target_unreachable", "low", "TargetUnhealthy", "warning"),
         ("target_unreachable", "high", "TargetUnhealthy", "critical"),
     ] {
-        let mut input = fleet(2, kind, "error", false);
-        input.iter_mut().for_each(|(name, _)| {
-            *name = name.replace("silenced", &format!("urgency={urgency:?},silenced"))
-        });
+        let mut input = with_urgency(fleet(2, kind, "error", false), urgency);
         input.extend(companion(kind));
         tests += &alert_test(kind, &input, 3, &format!("Tradewind{alert}"));
         tests += &without_result(
             &format!("ALERTS unless ALERTS{{urgency={urgency:?},severity={severity:?}}}"),
             3,
         );
+    }
+    run_alert_tests(&tests);
+}
+
+#[test]
+fn imminent_expiry_of_certificate_is_urgent_although_only_a_warning() {
+    let mut tests = String::new();
+    for (kind, alert) in [
+        ("certificate_expires", "TradewindCertificateExpires"),
+        ("certificate_not_renewed", "TradewindCertificateOrderFails"),
+    ] {
+        for urgency in ["low", "high"] {
+            let input = with_urgency(fleet(2, kind, "warning", false), urgency);
+            tests += &alert_test(kind, &input, 4, alert);
+            tests += &without_result(&format!("ALERTS{{urgency!={urgency:?}}}"), 4);
+        }
     }
     run_alert_tests(&tests);
 }
