@@ -1,5 +1,6 @@
 //! Warnings about valid writes whose effect is easy to overlook: a website loses HTTPS, more client
-//! certificates get in, or a filter cannot use the rule that it names.
+//! certificates get in, an internal rule becomes public, or a filter cannot use the rule that it
+//! names.
 //!
 //! Only the write that introduces such an effect gets the warning.
 
@@ -115,27 +116,30 @@ pub fn side_effect_warnings(
     warnings
 }
 
-/// Warns about each rule that loses its `dispatch` or `replay` filter.
+/// Warns about each rule that loses its `dispatch` or `replay` filter, or `internal`.
 fn removed_delegations(before: &Rules<'_>, after: &Rules<'_>) -> Vec<Warning> {
-    let filters_of = |data: &Bytes| {
+    let features_of = |data: &Bytes| {
         let version = RuleVersion::newest(data);
         let filters = version.filters().iter();
         [
             filters.clone().any(|it| it.dispatch.is_some()),
             filters.clone().any(|it| it.replay.is_some()),
+            NamedHosts::of_newest(data).internal_from.is_some(),
         ]
     };
     let effects = [
-        "dispatches requests, so its own targets get those of every cell",
-        "replays requests, so clients get the responses that ask for a replay",
+        "no longer dispatches requests, so its own targets get those of every cell",
+        "no longer replays requests, so clients get the responses that ask for a replay",
+        "is no longer internal, so clients reach it without the filters of the rules that used it",
     ];
 
     let mut warnings = Vec::new();
     for (id, old) in before {
         let Some(new) = after.get(id).filter(|new| *new != old) else { continue };
-        for ((had, has), effect) in filters_of(old).into_iter().zip(filters_of(new)).zip(effects) {
+        for ((had, has), effect) in features_of(old).into_iter().zip(features_of(new)).zip(effects)
+        {
             if had && !has {
-                warnings.push(((*id).clone(), format!("rule {id} no longer {effect}")));
+                warnings.push(((*id).clone(), format!("rule {id} {effect}")));
             }
         }
     }

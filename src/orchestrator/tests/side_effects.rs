@@ -109,6 +109,7 @@ async fn warns_when_dispatch_loses_a_cell_or_is_removed() {
         (json!({ "cell": cell("other") }), "its internal.from does not list that rule"),
         (json!({ "cell": app("cell.test", "1") }), "it is not internal"),
         (json!({ "cell": cell("api") }), ""),
+        (json!({ "idle": { "targets": targets } }), "rule idle is no longer internal"),
         (json!({ "cell": null }), "cannot use rule cell, because it does not exist"),
         (json!({ "api": api(json!([])) }), "rule api no longer dispatches requests"),
     ])
