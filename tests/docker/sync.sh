@@ -105,7 +105,7 @@ before=$(revision)
 kill "$sync"
 wait "$sync" || true
 follow
-twice() { [ "$(grep -c "follow the Docker daemon" sync.log)" = 2 ]; }
+twice() { [ "$(grep -c "from the Docker daemon" sync.log)" = 2 ]; }
 until_ok 50 "it follows again" twice
 sleep 1
 [ "$(revision)" = "$before" ] || fail "a restart wrote rules: $before, then $(revision)"

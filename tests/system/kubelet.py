@@ -168,7 +168,7 @@ def check_install(cluster):
         wait_for_rollout("nodes")
         replace_application(address)
     tradewind("revoke", "tradewind-sync")
-    timed_wait("a revoked name gets no token", lambda: "tradewind-sync was revoked" in kubectl("logs tradewind-orchestrator-0"))
+    timed_wait("a revoked name gets no token", lambda: "tradewind-sync has been revoked" in kubectl("logs tradewind-orchestrator-0"))
     upgrade("sync.tokenName=second,nodes.hostNetwork=true,nodes.kind=DaemonSet")
     with no_get_fails("sync has another name, and a node has port 80 of its machine", cluster.address):
         replace_application(cluster.address)

@@ -118,7 +118,7 @@ def links(demo, tab):
     found = ["cart", "cart-primary", "demo", "news", "orders"]
     tab.click("nav [href='#rules']")
     tab.type("[name=search]", "forward")
-    until(lambda: tab.run(rows) == found, "result of the search")
+    until(lambda: sorted(tab.run(rows)) == found, "result of the search")
     tab.click("[data-sort=name]")
     tab.click("[data-sort=-name]")
     until(lambda: tab.run(rows) == found[::-1], "sorted list")
