@@ -2,6 +2,8 @@
 //!
 //! The findings keep their kinds and ids, and only get a common `group`.
 
+mod latencies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -39,28 +41,22 @@ pub(super) fn group(found: &mut [Finding], facts: &RegionFacts<'_>) {
     }
 
     for (region, members) in slow {
-        group_slow(&region, members);
+        group_slow(&region, members, facts);
     }
     for (region, members) in down {
         facts.group_down(&region, members);
     }
 }
 
-fn group_slow(region: &str, mut members: Vec<&mut Finding>) {
-    let rules = BTreeSet::from_iter(members.iter().flat_map(|it| it.rules()).cloned());
-    let targets = BTreeSet::from_iter(members.iter().map(|it| &it.target));
-    let is_one_target = targets.len() == 1 && !targets.contains(&None);
+fn group_slow(region: &str, mut members: Vec<&mut Finding>, facts: &RegionFacts<'_>) {
     let is_one_commit =
         members.iter().all(|it| it.revision.is_some() && it.revision == members[0].revision);
-    if rules.len() < MIN_GROUP_SIZE || members.len() < 2 || is_one_commit {
+    if !is_widespread(&members) || is_one_commit {
         return;
     }
 
     // An edit of some of the rules does not explain why the others are slow too.
-    let next = NextStep::advise(
-        &format!("check the load on region {region}, and the services that its targets share"),
-        "tradewind targets",
-    );
+    let next = NextStep::advise("check the services that the targets share", "tradewind targets");
     for member in members.iter_mut().filter(|it| it.revision.is_some()) {
         member.revision = None;
         member.clauses.retain(|(role, _)| *role != ClauseRole::Commit);
@@ -68,14 +64,27 @@ fn group_slow(region: &str, mut members: Vec<&mut Finding>) {
         member.command.clone_from(&next.command);
     }
 
+    // Unless other regions are faster, blame this one only for the rules that have no other.
+    let began = members.iter().filter_map(|it| it.since).min();
+    if !facts.is_slower_than_others(region, &rules_of(&members), began) {
+        members.retain(|it| it.rules().iter().all(|id| facts.has_targets_only_in(region, id)));
+    }
+
     // One slow target is not a regional event.
-    if is_one_target {
+    let targets = BTreeSet::from_iter(members.iter().map(|it| &it.target));
+    let is_one_target = targets.len() == 1 && !targets.contains(&None);
+    if is_one_target || !is_widespread(&members) {
         return;
     }
 
     members.sort_by_key(|it| (it.severity, it.kind != ProblemKind::RuleSlow));
+    let rules = rules_of(&members);
     let names = named(&Vec::from_iter(rules.iter().map(RuleId::as_str)), "rules");
     let text = format!("region {region} is slow for {names}");
+    let next = NextStep::advise(
+        &format!("check the load on region {region}, and the services that its targets share"),
+        "tradewind targets",
+    );
     let whole = Finding::new(members[0].severity, members[0].kind, text, next)
         .with(ClauseRole::Evidence, [format!("for example, {}", members[0].what)]);
     let whole = of_region(whole, region, &members);
@@ -87,6 +96,14 @@ fn group_slow(region: &str, mut members: Vec<&mut Finding>) {
         member.command.clone_from(&whole.command);
     }
     set_group(members, whole);
+}
+
+fn is_widespread(members: &[&mut Finding]) -> bool {
+    members.len() >= 2 && rules_of(members).len() >= MIN_GROUP_SIZE
+}
+
+fn rules_of(members: &[&mut Finding]) -> BTreeSet<RuleId> {
+    members.iter().flat_map(|it| it.rules()).cloned().collect()
 }
 
 impl RegionFacts<'_> {

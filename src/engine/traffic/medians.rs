@@ -33,6 +33,9 @@ pub struct Median {
     /// The number of requests behind `usual_ms`.
     weight: f64,
     streak: Option<SlowStreak>,
+    /// The time and the value of the last slow median. The first median is included, because
+    /// nothing shows that it is timely.
+    last_slow: (Moment, f64),
 }
 
 /// The median from each region, sorted by region index.
@@ -67,6 +70,7 @@ impl Median {
             at: now,
             timely: now,
             streak: None,
+            last_slow: (now, last_ms),
         };
         let Some(known) = known else { return first };
 
@@ -75,6 +79,7 @@ impl Median {
             if now.since(known.timely) >= BLAME_PERIOD {
                 return first;
             }
+            next.last_slow = (now, last_ms);
             let streak =
                 next.streak.get_or_insert(SlowStreak { since: now, requests: 0.0, excess: 0.0 });
             streak.requests += requests;
@@ -124,6 +129,23 @@ impl Median {
     fn is_lastingly_slow(&self, now: Moment) -> bool {
         self.streak.is_some_and(|streak| self.at.since(streak.since) >= LASTING_SLOWNESS)
             && now.since(self.timely) < BLAME_PERIOD
+    }
+
+    /// When the current streak of slow medians began.
+    pub(crate) fn slow_since(&self) -> Option<Moment> {
+        self.streak.map(|it| it.since)
+    }
+
+    pub(crate) fn is_measured_since(&self, since: Moment) -> bool {
+        self.at >= since
+    }
+
+    /// The latency of a slowdown after `since`, even if it has ended, or else the latest latency.
+    /// `None` if there is no median since then.
+    pub(crate) fn worst_ms_since(&self, since: Moment) -> Option<f64> {
+        let (slow_at, slow_ms) = self.last_slow;
+        let slow_ms = if slow_at >= since { slow_ms } else { 0.0 };
+        self.is_measured_since(since).then_some(self.last_ms.max(slow_ms))
     }
 
     /// The latency above which clients notice that a response is slow.
@@ -186,7 +208,7 @@ pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
 }
 
 /// Whether a latency is much higher than the usual one.
-pub(super) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
+pub(crate) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
     last_ms > usual_ms * SLOW_FACTOR + TARGET_MARGIN_MS
 }
 

@@ -58,7 +58,8 @@ impl Fleet {
 
     /// Each rule gets ten requests a second, which fail unless one of the `targets` answers.
     fn run(&mut self, seconds: u64, targets: &[TargetTraffic], edit: impl Fn(&mut RuleOutcomes)) {
-        let failed = 10 - targets.iter().map(|it| it.attempts.succeeded).sum::<u64>();
+        let succeeded = targets.iter().map(|it| it.attempts.succeeded).sum();
+        let failed = 10_u64.saturating_sub(succeeded);
         let requests = Requests { answered: 10, failed };
         let mut outcomes = OutcomeSummary::default();
         let mut summary =
@@ -98,6 +99,13 @@ impl Fleet {
         shown(&traffic_problems(&overview, &self.traffic, &self.rules, versions, s(self.now)))
     }
 
+    /// Whether a problem says that a region is slow. Panics if nothing is reported as slow.
+    fn blames_region(&self) -> bool {
+        let lines = Vec::from_iter(self.lines(&Versions::new()).iter().map(Finding::line));
+        assert!(lines.iter().any(|it| it.contains("slow")), "{lines:?}");
+        lines.iter().any(|it| it.contains("is slow for") || it.contains("load on region"))
+    }
+
     /// An edit of `r0` in the second `at`, from the target `before` to the target `after`.
     fn edit(&self, at: u64, before: &str, after: &str) -> Versions {
         let version = |number: u64, age: u64, target: &str| PastVersion {
@@ -125,9 +133,17 @@ fn node(name: &str) -> NodeId {
 }
 
 fn answering(place: u32, ms: u64) -> TargetTraffic {
+    responses(place, ms, 10)
+}
+
+fn answering_once(place: u32, ms: u64) -> TargetTraffic {
+    responses(place, ms, 1)
+}
+
+fn responses(place: u32, ms: u64, succeeded: u64) -> TargetTraffic {
     let mut latencies = Latencies::default();
-    latencies.add(Latencies::bucket(Duration::from_millis(ms)), 10);
-    let attempts = Attempts { succeeded: 10, ..Attempts::default() };
+    latencies.add(Latencies::bucket(Duration::from_millis(ms)), succeeded);
+    let attempts = Attempts { succeeded, ..Attempts::default() };
     TargetTraffic { place, attempts, latencies, state: TargetCondition::Used }
 }
 
@@ -144,11 +160,60 @@ fn refusing() -> TargetTraffic {
 #[test]
 fn slow_region_is_one_problem_that_blames_no_edit() {
     let mut fleet = Fleet::of(5);
-    fleet.run(30, &[answering(0, 600)], |_| ());
+    fleet.run(30, &[answering(0, 600), answering_once(1, 110)], |_| ());
 
     let [line] = &fleet.lines(&fleet.edit(ONSET - 2, "a", "a"))[..] else { panic!("not one line") };
     assert!(line.text().starts_with("region fra is slow for 5 rules"), "{}", line.text());
     assert_eq!(line.revision, None);
+}
+
+#[test]
+fn slow_region_is_blamed_after_its_traffic_has_left() {
+    let mut fleet = Fleet::of(5);
+    fleet.run(20, &[answering(0, 3_000)], |_| ());
+    fleet.run(60, &[answering(1, 110)], |_| ());
+
+    assert!(fleet.blames_region());
+}
+
+#[test]
+fn slow_region_is_blamed_if_rules_have_no_other() {
+    let mut fleet = Fleet::of(5);
+    for (_, rule) in fleet.rules.values_mut() {
+        let Action::Forward(targets) = &mut Arc::make_mut(rule).action else { unreachable!() };
+        "fra".clone_into(&mut targets[1].region);
+    }
+    fleet.run(30, &[answering(0, 3_000)], |_| ());
+
+    assert!(fleet.blames_region());
+}
+
+#[test]
+fn equally_slow_regions_are_not_blamed() {
+    let mut fleet = Fleet::of(5);
+    fleet.run(30, &[answering(0, 3_000), answering_once(1, 3_100)], |_| ());
+
+    assert!(!fleet.blames_region());
+    let lines = fleet.lines(&fleet.edit(ONSET - 2, "a", "a"));
+    assert!(lines.iter().all(|it| it.revision.is_none()), "{lines:?}");
+}
+
+#[test]
+fn equally_slow_regions_are_not_blamed_after_recovery() {
+    let mut fleet = Fleet::of(5);
+    fleet.run(30, &[answering(0, 3_000), answering_once(1, 3_100)], |_| ());
+    fleet.run(60, &[answering(1, 110)], |_| ());
+
+    assert!(!fleet.blames_region());
+}
+
+#[test]
+fn region_is_not_blamed_on_outdated_latencies_of_others() {
+    let mut fleet = Fleet::of(5);
+    fleet.run(20, &[answering(0, 20), answering_once(1, 110)], |_| ());
+    fleet.run(30, &[answering(0, 3_000)], |_| ());
+
+    assert!(!fleet.blames_region());
 }
 
 #[test]
