@@ -15,6 +15,7 @@ use http::header::{HeaderMap, IF_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
+use tradewind_model::moment::Moment;
 use tradewind_routing::cache::freshness::Timing;
 use tradewind_routing::cache::terms::Terms;
 use tradewind_routing::cache::unstored::Unstored;
@@ -203,7 +204,7 @@ impl Fetch {
             let Ok(result) = fetch.await else { return };
             let status = match &result.response {
                 Ok(response) => match &response.origin.parent {
-                    Some(parent) if parent.is_stale => StatusCode::BAD_GATEWAY,
+                    Some(parent) if parent.hides_failure => StatusCode::BAD_GATEWAY,
                     Some(parent) if parent.is_hit => return,
                     _ => response.origin.status,
                 },
@@ -236,9 +237,10 @@ impl Fetch {
         loop {
             let clock = self.exchange.worker.clock;
             let requested = clock.now();
+            let has_stale = self.has_stale_for_stall(requested);
             let Fetch { exchange, request, ticket, is_shared, .. } = self;
             let UpstreamResponse { response, target, parent } =
-                upstream::send(exchange, request, ticket, *is_shared).await?;
+                upstream::send(exchange, request, ticket, *is_shared, has_stale).await?;
             let (head, body) = response.into_parts();
 
             if let Some(entry) = self.confirmed_by(head.status)
@@ -266,7 +268,8 @@ impl Fetch {
         origin: ResponseOrigin,
     ) -> FetchResponse {
         let status = origin.status;
-        if freshness::is_error(status) || origin.parent.as_ref().is_some_and(|it| it.is_stale) {
+        if freshness::is_error(status) || origin.parent.as_ref().is_some_and(|it| it.hides_failure)
+        {
             self.note_failure();
         }
 
@@ -479,14 +482,15 @@ impl Fetch {
             headers.remove(CACHE_STATUS);
         }
 
-        let hides_failure = parent.is_some_and(|parent| parent.is_stale);
-        if hides_failure {
+        let hides_failure = parent.is_some_and(|parent| parent.hides_failure);
+        let is_stale_at_parent = parent.is_some_and(|parent| parent.is_stale);
+        if is_stale_at_parent {
             terms.freshness = terms.freshness.into_stale(origin.timing.received);
         }
 
         let target = origin.source.clone();
         let parent = parent.map(|parent| parent.node.clone());
-        Ok(SharedHead { status, headers, terms, target, parent, hides_failure })
+        Ok(SharedHead { status, headers, terms, target, parent, is_stale_at_parent, hides_failure })
     }
 
     /// Reserves the memory for a whole body of known length, so that a slow reader never loses
@@ -562,6 +566,15 @@ impl Fetch {
         if let Some(stale) = &self.stale {
             stale.entry.set_failing_until(worker.clock.now() + worker.bounds.stale_after_failure);
         }
+    }
+
+    /// Whether clients get the stale entry if this fetch stalls. Only shared fetches are watched
+    /// for stalls.
+    fn has_stale_for_stall(&self, now: Moment) -> bool {
+        let Some(stale) = &self.stale else { return false };
+        self.announcer.is_some()
+            && !freshness::is_error(stale.entry.status)
+            && stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error)
     }
 
     /// Returns the stale entry if `status` is a 304 in reply to that entry's validators.

@@ -70,6 +70,8 @@ pub(super) struct SharedHead {
     pub(super) terms: Terms,
     pub(super) target: SourceTarget,
     pub(super) parent: Option<NodeId>,
+    /// Whether this is a stale response that a parent cache has sent in place of a fetch.
+    pub(super) is_stale_at_parent: bool,
     /// Whether this is a stale response that a parent cache has sent because its own fetch failed.
     pub(super) hides_failure: bool,
 }

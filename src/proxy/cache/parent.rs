@@ -111,6 +111,7 @@ impl ChildRequest {
             // Send no stale response while revalidating. If a soft purge has made it stale, the
             // child could not tell.
             allows_stale_while_revalidate: false,
+            allows_stale_on_stall: !query.has_stale,
             resource: query.resource,
             slice: None,
         };
@@ -123,14 +124,16 @@ impl ChildRequest {
 
         // Report to the child how the response was obtained, and from which target.
         let result = match status.result {
-            CacheResult::Stale => ParentResult::Stale,
+            CacheResult::Stale if status.hides_failure => ParentResult::Stale,
+            CacheResult::Stale => ParentResult::Stalled,
             CacheResult::Hit | CacheResult::Collapsed => ParentResult::Hit,
             _ => ParentResult::Miss,
         };
 
         let upstream = target.and_then(|target| route.payload.upstreams.get(target));
-        let value = upstream.and_then(|upstream| result.value(&upstream.known.text));
-        response.headers_mut().insert(parent_headers::CACHE, value.ok_or(RelayFailure::Relay)?);
+        upstream
+            .and_then(|upstream| result.write(&upstream.known.text, response.headers_mut()))
+            .ok_or(RelayFailure::Relay)?;
         let net_ms = upstream.map_or(0.0, |upstream| upstream.known.cell.net_ms());
         let service = begun.elapsed().saturating_sub(Duration::from_secs_f64(net_ms / 1e3));
         relay_headers::set_waited(response.headers_mut(), service);

@@ -31,6 +31,9 @@ pub(super) struct ParentQuery {
     /// Whether even a fresh entry must be revalidated, because an unsafe request such as a POST has
     /// changed the resource.
     pub(super) revalidates: bool,
+    /// Whether the child serves its own stale entry if the fetch stalls. The parent then waits for
+    /// the target, so that the child learns whether the target is slow or hangs.
+    pub(super) has_stale: bool,
 }
 
 impl ParentQuery {
@@ -60,6 +63,7 @@ impl ParentQuery {
             ttl: time("ttl").ok()?,
             stale_if_error: time("stale-if-error").ok()?,
             revalidates: word("revalidate").is_some(),
+            has_stale: word("has-stale").is_some(),
         })
     }
 }
@@ -89,6 +93,9 @@ impl fmt::Display for ParentQuery {
         if self.revalidates {
             f.write_str(" revalidate")?;
         }
+        if self.has_stale {
+            f.write_str(" has-stale")?;
+        }
 
         Ok(())
     }
@@ -108,6 +115,7 @@ mod tests {
             ttl: None,
             stale_if_error: None,
             revalidates: false,
+            has_stale: false,
         };
         let odd =
             Resource::new(rule.clone(), "", "/ä%20 authenticated ttl=5\n", Some("a=b revalidate"));
@@ -117,6 +125,7 @@ mod tests {
             ttl: Some(Duration::from_secs(5)),
             stale_if_error: Some(Duration::ZERO),
             revalidates: true,
+            has_stale: true,
             ..plain.clone()
         };
 

@@ -244,6 +244,7 @@ impl<'r> Keyed<'r> {
             named_target: None,
             revalidates: false,
             allows_stale_while_revalidate: true,
+            allows_stale_on_stall: true,
             slice: None,
         }
     }

@@ -35,6 +35,8 @@ pub(crate) struct KeyedRequest {
     /// Whether a target has to confirm even a fresh entry. Such a request joins no other fetch.
     pub(crate) revalidates: bool,
     pub(crate) allows_stale_while_revalidate: bool,
+    /// Whether a stale entry may replace a fetch that has stalled, but not failed.
+    pub(crate) allows_stale_on_stall: bool,
     /// The slice to serve, if the request is for one slice of a large response.
     pub(crate) slice: Option<Box<Slice>>,
 }

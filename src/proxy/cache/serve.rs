@@ -408,7 +408,10 @@ impl<'r> CacheTransaction<'r> {
 
     /// Serves the stale entry in place of a stalled fetch. A stall is not reported as a failure.
     fn stale_on_stall(&self) -> Option<CacheResponse> {
-        self.stale.as_ref()?;
+        if self.stale.is_none() || !self.request.allows_stale_on_stall {
+            return None;
+        }
+
         let served = self.stale_on_error(None)?;
         Some(CacheResponse {
             status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?),
@@ -453,7 +456,7 @@ impl<'r> CacheTransaction<'r> {
         // Check that the response is fresh enough, and comes from one of this request's targets.
         let target = request::member(self.route, self.request.set, &head.target);
         let is_usable = freshness.is_fresh(now)
-            || head.hides_failure
+            || head.is_stale_at_parent
             || self.request.slice.is_some()
             || self.request.allows_stale_while_revalidate
                 && freshness.may_serve_while_revalidating(now);

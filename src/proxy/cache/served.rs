@@ -74,7 +74,7 @@ impl CacheResponse {
             forward_status: shows_status.then_some(origin.status),
             is_stored: fetched.stored == Some(Ok(())),
             unstored: fetched.stored.and_then(Result::err),
-            hides_failure: result == CacheResult::Stale,
+            hides_failure: origin.parent.as_ref().is_some_and(|parent| parent.hides_failure),
             ..CacheStatus::forwarded(result, forward)
         };
         CacheResponse::of(delivery, Some(origin.target), status)

@@ -31,29 +31,33 @@ pub(super) struct UpstreamResponse {
 /// What a parent reports about a response that it has delivered.
 pub(super) struct FromParent {
     pub(super) node: NodeId,
-    /// Whether the parent answered without sending a request to the target.
+    /// Whether the parent answered from its cache, without a result from the target.
     pub(super) is_hit: bool,
-    /// Whether the parent served a stale response in place of a failure. The response must stay
-    /// stale at this node.
+    /// Whether the parent served a stale response in place of a failed or stalled fetch. The
+    /// response must stay stale at this node.
     pub(super) is_stale: bool,
+    /// Whether the parent's fetch has failed.
+    pub(super) hides_failure: bool,
 }
 
 /// Sends a fetch to a parent cache or to a target.
 ///
 /// A parent may be used only if `is_shared` is true. It is false for HEAD, for several ranges, and
-/// for keys that are marked as unstorable.
+/// for keys that are marked as unstorable. `has_stale` says whether clients get this node's own
+/// stale entry if the fetch stalls.
 pub(super) async fn send(
     fetch: &mut Exchange,
     request: &KeyedRequest,
     ticket: &FetchTicket,
     is_shared: bool,
+    has_stale: bool,
 ) -> Result<UpstreamResponse, RequestFailure> {
     if fetch.client.node().is_some() {
         return send_as_parent(fetch).await;
     }
 
     if is_shared {
-        fetch.parent = parent_request(fetch, request, ticket).map(Box::new);
+        fetch.parent = parent_request(fetch, request, ticket, has_stale).map(Box::new);
     }
     let mut response = attempts::forward(fetch).await?;
 
@@ -62,8 +66,9 @@ pub(super) async fn send(
     let target = target.ok_or(RequestFailure::Internal)?;
     let parent = answer.map(|ParentAnswer { node, result, .. }| FromParent {
         node,
-        is_hit: result == ParentResult::Hit,
-        is_stale: result == ParentResult::Stale,
+        is_hit: matches!(result, ParentResult::Hit | ParentResult::Stalled),
+        is_stale: matches!(result, ParentResult::Stale | ParentResult::Stalled),
+        hides_failure: result == ParentResult::Stale,
     });
 
     Ok(UpstreamResponse { response, target, parent })
@@ -74,6 +79,7 @@ fn parent_request(
     fetch: &Exchange,
     request: &KeyedRequest,
     ticket: &FetchTicket,
+    has_stale: bool,
 ) -> Option<ParentRequest> {
     let relaying = &fetch.worker.relaying;
     let settings = &request.settings;
@@ -95,6 +101,7 @@ fn parent_request(
         ttl: settings.ttl,
         stale_if_error: settings.stale_if_error,
         revalidates: ticket.follows_write(),
+        has_stale,
     };
 
     // Require the parent to have applied this node's purges. They are read after the fetch has

@@ -415,7 +415,7 @@ impl<'r> TargetAttempt<'r> {
     }
 
     pub(crate) fn is_from_parents_cache(&self) -> bool {
-        matches!(self.parent_result, Some(ParentResult::Hit | ParentResult::Stale))
+        self.parent_result.is_some_and(|result| result != ParentResult::Miss)
     }
 
     fn end(&mut self, end: AttemptEnd, outcome: RequestOutcome, now: Moment) {

@@ -168,7 +168,7 @@ impl Sender<'_> {
                 attempt.fetched_by_parent(waited.and_then(Result::ok));
                 path_over(parent, attempt.route, attempt.index).reached(response.at)
             }
-            ParentResult::Hit => attempt.withdraw(response.at),
+            ParentResult::Hit | ParentResult::Stalled => attempt.withdraw(response.at),
             ParentResult::Stale => {
                 attempt.finish(RequestOutcome::Failed(AttemptFault::NoResponse), response.at)
             }

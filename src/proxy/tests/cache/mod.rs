@@ -6,6 +6,7 @@ mod explanations;
 mod fetches;
 mod hits;
 mod keys;
+mod parent_stalls;
 mod privacy;
 mod purge_method;
 mod scripted;

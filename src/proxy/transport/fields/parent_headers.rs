@@ -6,6 +6,9 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 /// The header that coordinates caching with a parent. In a request, it carries the data that the
 /// parent needs to use its cache. In a response, it carries a `ParentResult`.
 pub(crate) const CACHE: HeaderName = HeaderName::from_static("tradewind-cache");
+/// Marks a `stale` response that replaces a stalled fetch instead of a failed one. It is a separate
+/// field because older nodes discard a response with an unknown result.
+const STALLED: HeaderName = HeaderName::from_static("tradewind-stalled");
 /// The purges that the parent must have applied.
 pub(crate) const PURGED: HeaderName = HeaderName::from_static("tradewind-purged");
 /// Asks a parent for its round trip to a target. In the response, the field carries that time in
@@ -21,6 +24,8 @@ pub(crate) enum ParentResult {
     Miss,
     /// The parent has served a stale response because the target has failed.
     Stale,
+    /// The parent has served a stale response because it is still waiting for the target.
+    Stalled,
 }
 
 impl ParentResult {
@@ -29,19 +34,30 @@ impl ParentResult {
     pub(crate) fn of(headers: &HeaderMap) -> Option<(ParentResult, &str)> {
         let (word, target) = headers.get(CACHE)?.to_str().ok()?.split_once(' ')?;
         let all = [ParentResult::Hit, ParentResult::Miss, ParentResult::Stale];
-        Some((all.into_iter().find(|result| result.as_str() == word)?, target))
+        match all.into_iter().find(|result| result.as_str() == word)? {
+            ParentResult::Stale if headers.contains_key(STALLED) => {
+                Some((ParentResult::Stalled, target))
+            }
+            result => Some((result, target)),
+        }
     }
 
-    /// Formats the `tradewind-cache` field for a response from `target`.
-    pub(crate) fn value(self, target: &str) -> Option<HeaderValue> {
-        HeaderValue::from_bytes(format!("{} {target}", self.as_str()).as_bytes()).ok()
+    /// Adds the result to a response from `target`. Returns `None` if `target` is not valid in a
+    /// header.
+    pub(crate) fn write(self, target: &str, headers: &mut HeaderMap) -> Option<()> {
+        let value = format!("{} {target}", self.as_str());
+        headers.insert(CACHE, HeaderValue::from_bytes(value.as_bytes()).ok()?);
+        if self == ParentResult::Stalled {
+            headers.insert(STALLED, HeaderValue::from_static("1"));
+        }
+        Some(())
     }
 
     fn as_str(self) -> &'static str {
         match self {
             ParentResult::Hit => "hit",
             ParentResult::Miss => "miss",
-            ParentResult::Stale => "stale",
+            ParentResult::Stale | ParentResult::Stalled => "stale",
         }
     }
 }
