@@ -91,6 +91,8 @@ pub struct Finding {
     pub group: Option<Arc<Finding>>,
     /// Whether the problem leaves a rule without any target.
     pub(crate) is_of_last_target: bool,
+    /// Whether `region` has no relay apart from those that have shut down normally.
+    pub(crate) is_of_stopped_relays: bool,
     /// Whether `what` begins with `region`, and is the problem's headline.
     pub(crate) is_of_region: bool,
     /// The affected rules, if `rule` cannot name them all.
@@ -131,6 +133,7 @@ impl Finding {
             part_of: None,
             group: None,
             is_of_last_target: false,
+            is_of_stopped_relays: false,
             is_of_region: false,
             next,
             command,

@@ -195,8 +195,12 @@ fn problem(
         }
     };
 
+    let is_of_stopped_relays = matches!(fault, RelayFault::NoRelay | RelayFault::Unreachable)
+        && regions.is_some_and(|it| it.missing_relay(&problem.region).is_some());
+    let found = Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next);
+
     Some(
-        Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
+        Finding { is_of_stopped_relays, ..found }
             .about(&problem.region)
             .with_nodes(reported.nodes.iter().copied())
             .with_region(problem.region.clone())

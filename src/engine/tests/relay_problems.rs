@@ -11,8 +11,11 @@ use tradewind_model::samples::hello;
 
 use super::*;
 use crate::fleet::followers::Followers;
+use crate::fleet::problem::{Harm, Urgency};
+use crate::problems::assessment::{UrgencyContext, assess};
 use crate::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
 use crate::problems::relay_warnings::{RelayUse, relay_warnings};
+use crate::traffic::overview::Rules;
 
 const NOW: Moment = Moment::START;
 const RELAY: &str = "10.2.0.5:7600";
@@ -121,6 +124,59 @@ fn unreachable_relay_report_lists_affected_nodes() {
 
     followers.remember_shut_down(&id("sin1"));
     assert_one(&lines(&traffic, &followers), &["are shut down", "restart sin1"]);
+}
+
+/// The urgency of `fault` in a region with two relays, when it is assessed together with `others`.
+fn urgency(fault: RelayFault, shut_down: &[&str], others: &[Finding]) -> Urgency {
+    let mut followers = fleet(&[("fra1", "none"), ("sin1", RELAY), ("sin2", RELAY)]);
+    for relay in shut_down {
+        followers.remember_shut_down(&id(relay));
+    }
+    let traffic = &reports(&[("fra1", fault, &["sin1", "sin2"])]);
+    let mut found = relay_problems(traffic, Some(&regions(&followers)), NOW);
+    let kind = found[0].kind;
+    found.extend_from_slice(others);
+
+    let rules = &Rules::new();
+    assess(&mut found, &UrgencyContext { traffic, rules, maintenance: &BTreeSet::new(), now: NOW });
+    found.iter().find(|it| it.kind == kind).unwrap().urgency
+}
+
+fn drain(region: &str) -> Finding {
+    Finding::new(Severity::Notice, ProblemKind::RegionDrained, String::new(), "")
+        .with_region(region.to_owned())
+}
+
+#[test]
+fn shutdown_of_drained_region_is_not_urgent() {
+    for fault in [RelayFault::Unreachable, RelayFault::NoRelay] {
+        assert_eq!(urgency(fault, &["sin1", "sin2"], &[drain("SIN")]), Urgency::Low, "{fault:?}");
+    }
+}
+
+#[test]
+fn shutdown_of_undrained_region_is_urgent() {
+    assert_eq!(urgency(RelayFault::Unreachable, &["sin1", "sin2"], &[drain("iad")]), Urgency::High);
+}
+
+#[test]
+fn crashed_relay_of_drained_region_is_urgent() {
+    assert_eq!(urgency(RelayFault::Unreachable, &["sin1"], &[drain("sin")]), Urgency::High);
+}
+
+#[test]
+fn shutdown_of_drained_region_is_urgent_if_requests_fail() {
+    let duration = Duration::from_secs(30);
+    let harm = Harm { requests: 60.0, active_seconds: 30, duration, last: NOW, ..Harm::default() };
+    let failing = Finding {
+        harm: Some(harm),
+        cut_off: Some("sin".to_owned()),
+        ..Finding::new(Severity::Error, ProblemKind::RuleFails, String::new(), "")
+    };
+
+    let urgency = urgency(RelayFault::Unreachable, &["sin1", "sin2"], &[drain("sin"), failing]);
+
+    assert_eq!(urgency, Urgency::High);
 }
 
 #[test]

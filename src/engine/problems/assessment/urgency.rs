@@ -24,6 +24,10 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rules, now: Moment) {
     let is_dead = |it: &Finding| matches!(it.kind, ProblemKind::NodeGone | ProblemKind::NodeSilent);
+    let drains = found.iter().filter(|it| it.kind == ProblemKind::RegionDrained);
+    let drained = Vec::from_iter(drains.filter_map(|it| it.region.clone()));
+    let is_drained = |region: &str| drained.iter().any(|it| it.eq_ignore_ascii_case(region));
+
     for finding in found.iter_mut() {
         // Decide whether the finding is an error that harms clients.
         let is_urgent = match (finding.harm, &finding.node, finding.since) {
@@ -44,6 +48,9 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
             // A dead target is only urgent if it is the rule's last. Any requests that it costs are
             // reported in the rule's own problem.
             _ if finding.kind == ProblemKind::TargetUnreachable => finding.is_of_last_target,
+            // An operator may stop the relays of a drained region. Requests that fail as a result
+            // are part of this problem, and make it urgent.
+            _ if finding.is_of_stopped_relays => !finding.region.as_deref().is_some_and(is_drained),
             // These are urgent only through the failed requests that belong to them.
             _ => !matches!(finding.kind, ProblemKind::NodeFails | ProblemKind::InternalRuleMissing),
         };
