@@ -121,6 +121,32 @@ fn traffic_stays_local_after_all_regions_stall() {
 
 #[test]
 #[ignore = "slow"]
+fn quiet_rule_returns_after_all_regions_were_slow() {
+    let mut findings = Findings::default();
+    for (per_second, seconds) in [(0.3, 60.0), (0.1, 300.0)] {
+        let run = |seed| {
+            let traffic = Traffic::of(Service::LogNormal { mean: 10.0, sigma: 0.3 });
+            let distances = [0.5, 90.0, 160.0];
+            let mut sim =
+                Simulation::regions(Policy::Latency, &distances, 2, traffic, per_second, seed);
+            sim.run(150.0 / per_second);
+
+            sim.targets.iter_mut().for_each(|pod| pod.added_ms = 3_000.0);
+            sim.run(seconds);
+            sim.targets.iter_mut().for_each(|pod| pod.added_ms = 0.0);
+            sim.run(30.0 / per_second);
+            sim.region_share(0, 100.0 / per_second)
+        };
+
+        // A rule gets stuck with only some seeds.
+        let seeds = tradewind_test_support::seeds(16, 64);
+        findings.require(&format!("{per_second}/s, {seconds} s"), seeds.map(run), 0.96..1.01);
+    }
+    findings.assert_none();
+}
+
+#[test]
+#[ignore = "slow"]
 fn low_traffic_nodes_do_not_overload_slightly_faster_target() {
     let mut findings = Findings::default();
     for (pods, load) in [(8, 0.3), (8, 0.6), (4, 0.5), (3, 0.7), (2, 0.3), (2, 0.6)] {

@@ -153,3 +153,24 @@ fn low_traffic_rules_stay_local_despite_occasional_slow_requests() {
     findings.require("share", seeds().map(run), 0.92..1.01);
     findings.assert_none();
 }
+
+#[test]
+#[ignore = "slow"]
+fn new_rules_with_many_reports_stay_in_healthy_region() {
+    let mut findings = Findings::default();
+    for (domains, plain_domains) in [(1, 0), (12, 0), (12, 6)] {
+        let run = |seed| {
+            let pages = Traffic::of(Service::LogNormal { mean: 10.0, sigma: 0.3 });
+            let others = Some((0.3, Service::Uniform(2_000.0, 6_000.0)));
+            let traffic = Traffic { others, domains, plain_domains, ..pages };
+            let (distances, per_second) = ([0.5, 90.0, 160.0], 0.3 * domains as f64);
+            let mut sim =
+                Simulation::regions(Policy::Latency, &distances, 2, traffic, per_second, seed);
+            near_share(&mut sim, 300.0 * per_second)
+        };
+
+        let what = format!("{domains} rules, {plain_domains} without reports");
+        findings.require(&what, seeds().map(run), 0.985..1.01);
+    }
+    findings.assert_none();
+}

@@ -22,6 +22,8 @@ pub struct Traffic {
     pub domains: usize,
     /// How many times as long the requests of each domain take as those of the previous one.
     pub domain_factor: f64,
+    /// How many of the domains never have the other requests.
+    pub plain_domains: usize,
     /// The share of requests whose clients send a body, and how long that takes.
     pub uploads: Option<(f64, Duration)>,
     /// Whether targets send the response head at once, and the body after their work.
@@ -61,6 +63,7 @@ impl Traffic {
             own_rule: false,
             domains: 0,
             domain_factor: 1.0,
+            plain_domains: 0,
             uploads: None,
             streams: false,
             regular: false,
@@ -85,6 +88,7 @@ impl Traffic {
             0 => 0,
             domains => 2 + rng.random_range(0..domains),
         };
+        let other = other.filter(|_| !(2..2 + self.plain_domains).contains(&rule));
         Request {
             rule,
             service_ms: other.map_or(self.usual, |(_, service)| service).draw(rng)

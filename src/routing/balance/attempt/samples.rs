@@ -163,8 +163,9 @@ impl TargetCell {
 
         let learn = |locality: &Locality, rule: &Selector, is_measured: bool| {
             // Discard the locality's samples if an exploration is much faster than they are,
-            // because the locality has then recovered.
-            if self.address.is_exploration(attempt.begun)
+            // because the locality has then recovered. Any request of a quiet rule counts, or the
+            // slow samples of a locality that stayed in use would outweigh new ones for minutes.
+            if (rule.is_quiet() || self.address.is_exploration(attempt.begun))
                 && service_ms < locality.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
             {
                 locality.forget(attempt.begun);

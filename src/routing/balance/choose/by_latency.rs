@@ -82,11 +82,12 @@ impl Cheapest {
     }
 
     /// Whether a target would receive requests if its service time were `part` times the rule's
-    /// mean.
+    /// mean. A clearly nearer target always would, because that mean may be outdated.
     pub(super) fn would_use(&self, estimate: &Estimate, part: f64) -> bool {
         let hoped = estimate.usual_cost(part);
+        let is_nearer = !is_nearby(self.net, estimate.net);
         is_nearby(estimate.net, self.reach)
-            && (hoped < self.cost || self.is_as_good(hoped, estimate))
+            && (is_nearer || hoped < self.cost || self.is_as_good(hoped, estimate))
     }
 }
 

@@ -116,6 +116,7 @@ impl Localities<'_> {
         let could_win = |offer: &&LocalityOffer| {
             cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
                 && !cheapest.would_use(&offer.estimate, 1.0)
+                && offer.estimate.net - cheapest.net < self.time_to_beat(self.source(offer).0)
         };
 
         let offer = self.unused(cheapest).filter(could_win).find(|offer| {
@@ -126,12 +127,19 @@ impl Localities<'_> {
         for (rule, locality) in self.payers(offer) {
             rule.add_to_budget(-1.0);
             // Back off only while the locality shows no sign of being better.
-            if !locality.may_be_fastest(rule.mean_ms()) {
+            if !locality.may_be_fastest(self.time_to_beat(rule)) {
                 let backoff_ms = 3.0 * locality.backoff_ms.load();
                 locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
             }
         }
         Some(offer.target)
+    }
+
+    /// The service time of `rule` that a long shot must be able to beat. A quiet rule uses the median,
+    /// because it has too few long shots to compare its rare slow requests.
+    fn time_to_beat(&self, rule: &Selector) -> f64 {
+        let median = rule.total_durations().profile.load().median();
+        if self.selector.is_quiet() { median.min(rule.mean_ms()) } else { rule.mean_ms() }
     }
 
     /// Returns the `source` of an offer, followed by this rule if the source is its group.
@@ -149,7 +157,7 @@ impl Localities<'_> {
         let pause_ms = stretch * locality.backoff_ms.load();
         let has_waited = locality.history.newest.age_ms(self.eligible.now) >= pause_ms;
 
-        (has_waited || locality.may_be_fastest(rule.mean_ms()))
+        (has_waited || locality.may_be_fastest(self.time_to_beat(rule)))
             && self.is_locality_due(rule, locality, MAX_PAUSE_MS)
             && has_full_budget(rule)
     }

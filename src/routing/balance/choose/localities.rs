@@ -14,7 +14,7 @@ use super::eligible::{Eligible, FEW_TARGETS, Targets};
 use super::fitness::Fitness;
 use super::speeds::SlowFactors;
 use crate::balance::estimate::distance::is_nearby;
-use crate::balance::estimate::durations::{JITTER_MS, TOLERANCE};
+use crate::balance::estimate::durations::differs;
 use crate::balance::estimate::fit::{FEW_SAMPLES, QUEUE_SURCHARGE};
 use crate::balance::estimate::locality::Locality;
 use crate::balance::estimate::shared::ms_between;
@@ -133,8 +133,7 @@ impl<'a> Localities<'a> {
             && self.selector.profile().is_known()
             && !self.eligible.candidates[target].cell.was_unhealthy(self.eligible.now);
 
-        let Estimate { service, usual, .. } = estimate;
-        let is_unusual = service.max(usual) > TOLERANCE * service.min(usual) + JITTER_MS;
+        let is_unusual = differs(estimate.service, estimate.usual);
         if let Some(group) = &self.group {
             let offer = &self.offers[at];
             let has_own_evidence = offer.is_faulty() || is_unusual && offer.locality.has_samples();
@@ -252,7 +251,7 @@ impl TargetCell {
             // because that mean may describe other kinds of requests.
             (usual.max(own.service), 0.0)
         } else {
-            (usual, 0.0)
+            (if fit.level > 0.0 { fit.level.min(usual) } else { usual }, 0.0)
         };
 
         let is_compared = usual == 0.0 || rule.localities().len() > 1;

@@ -209,6 +209,11 @@ pub(crate) fn sample_interval_ms(usual_ms: f64) -> f64 {
     MIN_SAMPLE_INTERVAL_MS.max(usual_ms / SAMPLES_PER_REQUEST)
 }
 
+/// Whether one of two times is clearly longer than the other.
+pub(crate) fn differs(one_ms: f64, other_ms: f64) -> bool {
+    one_ms.max(other_ms) > TOLERANCE * one_ms.min(other_ms) + JITTER_MS
+}
+
 /// The histogram bucket of a time. The bits of a positive `f32` approximate its logarithm.
 fn bucket(ms: f64) -> usize {
     let first = (MIN_SERVICE_MS as f32).to_bits();

@@ -16,6 +16,8 @@ pub(crate) struct Fit {
     /// The estimated service time at the mean `load`. As far as noise could explain the measured
     /// mean, this value stays at the time that is assumed from the rule's mean.
     pub(crate) level: f64,
+    /// The median of the samples.
+    pub(crate) median: f64,
     /// The mean load of the samples.
     load: f64,
     /// The time that each further request at the target adds.
@@ -47,6 +49,10 @@ impl Fit {
         let usual = rule.mean();
         let median = rule.profile.load().median();
 
+        // Without evidence, a locality is as fast as the best other one. The rule's mean is higher
+        // for a while after all localities were slow, and would keep traffic where it happens to be.
+        let assumed = usual.min(elsewhere);
+
         // Leave out recent requests. Only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
         let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
@@ -59,7 +65,7 @@ impl Fit {
             |it: &LatencySample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
         let mut samples: Vec<_> = samples.iter().filter(|it| is_old(it) && counts(it)).collect();
         if samples.is_empty() {
-            return Fit::default();
+            return Fit { level: assumed, ..Fit::default() };
         }
 
         let count = samples.len() as f64;
@@ -74,9 +80,9 @@ impl Fit {
 
         // Estimate the size of a change from the median. The mean would show it much later, because
         // it depends on rare slow requests.
-        let ratio = if has_changed { quantile(0.5) / median } else { 1.0 };
+        let own_median = quantile(0.5);
+        let ratio = if has_changed { own_median / median } else { 1.0 };
         let standard_errors = if has_changed { 1.0 } else { DOUBTED_ERRORS };
-        let refuted_below = if ratio > 2.0 { quantile(0.25) / 2.0 } else { 0.0 };
 
         // Estimate the level, discounting noise. Assume extra noise if the sample is small or its
         // mean is low, because it may just lack the long requests that the rule is known to have.
@@ -88,10 +94,14 @@ impl Fit {
             0.0
         };
         let level = discount_noise(
-            ratio * usual,
+            if has_changed { ratio * usual } else { assumed },
             mean,
             standard_errors * standard_errors * (noise + lacking),
         );
+
+        // A few very slow samples raise the level without proving a change, and can be refuted too.
+        let is_slow = own_median > 2.0 * median && (has_changed || level > usual);
+        let refuted_below = if is_slow { quantile(0.25) / 2.0 } else { 0.0 };
 
         // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
@@ -110,8 +120,8 @@ impl Fit {
 
         // Estimate the final slope. If this locality is slower than the best other locality, assume
         // that load is the cause, until samples at other loads show otherwise.
-        let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
-        let slope = slope_from(assumed, DOUBTED_ERRORS).max(proven_slope);
+        let of_load = (level - TOLERANCE * elsewhere).max(0.0) / load;
+        let slope = slope_from(of_load, DOUBTED_ERRORS).max(proven_slope);
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
 
         let samples = samples.len();
@@ -119,6 +129,7 @@ impl Fit {
             samples,
             highest_mean: mean + DOUBTED_ERRORS * ((squared - mean * mean).max(0.0) / count).sqrt(),
             level,
+            median: own_median,
             load,
             slope,
             proven_slope,

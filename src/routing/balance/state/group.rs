@@ -15,6 +15,7 @@ use arc_swap::ArcSwapOption;
 use tradewind_model::moment::Moment;
 
 use super::selector::{EXPLORATION_MS, Selector};
+use crate::balance::estimate::durations::differs;
 use crate::balance::estimate::locality::Locality;
 
 /// What the rules with the same targets have learnt together.
@@ -122,6 +123,12 @@ impl RuleGroup {
         let fit = locality.fit(self.combined.by_latency(), self.combined.memory_ms(), now);
         if now < locality.reported_until.load() {
             return Some(RelativeTimes { service: locality.reported_factor.load(), queue: 0.0 });
+        }
+
+        // Members differ in their shares of slow requests, so a difference must show in the median.
+        let median = self.combined.total_durations().profile.load().median();
+        if fit.samples > 0 && !differs(fit.median, median) {
+            return Some(RelativeTimes { service: 1.0, queue: 0.0 });
         }
 
         let usual = self.combined.mean_ms();
