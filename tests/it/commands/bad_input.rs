@@ -121,7 +121,7 @@ fn node_survives_malicious_peer_digests() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn oversized_digest_is_rejected_with_bounded_memory() {
     let fleet = Fleet::start(1);
     let node = &fleet.nodes[0];

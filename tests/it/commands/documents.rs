@@ -16,7 +16,7 @@ fn rules(count: usize, values: usize) -> String {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn largest_documents_stay_within_memory_limit() {
     let first = "id: first\ndata: { respond: {} }\n";
     let node = RulesNode::serving("n1", first, DEADLINE);

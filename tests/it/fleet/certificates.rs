@@ -401,7 +401,7 @@ impl Pebble {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn pebble_issues_certificates_for_hosts_and_wildcards() {
     let port = free_ports(1)[0].port();
     let Some(pebble) = Pebble::start(port) else { return };

@@ -41,7 +41,7 @@ const RARE: [&str; 17] = [
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn exported_metrics_match_documentation() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
     let reference = fs::read_to_string(docs.join("reference/metrics.md")).unwrap();

@@ -122,7 +122,7 @@ fn explicit_connect_timeout_applies_during_network_outage() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn sticky_session_returns_to_recovered_primary() {
     for is_relayed in [false, true] {
         let data = json!({
@@ -167,7 +167,7 @@ fn is_blog_served(node: &TestProxy) -> bool {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn full_node_sheds_request_waiting_for_network() {
     let two_connections = Bounds { connections: 2, ..Bounds::default() };
     let two_requests = Shedding::beyond(2, Buffers::default()).into();

@@ -132,7 +132,7 @@ fn replicas_share_weight_and_metrics_of_their_hostname() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn every_balancing_policy_follows_dns_changes() {
     let (port, _servers) = servers(&[named as Answering; 3]);
     for name in ["latency", "least_requests", "round_robin", "first"] {
@@ -321,7 +321,7 @@ fn failover_continues_until_new_pod_passes_health_check() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn replacing_stable_replicas_does_not_change_canary_users() {
     let (port, _servers) = servers(&[named as Answering; 6]);
     let mut data = json!({
@@ -373,7 +373,7 @@ fn rules_with_same_hostname_share_replica_list() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-#[ignore = "slow"]
+#[cfg_attr(target_os = "linux", ignore = "slow")]
 fn hash_key_selects_same_replica_with_or_without_relay() {
     let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
     let data = json!({
