@@ -173,14 +173,16 @@ fn problem(
 
     // Prefer the orchestrator's diagnosis to that of the reporting node.
     let problem = &reported.problem;
-    let known = match (fault, regions) {
-        (RelayFault::NoRelay, Some(regions)) => regions.missing_relay(&problem.region),
-        (RelayFault::Unreachable, Some(regions)) => {
-            regions.missing_relay(&problem.region).or_else(|| regions.blocked_port(problem, now))
+    let missing = regions
+        .filter(|_| matches!(fault, RelayFault::NoRelay | RelayFault::Unreachable))
+        .and_then(|regions| regions.missing_relay(&problem.region));
+    let is_of_stopped_relays = missing.is_some();
+    let known = missing.or_else(|| match fault {
+        RelayFault::Unreachable | RelayFault::PartlyUnreachable => {
+            regions?.blocked_port(problem, now)
         }
-        (RelayFault::PartlyUnreachable, Some(regions)) => regions.blocked_port(problem, now),
         _ => None,
-    };
+    });
     let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
     let command = (fault == RelayFault::Refused).then(|| "tradewind status".to_owned());
     let next = NextStep { text: next, command };
@@ -195,8 +197,6 @@ fn problem(
         }
     };
 
-    let is_of_stopped_relays = matches!(fault, RelayFault::NoRelay | RelayFault::Unreachable)
-        && regions.is_some_and(|it| it.missing_relay(&problem.region).is_some());
     let found = Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next);
 
     Some(
