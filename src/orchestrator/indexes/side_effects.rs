@@ -124,7 +124,7 @@ fn removed_delegations(before: &Rules<'_>, after: &Rules<'_>) -> Vec<Warning> {
         [
             filters.clone().any(|it| it.dispatch.is_some()),
             filters.clone().any(|it| it.replay.is_some()),
-            NamedHosts::of_newest(data).internal_from.is_some(),
+            version.message().is_some_and(|rule| rule.internal.is_some()),
         ]
     };
     let effects = [
