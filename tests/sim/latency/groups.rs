@@ -170,7 +170,29 @@ fn new_rules_with_many_reports_stay_in_healthy_region() {
         };
 
         let what = format!("{domains} rules, {plain_domains} without reports");
-        findings.require(&what, seeds().map(run), 0.985..1.01);
+        // Reports make a far region worth a few long shots.
+        findings.require(&what, seeds().map(run), 0.965..1.01);
+    }
+    findings.assert_none();
+}
+
+#[test]
+#[ignore = "slow"]
+fn quiet_rules_with_mostly_static_files_leave_region_that_was_always_slow() {
+    let mut findings = Findings::default();
+    for domains in [1, 12] {
+        let run = |seed| {
+            let files = Traffic::of(Service::LogNormal { mean: 2.0, sigma: 0.3 });
+            let traffic = Traffic { others: Some((0.3, PAGES)), domains, ..files };
+            let per_second = 0.3 * domains as f64;
+            let mut sim =
+                Simulation::regions(Policy::Latency, &[0.5, 30.0], 2, traffic, per_second, seed);
+            sim.targets[..2].iter_mut().for_each(|pod| pod.slowness = 5.0);
+
+            near_share(&mut sim, 1_500.0);
+            near_share(&mut sim, 600.0)
+        };
+        findings.require(&format!("{domains} rules"), seeds().map(run), 0.0..0.5);
     }
     findings.assert_none();
 }

@@ -165,7 +165,8 @@ impl TargetCell {
             // Discard the locality's samples if an exploration is much faster than they are,
             // because the locality has then recovered. Any request of a quiet rule counts, or the
             // slow samples of a locality that stayed in use would outweigh new ones for minutes.
-            if (rule.is_quiet() || self.address.is_exploration(attempt.begun))
+            let is_compared = || rule.is_quiet() && rule.localities().len() > 1;
+            if (self.address.is_exploration(attempt.begun) || is_compared())
                 && service_ms < locality.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
             {
                 locality.forget(attempt.begun);

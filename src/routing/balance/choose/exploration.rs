@@ -116,12 +116,14 @@ impl Localities<'_> {
         let could_win = |offer: &&LocalityOffer| {
             cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
                 && !cheapest.would_use(&offer.estimate, 1.0)
-                && offer.estimate.net - cheapest.net < self.time_to_beat(self.source(offer).0)
         };
 
         let offer = self.unused(cheapest).filter(could_win).find(|offer| {
             has_full_budget(self.source(offer).0)
-                && self.payers(offer).any(|(rule, locality)| self.is_long_shot_due(rule, locality))
+                && self.payers(offer).any(|(rule, locality)| {
+                    offer.estimate.net - cheapest.net < self.time_to_beat(rule)
+                        && self.is_long_shot_due(rule, locality)
+                })
         })?;
 
         for (rule, locality) in self.payers(offer) {
@@ -135,11 +137,13 @@ impl Localities<'_> {
         Some(offer.target)
     }
 
-    /// The service time of `rule` that a long shot must be able to beat. A quiet rule uses the median,
-    /// because it has too few long shots to compare its rare slow requests.
-    fn time_to_beat(&self, rule: &Selector) -> f64 {
-        let median = rule.total_durations().profile.load().median();
-        if self.selector.is_quiet() { median.min(rule.mean_ms()) } else { rule.mean_ms() }
+    /// The service time that a long shot of `payer` must be able to beat. A group uses its median,
+    /// because its members differ in their shares of slow requests.
+    fn time_to_beat(&self, payer: &Selector) -> f64 {
+        if std::ptr::eq(payer, self.selector) {
+            return payer.mean_ms();
+        }
+        payer.total_durations().profile.load().median().min(payer.mean_ms())
     }
 
     /// Returns the `source` of an offer, followed by this rule if the source is its group.

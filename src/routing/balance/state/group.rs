@@ -125,14 +125,18 @@ impl RuleGroup {
             return Some(RelativeTimes { service: locality.reported_factor.load(), queue: 0.0 });
         }
 
+        if fit.samples == 0 {
+            return None;
+        }
+
         // Members differ in their shares of slow requests, so a difference must show in the median.
         let median = self.combined.total_durations().profile.load().median();
-        if fit.samples > 0 && !differs(fit.median, median) {
+        if !differs(fit.median, median) {
             return Some(RelativeTimes { service: 1.0, queue: 0.0 });
         }
 
         let usual = self.combined.mean_ms();
-        (fit.samples > 0).then(|| RelativeTimes {
+        Some(RelativeTimes {
             service: fit.time(in_flight) / usual,
             queue: fit.delay_of_others(in_flight) / usual,
         })
