@@ -4624,6 +4624,12 @@ components:
           items:
             type: string
           type: array
+        stalledFetches:
+          description: >-
+            Requests that got a stale response because the target had not responded for
+            seconds. Counted over the last minute.
+          minimum: 0
+          type: integer
         targets:
           items:
             minimum: 0

@@ -91,8 +91,16 @@ struct Users<'a> {
     /// Whether at least one of the rules is not muted and has no working target.
     is_last_target: bool,
     fails_check: bool,
-    /// The harm to the rule with the most failed attempts.
+    /// The harm to the rule with the most failed attempts or stalled fetches.
     harm: Harm,
+}
+
+impl Users<'_> {
+    fn add_harm(&mut self, harm: Harm) {
+        if harm.requests > self.harm.requests {
+            self.harm = harm;
+        }
+    }
 }
 
 fn users<'a>(
@@ -119,6 +127,10 @@ fn users<'a>(
                 users.region.get_or_insert(&target.region);
             }
 
+            if let Some(harm) = traffic.hang_behind_cache(id, now) {
+                users.add_harm(harm);
+            }
+
             // Add the failed health checks and attempts that nodes report for this rule.
             let key = TargetPlace {
                 rule: id.clone(),
@@ -128,9 +140,7 @@ fn users<'a>(
             let Some(evidence) = traffic.rule_target(&key) else { continue };
             users.fails_check |=
                 evidence.refused(now).is_some_and(|it| it.state == TargetCondition::Down);
-            if evidence.harm().requests > users.harm.requests {
-                users.harm = evidence.harm();
-            }
+            users.add_harm(evidence.harm());
         }
     }
 

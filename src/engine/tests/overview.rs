@@ -318,6 +318,52 @@ fn target_problem_includes_last_error() {
     }
 }
 
+/// The urgent problems after a minute in which a fetch of `shop` stalls every `gap` seconds from
+/// second 3 on, with the second in which each first appears.
+fn pages_for_stalled_fetches(gap: u64, responds_every: Option<u64>) -> Vec<(ProblemKind, u64)> {
+    let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    let node = NodeId::parse("fra1").unwrap();
+    let mut pages: Vec<(ProblemKind, u64)> = Vec::new();
+
+    for now in 0..60 {
+        let mut summary = second(0, 0, TargetCondition::Used);
+        if now > 0 && responds_every.is_none_or(|every| now % every != 0) {
+            summary.rules[0].targets.clear();
+        }
+        let mut outcomes = RuleOutcomes::new(RuleId::parse("shop").unwrap());
+        outcomes.events[RuleCounter::StalledFetches] = u64::from(now >= 3 && (now - 3) % gap == 0);
+        let outcomes = OutcomeSummary { rules: vec![outcomes], ..OutcomeSummary::default() };
+        traffic.add_summary(&node, "fra", &summary, Some(&outcomes), at(now));
+
+        let now_at = at(now);
+        let overview = Overview::for_problems(&traffic, &rules, now_at);
+        let mut found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), now_at);
+        let maintenance = &BTreeSet::new();
+        let context = UrgencyContext { traffic: &traffic, rules: &rules, maintenance, now: now_at };
+        assess(&mut found, &context);
+
+        for finding in found.iter().filter(|it| it.urgency == Urgency::High && it.has_lasted) {
+            if pages.iter().all(|(kind, _)| *kind != finding.kind) {
+                pages.push((finding.kind, now));
+            }
+        }
+    }
+    pages
+}
+
+#[test]
+fn target_that_hangs_behind_cache_is_urgent_before_its_requests_time_out() {
+    assert_eq!(pages_for_stalled_fetches(1, None), [(ProblemKind::TargetUnreachable, 23)]);
+    assert_eq!(pages_for_stalled_fetches(8, None), [(ProblemKind::TargetUnreachable, 51)]);
+}
+
+#[test]
+fn slow_target_behind_cache_is_not_urgent() {
+    for seconds in [5, 15] {
+        assert_eq!(pages_for_stalled_fetches(1, Some(seconds)), [], "{seconds} s");
+    }
+}
+
 #[test]
 fn planned_downtime_is_not_an_error_while_other_targets_serve() {
     for (weights, is_announced, kind) in [

@@ -31,6 +31,7 @@ use super::table::TrafficTable;
 use super::target_row::TargetRow;
 use super::totals::{FleetSecond, FleetStep};
 use super::window::{Recent, SlidingWindow, WINDOW, step};
+use crate::detector::harm::Harm;
 use crate::detector::{Detector, Norm, moment, second};
 use crate::refusals::history::RuleHistory;
 use crate::rollout::stats::RolloutTraffic;
@@ -258,6 +259,11 @@ impl FleetTraffic {
 
     pub(crate) fn rule_target(&self, key: &TargetPlace) -> Option<&RuleTarget> {
         self.rules.get(&key.rule)?.target(key.version, key.place)
+    }
+
+    /// The requests of a rule that got stale responses, if that hides a hang of its targets.
+    pub(crate) fn hang_behind_cache(&self, id: &RuleId, now: Moment) -> Option<Harm> {
+        self.rules.get(id)?.stalled_fetches.hang(now)
     }
 
     pub(crate) fn rule_targets(&self) -> impl Iterator<Item = &RuleTarget> {

@@ -198,6 +198,7 @@ impl Overview {
         overview.find_slow(traffic, rules);
         overview.find_ejected(traffic, rules, now);
         overview.find_unreachable(traffic, rules, now);
+        overview.find_hanging_behind_cache(traffic, rules, now);
         overview
     }
 
@@ -317,6 +318,18 @@ impl Overview {
                 && !rule.target_at(target_key.place).is_some_and(is_disputed)
             {
                 self.worsen(address, TargetState::Unreachable { how }, Some(refused.since));
+            }
+        }
+    }
+
+    fn find_hanging_behind_cache(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
+        for (id, (_, rule)) in rules {
+            let Some(harm) = traffic.hang_behind_cache(id, now) else { continue };
+            for Target { address, weight, .. } in rule.targets() {
+                if *weight > 0 && !self.is_answering(address) {
+                    let state = TargetState::Unreachable { how: Failure::Late };
+                    self.worsen(address, state, Some(harm.last - harm.duration));
+                }
             }
         }
     }

@@ -18,6 +18,7 @@ use super::flows::{FlowCounts, Flows};
 use super::rule_lists::RuleReport;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
+use super::stalled_fetches::StalledFetches;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
 use crate::detector::{Detector, Norm, second};
 use crate::refusals::changes::BLAME_PERIOD;
@@ -40,6 +41,7 @@ pub(crate) struct RuleRow {
     pub(crate) seconds: Recent<RuleSecond>,
     pub(super) site: Recent<SiteRequests>,
     pub(super) cache: Recent<RuleCacheSums>,
+    pub(crate) stalled_fetches: StalledFetches,
     /// The cookie stats of the last minute, which is long enough to try a page in a browser and
     /// then run `check`.
     pub(super) cookies: SlidingWindow<CookieSums, 5>,
@@ -201,6 +203,7 @@ impl RuleRow {
             let since = self.overflowing_since(arrival.now).unwrap_or(arrival.now);
             self.overflow = Some((since, arrival.now));
         }
+        self.stalled_fetches.add(new.events[RuleCounter::StalledFetches], arrival.now);
         if new.events != RuleCounts::default() {
             self.events.at(arrival.second).add(&new.events);
         }
@@ -252,6 +255,10 @@ impl RuleRow {
         outcomes: Option<&RuleOutcomes>,
         arrival: &ReceivedSummary<'_>,
     ) {
+        if rule.targets.iter().any(|target| target.attempts.succeeded > 0) {
+            self.stalled_fetches.clear();
+        }
+
         for new in &rule.targets {
             let Some(target) = self.target_mut(rule, new, arrival.now) else { continue };
             target.add(arrival.node, new, arrival.now);

@@ -29,7 +29,8 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
     let roles = traffic.roles(now).map(|(_, role, _)| role);
     ids.extend(roles.filter(|role| role.state != RoleState::Held).map(|role| &role.rule));
 
-    // Also suspect rules with region preferences, reported target faults or standbys in use.
+    // Also suspect rules with stalled fetches, region preferences, reported target faults or
+    // standbys in use.
     let unhealthy = traffic.targets.iter().filter(|(_, row)| row.has_errors());
     let urls: BTreeSet<&str> =
         unhealthy.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
@@ -38,6 +39,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
     let is_suspect = |id: &RuleId, rule: &Rule| {
         let is_standby = |index| rule.target_at(index).is_some_and(|it| it.priority > 0);
         ids.contains(id)
+            || traffic.hang_behind_cache(id, now).is_some()
             || !rule.region_preferences().is_empty()
             || rule.targets().iter().any(is_reported)
             || rule.targets().iter().any(|it| it.priority > 0)

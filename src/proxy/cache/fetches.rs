@@ -18,6 +18,7 @@ use super::shared_body::SharedBody;
 use super::store::{CacheKey, FetchTicket, SourceTarget};
 use crate::sharded::Sharded;
 use crate::transport::failure::RequestFailure;
+use crate::transport::fields::parent_headers::ParentResult;
 
 /// The running fetches of all traffic threads. Only misses take a lock.
 #[derive(Default)]
@@ -70,10 +71,8 @@ pub(super) struct SharedHead {
     pub(super) terms: Terms,
     pub(super) target: SourceTarget,
     pub(super) parent: Option<NodeId>,
-    /// Whether this is a stale response that a parent cache has sent in place of a fetch.
-    pub(super) is_stale_at_parent: bool,
-    /// Whether this is a stale response that a parent cache has sent because its own fetch failed.
-    pub(super) hides_failure: bool,
+    /// How the parent obtained the response. It is `Miss` without a parent.
+    pub(super) parent_result: ParentResult,
 }
 
 /// Whether a request that has missed begins a fetch, or waits for a running one.

@@ -11,6 +11,7 @@ use http::{Method, StatusCode};
 use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::CacheResult;
+use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_routing::cache::credentials::Audience;
 use tradewind_routing::cache::freshness;
 use tradewind_routing::cache::tags::Tags;
@@ -413,6 +414,12 @@ impl<'r> CacheTransaction<'r> {
         }
 
         let served = self.stale_on_error(None)?;
+        // Count only this node's clients, because a parent does not report the response that ends
+        // the stall.
+        if self.exchange.client.node().is_none() {
+            self.route.payload.stats.counters.count(RuleCounter::StalledFetches);
+        }
+
         Some(CacheResponse {
             status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?),
             ..served
@@ -456,7 +463,7 @@ impl<'r> CacheTransaction<'r> {
         // Check that the response is fresh enough, and comes from one of this request's targets.
         let target = request::member(self.route, self.request.set, &head.target);
         let is_usable = freshness.is_fresh(now)
-            || head.is_stale_at_parent
+            || head.parent_result.is_stale()
             || self.request.slice.is_some()
             || self.request.allows_stale_while_revalidate
                 && freshness.may_serve_while_revalidating(now);
@@ -476,7 +483,7 @@ impl<'r> CacheTransaction<'r> {
         let headers = deliver::with_age(&head.headers, freshness.age(now));
         let delivery = deliver::respond(self.exchange, head.status, headers, content);
         let status = CacheStatus {
-            hides_failure: head.hides_failure,
+            hides_failure: head.parent_result.hides_failure(),
             ..CacheStatus::forwarded(CacheResult::Collapsed, self.forward)
         };
         Waited::Served(Box::new(CacheResponse::of(delivery, target, status)))
@@ -499,11 +506,7 @@ impl<'r> CacheTransaction<'r> {
     fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<CacheResponse> {
         let now = self.now();
         let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
-        // Do not serve an entry that is itself an error. It is no better than the failure, and may
-        // be the very response that has just arrived.
-        if freshness::is_error(stale.entry.status)
-            || !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error)
-        {
+        if !stale.may_replace_failure(now, self.request.settings.stale_if_error) {
             return None;
         }
 

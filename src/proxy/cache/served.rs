@@ -14,6 +14,7 @@ use super::store::CacheEntry;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::failure::RequestFailure;
+use crate::transport::fields::parent_headers::ParentResult;
 
 /// The cache's response or failure for one request, with its source and cache status.
 pub(crate) struct CacheResponse {
@@ -51,11 +52,11 @@ impl CacheResponse {
 
         // Classify how the response was obtained.
         let origin = &fetched.origin;
-        let result = match &origin.parent {
-            Some(parent) if parent.is_stale => CacheResult::Stale,
-            Some(parent) if parent.is_hit => CacheResult::Parent,
-            _ if origin.status != fetched.status => CacheResult::Revalidated,
-            _ => CacheResult::Miss,
+        let result = match origin.parent_result() {
+            ParentResult::Stale | ParentResult::Stalled => CacheResult::Stale,
+            ParentResult::Hit => CacheResult::Parent,
+            ParentResult::Miss if origin.status != fetched.status => CacheResult::Revalidated,
+            ParentResult::Miss => CacheResult::Miss,
         };
 
         // A range of a large response is served from slices. Without a range, the client reads the
@@ -74,7 +75,7 @@ impl CacheResponse {
             forward_status: shows_status.then_some(origin.status),
             is_stored: fetched.stored == Some(Ok(())),
             unstored: fetched.stored.and_then(Result::err),
-            hides_failure: origin.parent.as_ref().is_some_and(|parent| parent.hides_failure),
+            hides_failure: origin.parent_result().hides_failure(),
             ..CacheStatus::forwarded(result, forward)
         };
         CacheResponse::of(delivery, Some(origin.target), status)

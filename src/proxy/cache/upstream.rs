@@ -1,7 +1,6 @@
 //! Sends the cache's fetches to a parent or to a target.
 
 use http::{HeaderValue, Response};
-use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::credentials::Credentials;
@@ -16,7 +15,6 @@ use crate::exchange::parent::{ParentAnswer, ParentRequest};
 use crate::forward::{attempts, for_node};
 use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
-use crate::transport::fields::parent_headers::ParentResult;
 use crate::transport::fields::relay_headers::RelayFailure;
 use crate::upstream::connection_auth;
 
@@ -25,19 +23,7 @@ pub(super) struct UpstreamResponse {
     pub(super) response: Response<ProxyBody>,
     /// The target that produced the response, as an index into the rule's targets.
     pub(super) target: usize,
-    pub(super) parent: Option<FromParent>,
-}
-
-/// What a parent reports about a response that it has delivered.
-pub(super) struct FromParent {
-    pub(super) node: NodeId,
-    /// Whether the parent answered from its cache, without a result from the target.
-    pub(super) is_hit: bool,
-    /// Whether the parent served a stale response in place of a failed or stalled fetch. The
-    /// response must stay stale at this node.
-    pub(super) is_stale: bool,
-    /// Whether the parent's fetch has failed.
-    pub(super) hides_failure: bool,
+    pub(super) parent: Option<ParentAnswer>,
 }
 
 /// Sends a fetch to a parent cache or to a target.
@@ -61,15 +47,9 @@ pub(super) async fn send(
     }
     let mut response = attempts::forward(fetch).await?;
 
-    let answer = response.extensions_mut().remove::<ParentAnswer>();
-    let target = answer.as_ref().map(|answer| answer.target).or(fetch.recorder.responding_target());
+    let parent = response.extensions_mut().remove::<ParentAnswer>();
+    let target = parent.as_ref().map(|answer| answer.target).or(fetch.recorder.responding_target());
     let target = target.ok_or(RequestFailure::Internal)?;
-    let parent = answer.map(|ParentAnswer { node, result, .. }| FromParent {
-        node,
-        is_hit: matches!(result, ParentResult::Hit | ParentResult::Stalled),
-        is_stale: matches!(result, ParentResult::Stale | ParentResult::Stalled),
-        hides_failure: result == ParentResult::Stale,
-    });
 
     Ok(UpstreamResponse { response, target, parent })
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -12,7 +13,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::freshness::Freshness;
+use tradewind_routing::cache::freshness::{self, Freshness};
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
 use tradewind_routing::cache::tags::Tags;
@@ -70,6 +71,14 @@ pub(crate) struct FoundEntry {
     /// The entry's current freshness. It takes into account soft purges, the rule's current `ttl`,
     /// and whether the node is cut off from purges.
     pub(crate) freshness: Freshness,
+}
+
+impl FoundEntry {
+    /// Whether the entry may be served in place of a failed or stalled fetch. An entry that is itself
+    /// an error is no better than the failure, and may be the very response that has just arrived.
+    pub(crate) fn may_replace_failure(&self, now: Moment, allowed: Option<Duration>) -> bool {
+        !freshness::is_error(self.entry.status) && self.freshness.may_serve_on_error(now, allowed)
+    }
 }
 
 /// The gauges and counters of the store.

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use serde_json::json;
 use tradewind_model::ids::RuleId;
+use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::traffic::Attempts;
 
 use super::scripted::{Client, FRESH, STALE, Target};
@@ -56,6 +57,12 @@ fn take_attempts(node: &Node) -> Attempts {
     rule.stats.counters.take_attempts(address).unwrap_or_default().0
 }
 
+fn take_stalled_fetches(node: &Node) -> u64 {
+    let routes = node.proxy.state.published().load_full();
+    let rule = &routes.route(&RuleId::parse("one").unwrap()).unwrap().payload;
+    rule.stats.counters.take_events()[RuleCounter::StalledFetches]
+}
+
 #[test]
 fn slow_revalidation_through_parent_counts_as_success() {
     let fleet = Fleet::start("4s");
@@ -91,6 +98,7 @@ fn hanging_target_behind_parent_counts_as_unsuccessful() {
     let _hanging = fleet.target.next();
 
     assert_eq!(client.reply().text(), "old");
+    assert_eq!(take_stalled_fetches(&fleet.warm), 1);
     assert_eq!(take_attempts(&fleet.warm).unsuccessful(), 1);
 }
 

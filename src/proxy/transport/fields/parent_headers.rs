@@ -53,6 +53,16 @@ impl ParentResult {
         Some(())
     }
 
+    /// Whether the response replaces a failed or stalled fetch. It must stay stale at the child.
+    pub(crate) fn is_stale(self) -> bool {
+        matches!(self, ParentResult::Stale | ParentResult::Stalled)
+    }
+
+    /// Whether the parent's fetch has failed.
+    pub(crate) fn hides_failure(self) -> bool {
+        self == ParentResult::Stale
+    }
+
     fn as_str(self) -> &'static str {
         match self {
             ParentResult::Hit => "hit",
