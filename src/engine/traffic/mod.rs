@@ -22,7 +22,6 @@ pub mod rule_lists;
 pub mod rule_row;
 pub mod rule_target;
 pub(crate) mod rule_watch;
-mod stalled_fetches;
 
 mod downtime;
 pub mod replicas;

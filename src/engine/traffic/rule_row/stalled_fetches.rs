@@ -5,9 +5,9 @@
 
 use tradewind_model::moment::Moment;
 
-use super::overview::EVIDENCE_TTL;
 use crate::detector::harm::{Harm, MIN_DURATION};
 use crate::detector::second;
+use crate::traffic::overview::EVIDENCE_TTL;
 
 /// The requests of a rule that got a stale response because their fetch had stalled, since any of
 /// its targets last responded.

@@ -1,5 +1,7 @@
 //! Everything that is known about the recent traffic of one rule or site.
 
+mod stalled_fetches;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
+use self::stalled_fetches::StalledFetches;
 use super::arrival::{ReceivedSummary, RegionIndex};
 use super::cache_stats::RuleCacheSums;
 use super::cookie_stats::CookieSums;
@@ -18,7 +21,6 @@ use super::flows::{FlowCounts, Flows};
 use super::rule_lists::RuleReport;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
-use super::stalled_fetches::StalledFetches;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
 use crate::detector::{Detector, Norm, second};
 use crate::refusals::changes::BLAME_PERIOD;
