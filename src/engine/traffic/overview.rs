@@ -20,6 +20,7 @@ use super::fleet_traffic::FleetTraffic;
 use super::flows::{FlowCounts, Flows};
 use super::medians::{is_slow, of_most_rules};
 use super::rule_row::RuleSums;
+pub use super::rule_target::EVIDENCE_TTL;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::suspects::suspects;
 use super::window::recent_seconds;
@@ -413,8 +414,6 @@ fn resolve_target<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a 
     rule.target_at(target_key.place).map(|target| &target.address)
 }
 
-/// How long a target remains unreachable without a new failed request or probe.
-pub const EVIDENCE_TTL: Duration = Duration::from_secs(45);
 /// The number of failed attempts after which a target is unreachable even without an ejection.
 const FAILED_ATTEMPTS: u64 = 2;
 

@@ -13,6 +13,8 @@ use crate::detector::harm::Harm;
 use crate::detector::{Detector, second};
 use crate::times::TIMES;
 
+/// How long a target remains unreachable without a new failed request or probe.
+pub const EVIDENCE_TTL: Duration = Duration::from_secs(45);
 /// A target that answered a node within this time is in use.
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(1_250);
 /// Once this many nodes fail to reach a target, their reports are treated as confirmed.

@@ -7,7 +7,7 @@ use tradewind_model::moment::Moment;
 
 use crate::detector::harm::{Harm, MIN_DURATION};
 use crate::detector::second;
-use crate::traffic::overview::EVIDENCE_TTL;
+use crate::traffic::rule_target::EVIDENCE_TTL;
 
 /// The requests of a rule that got a stale response because their fetch had stalled, since any of
 /// its targets last responded.
