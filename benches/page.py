@@ -8,7 +8,7 @@
     sudo env PATH="$PWD/target/peers/sbin:$PATH:$PWD/target/peers/bin" benches/page.py "$(packaging/pgo.sh)"
 
 Both builds must come from the checked-out commit, without changes, so that anyone can repeat the run. It takes
-about an hour on an otherwise idle machine. Each step has its own network namespace, because even an empty packet
+about 80 minutes on an otherwise idle machine. Each step has its own network namespace, because even an empty packet
 filter costs time. The results of each step are kept for this binary and machine, so the same command resumes an
 interrupted run. The page is only written when all steps have a result.
 
