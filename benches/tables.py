@@ -11,7 +11,7 @@ INSTRUCTION_ROWS = {
     "small": "1 KiB over HTTP/1.1",
     "connect": "The same over a new connection",
     "http2": "A browser's request over TLS and HTTP/2, with the access log",
-    "redirects": "1 KiB beside 2,000 path expressions",
+    "redirects": "1 KiB with 2,000 path expressions in the rules",
 }
 # For each part of distance.py, the titles of its rows and the patterns that follow a proxy's name.
 DISTANCE_ROWS = {
@@ -21,12 +21,12 @@ DISTANCE_ROWS = {
     },
     "downloads": {
         "Six downloads through a relay at 0.5 % loss": r": .* beside (\S+ MiB/s)",
-        "A page beside these downloads": r": a page takes (\S+ s)",
+        "A page during these downloads": r": a page takes (\S+ s)",
     },
-    "upload": {"A page beside an upload that fills 20 Mbit/s": r": a page takes (\S+ s)"},
+    "upload": {"A page during an upload that fills 20 Mbit/s": r": a page takes (\S+ s)"},
     "events": {
         "Round trips for 3 MiB through a relay": r": (\S+) alone",
-        "The same beside twenty event streams": r": .* (\S+) beside them",
+        "The same with twenty open event streams": r": .* (\S+) beside them",
     },
     "http3": {"2 MiB over HTTP/3 at 1 % loss": r", jitter 0 s: median (\S+ s)"},
 }
