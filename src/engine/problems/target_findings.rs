@@ -119,6 +119,7 @@ fn users<'a>(
     // Add each rule to the users of its faulty targets.
     for (id, (version, rule)) in rules {
         let is_stranded = LazyCell::new(|| !rule.is_muted && !rule.targets().iter().any(works));
+        let hang = LazyCell::new(|| traffic.hang_behind_cache(id, now));
         for (index, target) in rule.targets().iter().enumerate() {
             let Some(users) = by_target.get_mut(&target.address) else { continue };
             users.rules.push(id);
@@ -127,7 +128,7 @@ fn users<'a>(
                 users.region.get_or_insert(&target.region);
             }
 
-            if let Some(harm) = traffic.hang_behind_cache(id, now) {
+            if let Some(harm) = *hang {
                 users.add_harm(harm);
             }
 
