@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tradewind_engine::traffic::overview::EVIDENCE_TTL;
+use tradewind_engine::traffic::rule_target::EVIDENCE_TTL;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::reports::outcome_counts::{
