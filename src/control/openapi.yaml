@@ -4626,8 +4626,8 @@ components:
           type: array
         stalledFetches:
           description: >-
-            Requests that got a stale response because the target had not responded for
-            seconds. Counted over the last minute.
+            Requests that got a stale response because the target's response or its body
+            stalled. Counted over the last minute.
           minimum: 0
           type: integer
         targets:

@@ -44,7 +44,7 @@ rule_counters! {
     Replays = "replays",
     /// Requests of `forwardAuth` that the rule's auth service denied with 401 or 403.
     AuthDenials = "authDenials",
-    /// Requests that got a stale response because the target had not responded for seconds.
+    /// Requests that got a stale response because the target's response or its body stalled.
     StalledFetches = "stalledFetches",
 }
 
