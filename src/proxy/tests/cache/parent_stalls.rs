@@ -1,6 +1,7 @@
 //! What a node counts for a target that is slow, hangs or fails behind a cache parent.
 
 use std::io::Write;
+use std::sync::Arc;
 
 use serde_json::json;
 use tradewind_model::ids::RuleId;
@@ -8,6 +9,7 @@ use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::traffic::Attempts;
 
 use super::scripted::{Client, FRESH, STALE, Target};
+use crate::routes::active::ActiveRoute;
 use crate::tests::relays::parents::Node;
 use crate::tests::test_proxy::eventually;
 
@@ -47,20 +49,22 @@ fn send(node: &Node) -> Client {
     Client(stream)
 }
 
+fn route(node: &Node) -> Arc<ActiveRoute> {
+    let routes = node.proxy.state.published().load();
+    routes.route(&RuleId::parse("one").unwrap()).unwrap().clone()
+}
+
 /// The attempts since the last call, once the node's fetches have ended.
 fn take_attempts(node: &Node) -> Attempts {
     eventually("the fetches have ended", || node.proxy.metrics.in_flight.get() == 0);
 
-    let routes = node.proxy.state.published().load_full();
-    let rule = &routes.route(&RuleId::parse("one").unwrap()).unwrap().payload;
+    let rule = &route(node).payload;
     let address = &rule.upstreams[0].known.endpoint.address;
     rule.stats.counters.take_attempts(address).unwrap_or_default().0
 }
 
 fn take_stalled_fetches(node: &Node) -> u64 {
-    let routes = node.proxy.state.published().load_full();
-    let rule = &routes.route(&RuleId::parse("one").unwrap()).unwrap().payload;
-    rule.stats.counters.take_events()[RuleCounter::StalledFetches]
+    route(node).payload.stats.counters.take_events()[RuleCounter::StalledFetches]
 }
 
 #[test]
