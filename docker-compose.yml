@@ -64,7 +64,7 @@ services:
     build:
       context: .
       args:
-        BASE: ${TRADEWIND_BASE:-rust:1.95-bookworm}
+        BASE: ${TRADEWIND_BASE:-rust:1.100-bookworm}
         PROFILE: ${TRADEWIND_PROFILE:-compose}
     command: ["token", "--out", "/run/tradewind/token"]
     healthcheck: { disable: true }

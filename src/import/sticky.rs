@@ -12,7 +12,7 @@ use super::draft::Draft;
 use super::missing::Note;
 
 /// The longest `maxAge` that rules allow.
-const MAX_AGE: Duration = Duration::from_secs(86_400);
+const MAX_AGE: Duration = Duration::from_hours(24);
 /// The longest cookie path that browsers accept.
 const MAX_PATH_BYTES: usize = 1_024;
 

@@ -56,7 +56,7 @@ pub const PULL_RULES: usize = 256;
 pub const OVERLAYS: usize = 10_000;
 
 /// Maximum lifetime of an overlay.
-pub const OVERLAY_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const OVERLAY_TTL: Duration = Duration::from_hours(30 * 24);
 
 /// Maximum tombstones of deleted rules in a ledger. Beyond this, the ledger forgets the older half.
 pub const RETIRED: usize = 20_000;

@@ -223,7 +223,7 @@ pub struct Timeouts {
 
 impl Timeouts {
     /// A timeout that never expires in practice, but can be added to any time without overflow.
-    pub const NO_LIMIT: Duration = Duration::from_secs(30 * 365 * 86_400);
+    pub const NO_LIMIT: Duration = Duration::from_hours(30 * 365 * 24);
 }
 
 impl Default for Timeouts {

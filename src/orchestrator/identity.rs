@@ -284,13 +284,13 @@ pub(super) const LOCAL: &str = "local";
 const LOCAL_TOKEN_FILE: &str = "operator.token";
 /// The certificate of the CA in the data directory, for programs such as curl.
 const CA_FILE: &str = "ca.pem";
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 /// How often the age of the certificate and revocations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const OWN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+const OWN_CERTIFICATE_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// The lifetime of the token for local commands, which is rewritten at each start and with each new
 /// certificate.
-const LOCAL_TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
+const LOCAL_TOKEN_LIFETIME: Duration = Duration::from_hours(365 * 24);
 
 #[cfg(test)]
 mod tests {

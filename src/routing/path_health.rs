@@ -20,7 +20,7 @@ const UNSERVED_TTL: Duration = Duration::from_secs(30);
 const REFUSAL_TTL: Duration = Duration::from_secs(10);
 /// A failed path is forgotten if no request tries it for this long after its avoidance ends,
 /// because its node may be gone.
-const FORGET_AFTER: Duration = Duration::from_secs(3_600);
+const FORGET_AFTER: Duration = Duration::from_hours(1);
 /// How long failures of relays and parents are not logged after one has recovered, so that a
 /// flapping target cannot fill the log. The direct path needs no pause, because it changes only
 /// with its probes.

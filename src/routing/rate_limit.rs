@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn shared_bucket_reports_first_request_once() {
-        let limit = RateLimit { count: 1_000, window: Duration::from_secs(3_600), burst: 10 };
+        let limit = RateLimit { count: 1_000, window: Duration::from_hours(1), burst: 10 };
         let mut bucket = Bucket::shared(limit, ms(0));
         assert!(bucket.take(&limit, ms(0)).is_ok());
         assert_eq!(bucket.report(1, ms(10)), Some((1, 1)));

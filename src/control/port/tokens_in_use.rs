@@ -85,6 +85,6 @@ impl TokensInUse {
 }
 
 /// The assumed lifetime of tokens from earlier releases, which do not state theirs.
-const ASSUMED_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+const ASSUMED_LIFETIME: Duration = Duration::from_hours(90 * 24);
 const MAX_HOLDERS: usize = 100;
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);

@@ -34,7 +34,7 @@ const MIN_LEARNING_SAMPLES: usize = 3;
 const MAX_LEARNING_SAMPLES: usize = 50;
 const MAX_LEARNED_RULES: usize = 1_000;
 /// The paths of a rule are forgotten after this time without a request.
-const RETENTION: Duration = Duration::from_secs(6 * 3_600);
+const RETENTION: Duration = Duration::from_hours(6);
 
 /// The rules that a node samples.
 #[derive(Default)]

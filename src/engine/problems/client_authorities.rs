@@ -12,7 +12,7 @@ use crate::fleet::problem_kind::ProblemKind;
 
 /// How long before and after its expiry a CA is reported. It is not reported for ever, because a
 /// filter may keep an expired CA beside its successor.
-const NOTICE_PERIOD: Duration = Duration::from_secs(14 * 24 * 3_600);
+const NOTICE_PERIOD: Duration = Duration::from_hours(14 * 24);
 
 /// The latest expiry of each CA of one filter, by subject. The expiry is `None` if the certificate
 /// cannot be read.

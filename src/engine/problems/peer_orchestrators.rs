@@ -101,7 +101,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How long an orchestrator may be silent before it is reported. A restart takes less time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a silent orchestrator is reported.
-const SILENCE_RETENTION: Duration = Duration::from_secs(86_400);
+const SILENCE_RETENTION: Duration = Duration::from_hours(24);
 
 #[cfg(test)]
 mod tests {

@@ -24,7 +24,7 @@ pub const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 pub const MAX_QUEUED_BYTES: usize = 8 << 20;
 /// How long a log may be idle before the issuer starts a new one. Other processes forget an idle
 /// log after `LOG_RETENTION`, and would then see a gap before its next batch.
-const MAX_IDLE_TIME: Duration = Duration::from_secs(7 * 86_400);
+const MAX_IDLE_TIME: Duration = Duration::from_hours(7 * 24);
 
 /// Writes this process's purge log. `R` identifies a request that waits for its batch.
 #[derive(Debug)]

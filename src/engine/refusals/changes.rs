@@ -19,7 +19,7 @@ use crate::fleet::problem::{NextStep, named};
 use crate::protection::host_index::HostIndex;
 
 /// How long after its commit a change can be blamed for refusals.
-pub const BLAME_PERIOD: Duration = Duration::from_secs(3_600);
+pub const BLAME_PERIOD: Duration = Duration::from_hours(1);
 
 /// One version in the history of a rule or site.
 #[derive(Clone, Debug)]

@@ -56,7 +56,7 @@ pub(crate) fn find_rise<'v>(
     // Collect the suspects. Exclude a change that undid an earlier one and has a newer change after
     // it, even if no request has confirmed that repair.
     let repairs =
-        changes.get(1..).unwrap_or_default().windows(2).filter(|it| it[0].undoes(&it[1], cause));
+        changes.get(1..).unwrap_or_default().array_windows().filter(|[a, b]| a.undoes(b, cause));
     let repairs: Vec<_> = repairs.map(|it| it[0].after.revision).collect();
     let is_suspect =
         |it: &&SuspectChange<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);

@@ -456,7 +456,7 @@ fn relay_node((id, entry): (&RelayId, &Entry)) -> Option<RelayNode> {
 const FIRST_PROBE_SPREAD: Duration = Duration::from_secs(5);
 /// How long an unreachable, unlisted relay is kept. The relay may only be cut off, and without an
 /// orchestrator the node might not learn its address again.
-const UNLISTED_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+const UNLISTED_LIFETIME: Duration = Duration::from_hours(24);
 
 #[cfg(test)]
 #[path = "../tests/relay_directory.rs"]

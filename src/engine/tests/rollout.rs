@@ -279,7 +279,7 @@ fn rollout_stage_waits_for_enough_requests() {
     let unclear = "too few requests to evaluate the stage: 0 of 10 for shop";
     assert_eq!(sim.decide(), Decision::Unclear(unclear.to_owned()));
 
-    let hour = Duration::from_secs(3_600);
+    let hour = Duration::from_hours(1);
     let told = |unclear| Rollout { unclear, ..sim.rollout.clone() };
     let later = hour + LEAST_TIME;
     assert!(matches!(sim.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
@@ -456,7 +456,7 @@ fn low_traffic_rollout_advances_after_stage_timeout() {
     let begun = sim.now;
     assert_eq!(sim.run(), (12, None));
     // One node, a tenth, three regions.
-    assert_eq!(sim.now.since(begun), Duration::from_secs(5 * 60));
+    assert_eq!(sim.now.since(begun), Duration::from_mins(5));
 }
 
 #[test]

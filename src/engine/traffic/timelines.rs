@@ -155,10 +155,10 @@ impl Timeline {
 }
 
 fn merge_cheapest(timeline: &mut Vec<Interval>, step: u32) {
-    let costs = timeline.windows(2).map(|pair| {
-        let length = pair[1].to - pair[0].from;
-        let age = step + 2 - pair[1].to;
-        length as f32 / age as f32 * (1.0 + CONTRAST_WEIGHT * pair[0].difference(&pair[1]))
+    let costs = timeline.array_windows().map(|[earlier, later]| {
+        let length = later.to - earlier.from;
+        let age = step + 2 - later.to;
+        length as f32 / age as f32 * (1.0 + CONTRAST_WEIGHT * earlier.difference(later))
     });
 
     if let Some((at, _)) = costs.enumerate().min_by(|one, other| one.1.total_cmp(&other.1)) {

@@ -295,7 +295,7 @@ fn id(kind: &str, name: &str) -> RuleId {
 
 /// The lifetime below which a certificate is renewed halfway through. The usual last third would be
 /// too little time to notice a failing renewal.
-const SHORT_LIFETIME: Duration = Duration::from_secs(10 * 86_400);
+const SHORT_LIFETIME: Duration = Duration::from_hours(10 * 24);
 
 #[cfg(test)]
 mod tests {

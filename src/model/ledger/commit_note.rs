@@ -80,8 +80,7 @@ fn truncate(text: &str, most: usize) -> String {
         return text.to_owned();
     }
 
-    let room = most - ELLIPSIS.len();
-    let end = (0..=room).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = text.floor_char_boundary(most - ELLIPSIS.len());
     format!("{}{ELLIPSIS}", &text[..end])
 }
 

@@ -654,13 +654,12 @@ impl LedgerContent {
 /// and are not too many.
 fn check_records(records: &[Arc<Record>], after: Revision, upto: Revision) -> Result<(), Refusal> {
     let in_range = records.iter().all(|r| r.revision > after && r.revision <= upto);
-    let in_order =
-        records.windows(2).all(|w| (w[0].revision, &w[0].id) < (w[1].revision, &w[1].id));
+    let in_order = records.array_windows().all(|[a, b]| (a.revision, &a.id) < (b.revision, &b.id));
     let bounded = records.len() <= limits::RULES + limits::RETIRED;
 
     let mut ids: Vec<&RuleId> = records.iter().map(|r| &r.id).collect();
     ids.sort_unstable();
-    let distinct = ids.windows(2).all(|w| w[0] != w[1]);
+    let distinct = ids.array_windows().all(|[a, b]| a != b);
 
     if in_range && in_order && bounded && distinct { Ok(()) } else { Err(Refusal::Malformed) }
 }
@@ -669,9 +668,8 @@ fn check_records(records: &[Arc<Record>], after: Revision, upto: Revision) -> Re
 /// have acceptable signatures.
 fn check_branches(branches: &[Branch], head: &Head, trust: &Trust) -> Result<(), Refusal> {
     let rising = branches.iter().all(|branch| branch.parent < branch.epoch);
-    let linked = branches
-        .windows(2)
-        .all(|pair| pair[0].epoch == pair[1].parent && pair[0].revision < pair[1].revision);
+    let linked =
+        branches.array_windows().all(|[a, b]| a.epoch == b.parent && a.revision < b.revision);
     let arrives = branches
         .last()
         .is_none_or(|last| last.epoch == head.epoch && last.revision < head.revision);

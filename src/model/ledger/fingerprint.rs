@@ -38,8 +38,8 @@ impl Lattice {
         let mut hasher = blake3::Hasher::new();
         let mut chunk = [0u8; 256];
         for lanes in self.0.chunks(chunk.len() / 2) {
-            for (lane, bytes) in lanes.iter().zip(chunk.chunks_exact_mut(2)) {
-                bytes.copy_from_slice(&lane.to_le_bytes());
+            for (lane, bytes) in lanes.iter().zip(chunk.as_chunks_mut().0) {
+                *bytes = lane.to_le_bytes();
             }
             hasher.update(&chunk);
         }
@@ -53,8 +53,8 @@ impl Lattice {
 
         let mut stretched = [0u8; LANES * 2];
         element.finalize_xof().fill(&mut stretched);
-        for (lane, bytes) in self.0.iter_mut().zip(stretched.chunks_exact(2)) {
-            *lane = join(*lane, u16::from_le_bytes([bytes[0], bytes[1]]));
+        for (lane, bytes) in self.0.iter_mut().zip(stretched.as_chunks().0) {
+            *lane = join(*lane, u16::from_le_bytes(*bytes));
         }
     }
 }

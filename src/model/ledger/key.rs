@@ -120,7 +120,7 @@ impl PublicKey {
         }
 
         let mut key = [0u8; 32];
-        for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in key.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).ok()?;
             *byte = u8::from_str_radix(digits, 16).ok()?;
         }

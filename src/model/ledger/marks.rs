@@ -16,7 +16,7 @@ use crate::record_kind::{RETIRED_KEY, RecordKind, TOKEN};
 use crate::text::hex::hex;
 
 /// The longest lifetime of a credential, plus a margin of some days.
-const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
+const MAX_CREDENTIAL_AGE: Duration = Duration::from_hours(400 * 24);
 
 /// The id of the record that revokes all earlier credentials of a person or a program.
 pub fn revocation_of_person(name: &str) -> Option<RuleId> {

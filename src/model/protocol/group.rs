@@ -16,7 +16,7 @@ use crate::moment::{WallTime, millis};
 use crate::reports::expiry::is_ending;
 
 /// How long the orchestrator remembers a lost node of a group.
-pub const LOST_RETENTION: Duration = Duration::from_secs(15 * 60);
+pub const LOST_RETENTION: Duration = Duration::from_mins(15);
 /// The maximum length of a group name. It leaves room for the dash and the key hash that complete a
 /// node name.
 pub const MAX_NAME_LENGTH: usize = 63 - 1 - KEY_CHARACTERS;

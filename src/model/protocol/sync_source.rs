@@ -16,7 +16,7 @@ use crate::words;
 pub const MARKER: &str = "sync.";
 /// The valid values of `--heartbeat-timeout`.
 pub const HEARTBEAT_TIMEOUTS: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(86_400);
+    Duration::from_secs(1)..=Duration::from_hours(24);
 /// Maximum warnings in one heartbeat.
 pub const MAX_WARNINGS: usize = 20;
 

@@ -7,7 +7,7 @@ use crate::rule::{FilterSettings, Rule, same};
 
 /// The default `timeouts.idle` for forwarded connections. It is long because clients of databases
 /// and brokers keep idle connections open.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The settings of a `passthrough` or `tcp` filter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,7 +23,7 @@ const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
 /// The shortest refresh interval, which limits the load on the issuer.
 const MIN_REFRESH: Duration = Duration::from_secs(10);
 /// The longest refresh interval, which limits how long a withdrawn key is accepted.
-const MAX_REFRESH: Duration = Duration::from_secs(3_600);
+const MAX_REFRESH: Duration = Duration::from_hours(1);
 /// The pause after the first failed fetch. It doubles with each further failure.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// The longest pause between retries while the node has no keys.

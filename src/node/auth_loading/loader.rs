@@ -19,7 +19,7 @@ use crate::disk;
 
 /// How often stored keys that no rule uses are deleted. The first cleanup also waits this long,
 /// because a starting node may not have its rules yet.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
+const CLEANUP_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Keeps the users and keys that rules authenticate with up to date.
 pub(crate) struct AuthLoader {

@@ -34,7 +34,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a renewal is tried while the certificate has expired.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between renewals of a certificate whose validity begins in the future.
-const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);
+const NOT_YET_VALID_DELAY: Duration = Duration::from_hours(1);
 /// The shortest time between two warnings about the same failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 

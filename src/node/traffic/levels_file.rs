@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3_600);
+    const HOUR: Duration = Duration::from_hours(1);
 
     fn level(id: u8, remaining: Duration) -> BucketLevel {
         let limit = RateLimit { count: 60, window: HOUR, burst: 60 };

@@ -60,7 +60,7 @@ impl instant_acme::HttpClient for AuthorityClient {
         let client = self.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let body = body.collect().await.map_err(|error| Error::Other(error.into()))?;
+            let Ok(body) = body.collect().await;
             let response = client.fetch(Request::from_parts(head, body.to_bytes())).await?;
             Ok(BytesResponse::from(response.map(Full::new)))
         })

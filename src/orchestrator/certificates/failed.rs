@@ -114,7 +114,7 @@ pub(super) fn problem_message(problem: &Problem) -> String {
 /// The phrases in Let's Encrypt's messages that identify a rate limit of the whole account.
 const ACCOUNT_LIMITS: [&str; 2] = ["too many new orders", "too many new registrations"];
 /// The pause when a CA does not say for how long its rate limit lasts.
-const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(3_600);
+const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_hours(1);
 
 #[cfg(test)]
 mod tests {

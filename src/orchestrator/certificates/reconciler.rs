@@ -33,7 +33,7 @@ use crate::shared::OrchestratorContext;
 /// How many orders may run at one time.
 const MAX_ATTEMPTS: usize = 4;
 /// The longest sleep while no order is due.
-const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
+const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 /// The longest pause of all orders after the account has hit a rate limit of the CA.
 const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(300);
 /// The interval for polling a condition, such as whether nodes have the newest records. It also
@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for nodes to activate new records, such as a new name.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause before a key change or a revocation is tried again.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
+const MAX_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 /// The state of an orchestrator that orders certificates.
 pub(crate) struct CertificateReconciler {

@@ -17,8 +17,8 @@ use super::replacement::restore_postponed;
 use super::writing::{put, write};
 use crate::indexes::certificate_records::HeldName;
 
-const HOUR: Duration = Duration::from_secs(3_600);
-const DAY: Duration = Duration::from_secs(86_400);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Fetches the renewal window of each certificate at least once a day, until the orchestrator
 /// stops.

@@ -22,7 +22,7 @@ use crate::indexes::ledger_index::LedgerIndex;
 
 /// How many hosts are checked and added at one time.
 const MAX_NEW_HOSTS: usize = 32;
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
 /// orchestrator stops.

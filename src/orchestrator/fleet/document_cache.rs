@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(read(DocumentReader::Dashboard, 1), "1");
         // However slowly this test runs, the document does not expire.
         cache.last.lock().unwrap().get_mut(&whole).unwrap().expires_at =
-            clock.now() + Duration::from_secs(3_600);
+            clock.now() + Duration::from_hours(1);
         assert_eq!(read(DocumentReader::Dashboard, 2), "1");
         assert_eq!(read(DocumentReader::Command, 2), "2");
         assert_eq!(read(DocumentReader::Command, 3), "3");

@@ -26,7 +26,7 @@ use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 /// How long the rules of different `home` regions may differ before a warning. They differ for a
 /// while whenever a change is deployed to one cluster after another.
-const MAX_DIFFERENCE_AGE: Duration = Duration::from_secs(3_600);
+const MAX_DIFFERENCE_AGE: Duration = Duration::from_hours(1);
 /// The maximum number of problems about differing `home` rules.
 const MAX_LISTED: usize = 20;
 

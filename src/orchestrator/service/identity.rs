@@ -329,7 +329,7 @@ pub(super) fn author<T>(request: &Request<T>) -> String {
 }
 
 /// How long a node's certificate is valid. The node renews it after two thirds of this time.
-pub(crate) const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_hours(7 * 24);
 /// The minimum time between two log messages about refused joins.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of orchestrators that a join token names.

@@ -22,7 +22,7 @@ use tradewind_rules::schema::text;
 
 use crate::identity::{ClusterIdentity, LOCAL};
 
-const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(366 * 24);
 /// The maximum length of a token's chain of issuers, so that the token fits into a cookie.
 const MAX_ISSUERS: usize = 8;
 

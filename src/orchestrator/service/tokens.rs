@@ -28,7 +28,7 @@ use crate::identity::LOCAL;
 const MAX_TEAM_TOKENS: usize = 1_000;
 /// How long the record of a group token is kept after the token expires. The group's nodes may run
 /// for another week, and `revoke` needs the record to recognise their names.
-const GROUP_RECORD_RETENTION: Duration = Duration::from_secs(30 * 86_400);
+const GROUP_RECORD_RETENTION: Duration = Duration::from_hours(30 * 24);
 /// The maximum number of expired records that are removed each time a token is issued.
 const MAX_REMOVALS: usize = 100;
 /// The number of tokens on one page. Even the largest tokens then stay below the 4 MiB that gRPC

@@ -215,7 +215,8 @@ fn parse_hex(text: &str) -> Option<Vec<u8>> {
         return None;
     }
 
-    let digits = text.as_bytes().chunks_exact(2).map(|digits| std::str::from_utf8(digits).ok());
+    let digits =
+        text.as_bytes().as_chunks::<2>().0.iter().map(|digits| std::str::from_utf8(digits).ok());
     digits.map(|digits| u8::from_str_radix(digits?, 16).ok()).collect()
 }
 

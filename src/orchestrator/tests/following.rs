@@ -335,7 +335,7 @@ async fn lagging_follower_still_receives_beacons() {
     slow.reach(0).await;
 
     let writing = async {
-        for number in 0u16.. {
+        for number in 0..=u16::MAX {
             let mut request = put("a", 9001);
             let targets = &mut request.rule.as_mut().unwrap().data.as_mut().unwrap().targets;
             let first = targets[0].clone();

@@ -260,4 +260,4 @@ const LINKS: usize = 16;
 /// The file that holds the next CA's key during a rotation.
 const NEXT: &str = "authority.key.new";
 /// The tolerated difference between the clocks of two machines.
-pub const SKEW: Duration = Duration::from_secs(3_600);
+pub const SKEW: Duration = Duration::from_hours(1);

@@ -162,7 +162,7 @@ mod tests {
 
     /// A watch for which all files are old.
     fn watch(directory: &Path, files: &[PathBuf]) -> FileWatch {
-        let later = SystemTime::now() + Duration::from_secs(3_600);
+        let later = SystemTime::now() + Duration::from_hours(1);
         FileWatch::at(&[directory.to_path_buf()], files.to_vec(), later)
     }
 

@@ -22,7 +22,7 @@ use crate::transport::stall::Stall;
 ///
 /// With the higher limit, writes to a slow client block for longer. In this time, even a client
 /// that reads 2 kB a second makes room for the content of another pipe.
-const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
+const LONG_PAUSE: Duration = Duration::from_mins(15);
 /// The limit of unsent bytes in a socket that receives spliced data. It leaves room for the content
 /// of a whole pipe while the client keeps up. Sending that content in several parts costs 50 % more
 /// CPU time.

@@ -158,7 +158,7 @@ impl<'r> Sender<'r> {
 impl<'r> WaitingGuard<'r> {
     fn below_limit(waiting: &'r AtomicU16) -> Option<WaitingGuard<'r>> {
         waiting
-            .fetch_update(Relaxed, Relaxed, |count| (count < MAX_WAITING).then_some(count + 1))
+            .try_update(Relaxed, Relaxed, |count| (count < MAX_WAITING).then_some(count + 1))
             .ok()?;
         Some(WaitingGuard(waiting))
     }

@@ -16,7 +16,7 @@ use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::{Route, Table};
 
 /// How long a version is remembered after it was replaced.
-const RETENTION: Duration = Duration::from_secs(3_600);
+const RETENTION: Duration = Duration::from_hours(1);
 /// The maximum number of remembered rule versions.
 const VERSIONS_MAX: usize = 1_000;
 /// The memory limit for the regular expressions of previous versions. A version that does not fit

@@ -138,7 +138,7 @@ impl<T> Publisher<T> {
 mod tests {
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3_600);
+    const HOUR: Duration = Duration::from_hours(1);
 
     /// Publishes the number of each load, which takes `time`.
     fn counting(time: Duration) -> AuthSource<u32> {

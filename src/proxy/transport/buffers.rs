@@ -39,7 +39,7 @@ impl Buffers {
 
     fn hold_leaving(self: &Arc<Self>, bytes: usize, reserve: usize) -> Option<BufferReservation> {
         let take = |left: usize| left.checked_sub(bytes).filter(|left| *left >= reserve);
-        self.left.fetch_update(Relaxed, Relaxed, take).ok()?;
+        self.left.try_update(Relaxed, Relaxed, take).ok()?;
         Some(BufferReservation { buffers: self.clone(), bytes })
     }
 }

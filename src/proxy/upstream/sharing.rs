@@ -24,7 +24,7 @@ pub(crate) const MAX_HEAD_TRIALS: usize = 32;
 pub(crate) const MAX_EXCLUSIVE_CONNECTIONS: usize = 256;
 /// How long sharing is suspended. Resuming it risks other clients' requests again, whereas a
 /// suspension costs no more than HTTP/1.1 does.
-pub(crate) const SUSPENSION: Duration = Duration::from_secs(3_600);
+pub(crate) const SUSPENSION: Duration = Duration::from_hours(1);
 
 /// How a connection is used at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -111,7 +111,7 @@ fn measured_latency_overrides_optimistic_peer_report() {
 
     let prior = triangulate(&[PeerReport { row: &row, rtt: Duration::ZERO }]).unwrap();
     let (cell, selector) = (TargetCell::new(None), Selector::default());
-    let mut now = start() + Duration::from_secs(3600);
+    let mut now = start() + Duration::from_hours(1);
     cell.import(&prior, now);
     selector.import(prior.svc_ms);
 
@@ -164,7 +164,7 @@ fn assert_priors_fade(rows: &[(LatencyInfoRow, Duration)]) {
     let reports: Vec<PeerReport<'_>> =
         rows.iter().map(|(row, rtt)| PeerReport { row, rtt: *rtt }).collect();
     let (cell, selector) = (TargetCell::new(None), Selector::default());
-    let mut now = start() + Duration::from_secs(3600);
+    let mut now = start() + Duration::from_hours(1);
     if let Some(prior) = triangulate(&reports) {
         cell.import(&prior, now);
         selector.import(prior.svc_ms);

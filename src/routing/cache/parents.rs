@@ -214,7 +214,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// The time after which a failed measurement is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a measurement is kept after it was due to be repeated.
-const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+const MEASUREMENT_LIFETIME: Duration = Duration::from_hours(24);
 /// The smallest difference between round trips that is not treated as noise.
 const MIN_GAIN: Duration = Duration::from_millis(2);
 /// The extra round-trip time that is always acceptable for using a parent.

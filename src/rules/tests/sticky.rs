@@ -58,7 +58,7 @@ fn first_usable_sticky_cookie_selects_target() {
 
 #[test]
 fn sticky_cookie_is_renewed_after_half_its_max_age() {
-    let (values, hour) = (values(None, &[address(80, None)]), Duration::from_secs(3_600));
+    let (values, hour) = (values(None, &[address(80, None)]), Duration::from_hours(1));
     let header = values.set_cookie(&settings(Some(hour)), 0, true, WallTime(7_000_500));
     let (cookie, attributes) = header[3..].split_once("; ").unwrap();
     assert_eq!(attributes, "Max-Age=3600; Path=/; HttpOnly; SameSite=Lax; Secure");

@@ -131,12 +131,12 @@ fn nodes_keep_serving_old_rules_after_cluster_key_loss() {
 fn fleet_with_standalone_nodes(usual: u64) -> SimulatedFleet {
     let options = Options { nodes: 6, ..Options::default() };
     let mut sim = SimulatedFleet::new(options, seed(usual));
-    for node in 0..6 {
-        let fleet = node < 4;
-        sim.nodes[node].config.seeds = vec![address(if fleet { 0 } else { 4 })];
+    for (index, node) in sim.nodes.iter_mut().enumerate() {
+        let fleet = index < 4;
+        node.config.seeds = vec![address(if fleet { 0 } else { 4 })];
         if !fleet {
-            sim.nodes[node].config.trusted.clear();
-            sim.nodes[node].config.orchestrators.clear();
+            node.config.trusted.clear();
+            node.config.orchestrators.clear();
         }
     }
     sim.put("a", "fleet");

@@ -99,10 +99,10 @@ fn orchestrator_connects_isolated_regions() {
 fn fixed_topology_uses_only_configured_neighbours() {
     let options = Options { nodes: 6, ..Options::default() };
     let mut sim = SimulatedFleet::new(options, seed(22));
-    for index in 0..6 {
+    for (index, node) in sim.nodes.iter_mut().enumerate() {
         let next = address((index + 1) % 6);
         let last = address((index + 5) % 6);
-        sim.nodes[index].config.topology = Topology::Fixed(vec![next, last]);
+        node.config.topology = Topology::Fixed(vec![next, last]);
     }
     sim.start_all();
     sim.run(SECOND * 30);

@@ -106,7 +106,7 @@ impl Authority {
         let acceptor = acceptor(&issuer);
         let state = State {
             nodes: Vec::new(),
-            life: Duration::from_secs(90 * 86_400),
+            life: Duration::from_hours(90 * 24),
             window: None,
             holds: false,
             refusal: None,

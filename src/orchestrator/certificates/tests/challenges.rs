@@ -37,7 +37,7 @@ async fn failed_http_order_does_not_delay_dns_challenge() {
     authority.state().holds = true;
     let mut acme = settings(&authority);
     // If that failure were recorded, the next attempt would come too late for this test.
-    acme.pace.retry = std::time::Duration::from_secs(3_600);
+    acme.pace.retry = std::time::Duration::from_hours(1);
     let options = OrchestratorOptions {
         advertise: Some("127.0.0.1".to_owned()),
         acme: Some(acme),

@@ -51,7 +51,7 @@ impl SymptomCounters {
     /// Whether a request that begins now is sampled.
     #[inline]
     pub(in crate::telemetry) fn claims_sample(&self) -> bool {
-        self.wanted_samples.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.wanted_samples.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Adds a sampled request that has ended.

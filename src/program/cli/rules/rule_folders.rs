@@ -163,7 +163,7 @@ fn values_of_id_keys(text: &str) -> Vec<String> {
     let words = Vec::from_iter(
         lines.flat_map(|line| line.split(is_separator)).filter(|word| !word.is_empty()),
     );
-    words.windows(2).filter(|pair| pair[0] == "id").map(|pair| pair[1].to_owned()).collect()
+    words.array_windows().filter(|[key, _]| *key == "id").map(|[_, id]| (*id).to_owned()).collect()
 }
 
 fn is_rule_file(path: &Path) -> bool {

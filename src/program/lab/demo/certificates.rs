@@ -16,7 +16,7 @@ use tradewind_platform::identity::name::{Identity, Role};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
 
-const LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
+const LIFETIME: Duration = Duration::from_hours(365 * 24);
 
 /// The CA of one demo.
 pub(super) struct RelayAuthority {

@@ -10,7 +10,7 @@ use tradewind_model::lock::Locked;
 use crate::lab::distances::SimulatedDistances;
 
 /// The delay of a cut link. It is so long that connections over the link are lost for good.
-const CUT_LINK_DELAY: Duration = Duration::from_secs(24 * 3_600);
+const CUT_LINK_DELAY: Duration = Duration::from_hours(24);
 
 pub(super) struct SimulatedLinks {
     distances: SimulatedDistances,

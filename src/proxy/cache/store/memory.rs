@@ -64,7 +64,7 @@ impl Memory {
     fn take(&self, bytes: u64) -> bool {
         let limit = self.limit();
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
-        self.used.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.used.try_update(Relaxed, Relaxed, add).is_ok()
     }
 }
 
@@ -83,7 +83,7 @@ impl MemoryCharge {
 
         let half = memory.limit() / 2;
         let add = |grown: u64| grown.checked_add(bytes).filter(|sum| *sum <= half);
-        if memory.grown.fetch_update(Relaxed, Relaxed, add).is_err() {
+        if memory.grown.try_update(Relaxed, Relaxed, add).is_err() {
             return false;
         }
 

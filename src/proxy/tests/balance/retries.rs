@@ -182,7 +182,7 @@ fn retries_are_limited_by_budget() {
     let mut rule = retried(&[origin.address], 2, &[RetryOn::Status(503)]);
     rule.retry.budget.ratio = 0.2;
     rule.retry.budget.min_per_second = 0;
-    rule.retry.budget.window = Duration::from_secs(3_600);
+    rule.retry.budget.window = Duration::from_hours(1);
     let proxy = TestProxy::start(rule);
 
     for _ in 0..50 {
@@ -319,8 +319,8 @@ fn trial_request_to_ejected_target_times_out_early() {
     let (first, second) = (Origin::start(ill), Origin::start(ok));
     let mut rule = retried(&[first.address, second.address], 2, &[RetryOn::Status(504)]);
     rule.balance = Balance::First;
-    rule.timeouts.per_try = Duration::from_secs(3_600);
-    rule.timeouts.request = Duration::from_secs(3_600);
+    rule.timeouts.per_try = Duration::from_hours(1);
+    rule.timeouts.request = Duration::from_hours(1);
     rule.health.outlier.consecutive = 2;
     rule.health.outlier.eject_for = Duration::from_millis(10);
     let proxy = TestProxy::start(rule);

@@ -275,7 +275,7 @@ fn stalled_http2_uploads_do_not_exhaust_connection_window() {
 
     let far = "127.0.0.1:1".parse().unwrap();
     let distance: Distance = Arc::new(|to: &TargetAddress| match to.port {
-        1 => Duration::from_secs(3_600),
+        1 => Duration::from_hours(1),
         _ => Duration::ZERO,
     });
     let setup = Setup { distance: Some(distance), ..Setup::default() };

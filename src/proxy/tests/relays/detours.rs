@@ -196,8 +196,8 @@ fn waiting_request_uses_newly_discovered_detour() {
 fn pending_connection_abandons_relay_that_fails_probe() {
     let origin = Origin::start(echo);
     let mut rule = only_from_sin(&[origin.address]);
-    rule.timeouts.connect = Duration::from_secs(3_600);
-    rule.timeouts.request = Duration::from_secs(3_600);
+    rule.timeouts.connect = Duration::from_hours(1);
+    rule.timeouts.request = Duration::from_hours(1);
     let sin = relay(rule.clone(), &Arc::default());
     let iad = transit(&[address(&sin)], &Arc::default(), |_| ());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -27,7 +27,7 @@ use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
 
 const OFTEN: Duration = Duration::from_millis(200);
-const RARELY: Duration = Duration::from_secs(3_600);
+const RARELY: Duration = Duration::from_hours(1);
 
 /// A rule without retries, whose targets in `sin` have a health check.
 fn checked(origins: &[&Origin], balance: Balance, interval: Duration) -> Rule {

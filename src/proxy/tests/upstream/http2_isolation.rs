@@ -61,7 +61,7 @@ impl StrictTarget {
         let shared = state.clone();
         let accepting = async move {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 tokio::spawn(serve(stream, number, shared.clone(), tx.clone()));
             }

@@ -55,7 +55,7 @@ impl Http2Origin {
         std::thread::spawn(move || {
             run(async move {
                 let listener = TcpListener::from_std(listener).unwrap();
-                for number in 0.. {
+                for number in 0..usize::MAX {
                     let (stream, _) = listener.accept().await.unwrap();
                     let (said, answer) = (said.clone(), answer.clone());
                     tokio::spawn(async move {

@@ -128,7 +128,7 @@ impl Output {
 }
 
 fn set_initial_window(settings: &mut [u8]) {
-    for setting in settings.chunks_exact_mut(SETTING_BYTES) {
+    for setting in settings.as_chunks_mut::<SETTING_BYTES>().0 {
         let (identifier, value) = setting.split_at_mut(INITIAL_WINDOW_SIZE.len());
         if *identifier == INITIAL_WINDOW_SIZE {
             value.copy_from_slice(&BASE_WINDOW.to_be_bytes());

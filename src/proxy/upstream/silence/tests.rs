@@ -76,7 +76,7 @@ async fn idle_or_blocked_peer_keeps_its_connection() {
 
         let mut endless = tokio::io::repeat(0);
         let upload = tokio::io::copy(&mut endless, &mut near);
-        assert!(timeout(Duration::from_secs(3_600), upload).await.is_err());
+        assert!(timeout(Duration::from_hours(1), upload).await.is_err());
         assert!(near.missed_acknowledgements().is_some(), "bytes wait for the peer");
     };
     LocalSet::new().run_until(test).await;

@@ -77,7 +77,7 @@ impl SilenceWatcher {
     pub(crate) async fn run(&self) {
         let mut entries: Vec<Entry> = Vec::new();
         let mut comparisons = HashMap::new();
-        for round in 0_usize.. {
+        for round in 0..usize::MAX {
             if entries.is_empty() {
                 self.has_connections.notified().await;
             }

@@ -103,7 +103,7 @@ impl<const N: u32> UnansweredCount<N> {
 
     pub(crate) fn remove(&self) {
         // The update fails harmlessly if a response has just reset the count.
-        let _ = self.count.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+        let _ = self.count.try_update(Relaxed, Relaxed, |count| count.checked_sub(1));
     }
 
     pub(crate) fn clear(&self) {

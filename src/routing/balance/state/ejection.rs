@@ -191,8 +191,8 @@ impl Ejection {
         // Begin the pause, or prolong it.
         let pause = pause.min(failure.outlier.eject_for);
         let until = (now + pause).as_nanos();
-        let longer = |phase: u64| Some((phase >> 1).max(until) << 1 | NEEDS_SUCCESS);
-        let (Ok(before) | Err(before)) = self.phase.fetch_update(Relaxed, Relaxed, longer);
+        let longer = |phase: u64| (phase >> 1).max(until) << 1 | NEEDS_SUCCESS;
+        let before = self.phase.update(Relaxed, Relaxed, longer);
 
         // Reset the counters for the trial and the slow start that follow.
         self.sending_before.store(self.sending.load(Relaxed), Relaxed);

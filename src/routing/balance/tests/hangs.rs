@@ -206,7 +206,7 @@ fn old_hang_does_not_trigger_later_failover() {
     for (until, cell, attempt) in clients.waiting.drain(..) {
         cell.end(attempt, until, ABANDONED, selector, outlier, 0.5);
     }
-    *now = *now + Duration::from_secs(3_600);
+    *now = *now + Duration::from_hours(1);
 
     assert!(!clients.send(2, "/orders", |_| true).contains(&1));
     assert!(!clients.send(10, "/orders", |_| false).contains(&1));

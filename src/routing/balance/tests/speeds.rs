@@ -104,7 +104,7 @@ fn cold_target_warms_up_after_undetected_restart() {
 fn burst_after_idle_period_stays_on_nearby_target() {
     let mut rule = TwoTargets::new();
     rule.cells[0] = TargetCell::new(Some(ms(170.0)));
-    rule.now = rule.now + Duration::from_secs(3_600);
+    rule.now = rule.now + Duration::from_hours(1);
 
     for _ in 0..6 {
         assert_eq!(choose(&rule.cells, &[1, 1], &rule.selector, rule.now, 1), Picked::Target(1));

@@ -231,7 +231,7 @@ pub(super) fn decode(text: &str) -> String {
 /// Decodes the percent-encoded UTF-8 character at the start of `text`.
 fn encoded_character(text: &[u8]) -> Option<char> {
     let mut bytes = [0; 4];
-    for (index, escape) in text.chunks_exact(3).take(bytes.len()).enumerate() {
+    for (index, escape) in text.as_chunks::<3>().0.iter().take(bytes.len()).enumerate() {
         let [b'%', high, low] = *escape else { return None };
         let digit = |digit: u8| char::from(digit).to_digit(16);
         bytes[index] = u8::try_from(digit(high)? * 16 + digit(low)?).ok()?;

@@ -139,7 +139,7 @@ fn nested_fields<'l>(
     }
 
     let meaning = |destination: &CandidateField<'_>| vocabulary::name_of(destination.message);
-    let is_unique = found.windows(2).all(|pair| meaning(&pair[0]) == meaning(&pair[1]));
+    let is_unique = found.array_windows().all(|[a, b]| meaning(a) == meaning(b));
     found.retain(|destination| is_unique || destination.route.len() == 1);
 
     let mapping = document.at(&level.at);

@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn passthrough_accepts_connection_level_settings() {
-        assert_eq!(read(&json!({}), &[]), Ok(Duration::from_secs(3_600)));
+        assert_eq!(read(&json!({}), &[]), Ok(Duration::from_hours(1)));
         let fields = json!({
             "balance": { "policy": "hash", "hash": { "clientIp": true } },
             "timeouts": { "connect": "1s", "idle": "2m", "total": "24h" },

@@ -16,13 +16,13 @@ use tradewind_platform::identity::name::Role;
 
 use super::setting::{TokenHolder, TokenPermissions, TokenSecret};
 
-pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+pub(super) const TOKEN_LIFETIME: Duration = Duration::from_hours(90 * 24);
 /// A token is renewed when its remaining lifetime falls below this. It therefore stays valid during
 /// an outage of the orchestrator of up to this length.
-const RENEWAL_MARGIN: Duration = Duration::from_secs(60 * 86_400);
+const RENEWAL_MARGIN: Duration = Duration::from_hours(60 * 24);
 /// A token of previous settings is removed when its remaining lifetime falls below this. That is a
 /// day after its renewal was due, so no orchestrator uses those settings any more.
-const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
+const REMOVAL_MARGIN: Duration = Duration::from_hours(59 * 24);
 
 /// The parsed contents of a token in a Secret.
 pub(super) struct StoredToken {

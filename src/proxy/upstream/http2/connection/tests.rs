@@ -168,7 +168,7 @@ async fn keepalive_pings_stay_within_grpc_server_limit() {
             }
         });
 
-        let hour = Duration::from_secs(3_600);
+        let hour = Duration::from_hours(1);
         let answer = poll_fn(|cx| exchange.poll_head(cx));
         assert!(tokio::time::timeout(hour, answer).await.is_err(), "it is still waited for");
 

@@ -75,9 +75,7 @@ impl PassiveHealth {
         let left = self.in_flight.fetch_sub(1, Relaxed).wrapping_sub(1);
         if self.lost.load(Relaxed) > 0 {
             let was_lost = u32::from(self.is_lost(begun));
-            let fewer = |lost: u32| Some(lost.saturating_sub(was_lost).min(left));
-            // The update cannot fail, because the closure always returns a value.
-            let _ = self.lost.fetch_update(Relaxed, Relaxed, fewer);
+            self.lost.update(Relaxed, Relaxed, |lost| lost.saturating_sub(was_lost).min(left));
         }
     }
 
