@@ -12,7 +12,7 @@ pub(super) struct Flows<K>(Vec<(K, FlowCounts)>);
 pub(super) struct FlowCounts {
     pub(super) attempts: Attempts,
     /// The buckets of `Latencies` that are not empty, with their counts.
-    buckets: SmallVec<[(u8, u32); 2]>,
+    buckets: SmallVec<(u8, u32), 2>,
 }
 
 impl<K> Default for Flows<K> {

@@ -26,8 +26,8 @@ pub struct RuleLists<'a> {
 /// The parts of a summary that concern one rule.
 #[derive(Default)]
 pub(crate) struct RuleReport<'a> {
-    pub(crate) traffic: SmallVec<[&'a RuleTraffic; 1]>,
-    pub(crate) outcomes: SmallVec<[&'a RuleOutcomes; 1]>,
+    pub(crate) traffic: SmallVec<&'a RuleTraffic, 1>,
+    pub(crate) outcomes: SmallVec<&'a RuleOutcomes, 1>,
     pub(crate) refusals: Option<&'a RuleRefusals>,
     pub(crate) auth_failure: Option<&'a str>,
     pub(crate) site: Option<&'a SiteRequests>,

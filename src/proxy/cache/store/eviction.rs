@@ -6,8 +6,7 @@
 //!
 //! The room for entries changes with running fetches, slow readers and memory pressure. To shrink
 //! the room, each shard has a pinned placeholder item that takes up the unavailable capacity.
-//! `Cache::set_capacity` cannot be used for this: each call rounds down the number of evicted ids
-//! that are remembered, until none is left.
+//! `Cache::set_capacity` cannot be used for this, because it does not return what it evicts.
 
 use std::hash::RandomState;
 
@@ -19,12 +18,6 @@ use super::key::CacheKey;
 /// The smallest shard, which still has room for several entries of the largest size.
 const MIN_SHARD_BYTES: u64 = 32 << 20;
 const MAX_SHARDS: u64 = 64;
-/// The size of a typical entry, used to estimate the number of entries. `quick_cache` remembers
-/// half that number of evicted ids.
-const USUAL_ENTRY_BYTES: u64 = 16 << 10;
-/// The lowest estimate of items per shard that is passed to `quick_cache`. With a lower one, it
-/// would reduce the number of shards.
-const MIN_ITEMS_PER_SHARD: u64 = 32;
 
 /// The order in which entries are evicted.
 pub(super) struct EvictionPolicy {
@@ -54,15 +47,11 @@ struct EvictionHooks;
 impl EvictionPolicy {
     pub(super) fn new(capacity: u64) -> EvictionPolicy {
         let shards = 1 << (capacity / MIN_SHARD_BYTES).clamp(1, MAX_SHARDS).ilog2();
-        let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let options = OptionsBuilder::new()
-            .shards(count(shards))
+            .shards(shards)
             .weight_capacity(capacity)
-            .estimated_items_capacity(count(
-                (capacity / USUAL_ENTRY_BYTES).max(shards * MIN_ITEMS_PER_SHARD),
-            ))
             .build()
-            .expect("both capacities are set");
+            .expect("the capacity is set");
         let items = Cache::with_options(options, EvictionHooks, RandomState::new(), EvictionHooks);
 
         let id_in_shard = |shard: usize| {

@@ -43,7 +43,7 @@ impl Eligible<'_> {
         }
 
         // Set aside the targets that have clearly more errors than the others.
-        let loads: SmallVec<[TargetLoad; FEW_TARGETS]> =
+        let loads: SmallVec<TargetLoad, FEW_TARGETS> =
             targets.iter().map(|index| self.loaded(*index, factors.of(*index), streams)).collect();
         let errors: f64 = loads.iter().map(|one| one.errors.likely).sum();
         let is_suspect = |one: &&TargetLoad| is_suspect(one.errors, errors, loads.len());

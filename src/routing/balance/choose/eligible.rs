@@ -17,7 +17,7 @@ use crate::balance::scaling::gcd;
 use crate::balance::state::selector::Selector;
 
 /// Indexes of candidates.
-pub(crate) type Targets = SmallVec<[usize; FEW_TARGETS]>;
+pub(crate) type Targets = SmallVec<usize, FEW_TARGETS>;
 
 /// Up to this many targets, a choice examines all of them and keeps its lists on the stack.
 pub(crate) const FEW_TARGETS: usize = 32;
@@ -36,7 +36,7 @@ pub(crate) struct Eligible<'a> {
     pub(crate) now: Moment,
     /// The usable targets, all with the fitness `DueForTrial` or better. The replicas of a host
     /// name are adjacent.
-    pub(crate) targets: SmallVec<[Usable; FEW_TARGETS]>,
+    pub(crate) targets: SmallVec<Usable, FEW_TARGETS>,
     /// For each candidate, how many usable replicas share the weight of its host name. Empty if no
     /// weight is shared.
     pub(crate) replica_counts: Vec<u16>,

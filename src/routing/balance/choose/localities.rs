@@ -52,8 +52,8 @@ pub(crate) struct Localities<'a> {
     pub(crate) eligible: &'a Eligible<'a>,
     pub(crate) selector: &'a Selector,
     /// For each eligible target, the index of its offer.
-    offer_of: SmallVec<[usize; FEW_TARGETS]>,
-    pub(crate) offers: SmallVec<[LocalityOffer; 6]>,
+    offer_of: SmallVec<usize, FEW_TARGETS>,
+    pub(crate) offers: SmallVec<LocalityOffer, 6>,
     pub(crate) factors: SlowFactors,
     /// The group whose estimates the rule follows, if it has several localities.
     pub(super) group: Option<Arc<RuleGroup>>,

@@ -33,7 +33,7 @@ pub(crate) struct BalanceChoice<'a> {
     /// The targets to which the request was already sent.
     pub(super) tried: &'a [usize],
     pub(super) now: Moment,
-    pub(super) fitness: SmallVec<[Fitness; FEW_TARGETS]>,
+    pub(super) fitness: SmallVec<Fitness, FEW_TARGETS>,
     /// The candidates that are counted as targets: one for each host name.
     pub(super) counted: Targets,
     /// The counted candidates that have a weight and whose priority is in use.
@@ -58,7 +58,7 @@ impl<'a> BalanceChoice<'a> {
 
         // Rate all candidates, and reduce each host name to its best replica.
         let rate = |(at, candidate)| Fitness::of(candidate, &criteria, (at, tried), now);
-        let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(rate).collect();
+        let mut fitness: SmallVec<_, _> = candidates.iter().enumerate().map(rate).collect();
         let is_one_name = is_one_name(candidates);
         let counted = if is_one_name {
             (0..candidates.len()).collect()

@@ -218,7 +218,7 @@ impl BalanceChoice<'_> {
     }
 
     /// The best fitness of each set, by its `slot`.
-    fn best_of_sets(&self, all: impl Iterator<Item = (usize, Fitness)>) -> SmallVec<[Fitness; 16]> {
+    fn best_of_sets(&self, all: impl Iterator<Item = (usize, Fitness)>) -> SmallVec<Fitness, 16> {
         let mut best = SmallVec::new();
         for (slot, fitness) in all.map(|(index, fitness)| (self.slot(index), fitness)) {
             best.resize(best.len().max(slot + 1), Fitness::Down);

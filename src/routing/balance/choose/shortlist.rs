@@ -70,7 +70,7 @@ impl Shortlist {
         // While the cached list is valid, choose among a small sample of it.
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
             let drawn = listed.draw(criteria, steering.set, selector, rng);
-            let sample: SmallVec<[_; FEW_TARGETS]> =
+            let sample: SmallVec<_, FEW_TARGETS> =
                 drawn.iter().map(|index| candidate(*index)).collect();
 
             // The list is stale if a sampled target is no longer in service.
@@ -94,7 +94,7 @@ impl Shortlist {
         }
 
         // Otherwise examine all targets, and rebuild the list if it is stale.
-        let all: SmallVec<[_; FEW_TARGETS]> = (0..count).map(candidate).collect();
+        let all: SmallVec<_, FEW_TARGETS> = (0..count).map(candidate).collect();
         if is_stale {
             // List the full targets too, because they soon have room again.
             let idle =
@@ -125,7 +125,7 @@ impl Shortlist {
             return Some(ChosenSet { number: listed.at_turn(turn)?.1?, turn });
         }
 
-        let all: SmallVec<[_; FEW_TARGETS]> = (0..count).map(candidate).collect();
+        let all: SmallVec<_, FEW_TARGETS> = (0..count).map(candidate).collect();
         choose_set(criteria, levels, &all, selector, now, rng)
     }
 }
@@ -210,7 +210,7 @@ impl ShortlistedTargets {
         let sampled = (SAMPLE_SIZE / localities.clone().count().max(1)).max(2);
         for (_, range) in localities {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
-                return Targets::from_elem(self.targets[at].index as usize, 1);
+                return Targets::from([self.targets[at].index as usize]);
             }
 
             let members = &self.targets[range.clone()];

@@ -77,7 +77,7 @@ impl<'a> Eligible<'a> {
             return None;
         }
 
-        let mut by_speed: SmallVec<[(f64, usize); FEW_TARGETS]> =
+        let mut by_speed: SmallVec<(f64, usize), FEW_TARGETS> =
             targets.iter().map(|index| ((-self.slowness(*index).mean()).exp(), *index)).collect();
         by_speed.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
 

@@ -81,7 +81,7 @@ impl Eligible<'_> {
         let Some(own) = available.clone().find(is_own) else { return false };
 
         let of_region = available.filter(|index| cell(*index).region() == cell(own).region());
-        let mut zones: SmallVec<[u32; 8]> = SmallVec::new();
+        let mut zones: SmallVec<u32, 8> = SmallVec::new();
         for zone in of_region.clone().map(|index| cell(index).address.zone.load(Relaxed)) {
             if !zones.contains(&zone) {
                 zones.push(zone);
