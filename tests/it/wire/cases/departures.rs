@@ -17,9 +17,8 @@ pub fn mark(case: Case) -> Case {
 const RECORD: &str = "docs/internals/decisions/0007-what-the-parser-decides.md";
 
 /// Names of cases, and what hyper and h2 do.
-pub const KNOWN: [(&str, &str); 28] = [
+pub const KNOWN: [(&str, &str); 27] = [
     ("h2-path-with-fragment", "the URI type drops the fragment"),
-    ("h2-scheme-empty", "the proxy does not use the scheme"),
     ("h2-connection-field-in-pieces", "h2 drops the field and accepts the rest of the head"),
     ("h2-te-gzip-in-pieces", "h2 drops the field and accepts the rest of the head"),
     ("h2-path-twice-in-pieces", "h2 drops the second path and accepts the rest of the head"),
