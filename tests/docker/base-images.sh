@@ -43,9 +43,8 @@ rm -rf "$root/usr/local/lib/rustlib/src" "$root/usr/local/share/doc"
 # The image has no rustup to install the llvm-profdata that packaging/pgo.sh needs.
 if ! compgen -G "$toolchain/lib/rustlib/*/bin/llvm-profdata" >/dev/null; then
     micromamba create --quiet --yes --prefix "$root/opt/llvm" --channel conda-forge \
-        "llvm-tools=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')" &&
-        ln -s /opt/llvm/bin/llvm-profdata "$root/usr/local/bin/" ||
-        echo "base-images: found no llvm-profdata for this compiler, so the image cannot build with PROFILE=pgo" >&2
+        "llvm-tools=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')"
+    ln -s /opt/llvm/bin/llvm-profdata "$root/usr/local/bin/"
 fi
 for bundle in "${SSL_CERT_FILE:-}" /etc/ssl/certs/ca-certificates.crt; do
     if [ -f "$bundle" ]; then
