@@ -308,15 +308,24 @@ impl FaultSimulation {
             self.nodes[0].connections.fault = Some(ConnectionFault::Handshake);
         }
         let visits = self.rates.map(|rate| arrivals(&mut self.rng, rate * tide));
+        // A full node turns away the clients of all rules. Sparing some would dilute the fault.
+        let is_full = matches!(self.fault, Some((Fault::Shedding | Fault::NoDescriptors, _)));
         (0..visits[SHOP]).filter(|_| !has_stopped).for_each(|_| self.visit_shop());
         for _ in 0..visits[BLOG] {
             let closes_tab = self.rng.random_bool(0.05);
             let left = closes_tab
                 .then(|| Symptom::of_leaving(Duration::from_secs(self.rng.random_range(0..3))));
             let rule = if self.has_deleted_blog() { SHOP } else { BLOG };
-            (0..20).for_each(|number| self.request(rule, left.filter(|_| number >= 5)));
+            for number in 0..20 {
+                if !(is_full && self.loses_client()) {
+                    self.request(rule, left.filter(|_| number >= 5));
+                }
+            }
         }
         for _ in 0..visits[CHAT] {
+            if is_full && self.loses_client() {
+                continue;
+            }
             let (wait, symptom) = if self.rng.random_bool(events) {
                 (self.rng.random_range(0..30), None)
             } else {
