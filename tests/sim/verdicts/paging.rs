@@ -282,7 +282,7 @@ fn missed_share(count: u64) -> f64 {
 #[test]
 #[ignore = "slow"]
 fn faults_page_on_call_but_harmless_events_do_not() {
-    let count = sized(3, 14);
+    let count = sized(3, 50);
 
     assert!(needless_share(count) <= 0.1);
     assert!(missed_share(count) <= 0.25);
