@@ -67,8 +67,11 @@ fn low_traffic_rules_follow_busy_rule_out_of_slow_region() {
         sim.run(5.0);
         near_share(&mut sim, 600.0)
     };
+
+    // The domains get only about six requests, so a run may have none.
+    let shares = seeds().map(run).filter(|share| !share.is_nan());
     let mut findings = Findings::default();
-    findings.require("share", seeds().map(run), 0.0..0.25);
+    findings.require("share", shares, 0.0..0.25);
     findings.assert_none();
 }
 
