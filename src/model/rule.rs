@@ -39,7 +39,7 @@ use crate::readiness::Drain;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 20;
+pub const RULE_FORMAT: u32 = 21;
 
 /// A routing rule: which requests it matches, how it modifies them, and how they are answered.
 #[derive(Clone, Debug, PartialEq)]
@@ -120,7 +120,7 @@ impl HostPattern {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Forwards the request to one of these targets. Invariant: addresses are unique, and the list
-    /// is empty only in a rule with pools.
+    /// is empty only in a rule with pools or a `dispatch` filter.
     Forward(Vec<Target>),
     /// Responds with a redirect.
     Redirect(Redirect),
@@ -154,11 +154,19 @@ pub struct Redirect {
     /// The new path. `None` keeps the request's path and query. Invariant: `Prefix` only if every
     /// alternative has a prefix path.
     pub path: Option<PathRewrite>,
-    /// The status: 301, 302, 303, 307 or 308.
-    pub status: u16,
+    /// The status: 301, 302, 303, 307 or 308. With `None`, it depends on the request's method.
+    pub status: Option<u16>,
     /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
     /// or `path`.
     pub templates: Option<Box<UrlTemplates>>,
+}
+
+impl Redirect {
+    /// The status for a request with this method. The default lets no client change its method to
+    /// GET and drop its body, which 302 permits (RFC 9110, section 15.4.3).
+    pub fn status_for(&self, method: &str) -> u16 {
+        self.status.unwrap_or(if matches!(method, "GET" | "HEAD") { 302 } else { 307 })
+    }
 }
 
 impl FilterSettings for Redirect {

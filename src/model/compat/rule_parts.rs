@@ -209,7 +209,7 @@ impl Redirect {
         let Redirect { scheme, host, port, path, status, templates } = self.clone();
         let keeps_port = port == Some(0);
         let port = port.filter(|_| !keeps_port);
-        current::Redirect { scheme, host, port, keeps_port, path, status, templates }
+        current::Redirect { scheme, host, port, keeps_port, path, status: Some(status), templates }
     }
 }
 

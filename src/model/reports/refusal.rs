@@ -9,6 +9,8 @@ use crate::words;
 
 /// The value of the access log's field `auth_failure` for a client whose certificate has expired.
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
+/// The value of `auth_failure` for a token with `aud`, if the `jwt` filter names no audience.
+pub const AUDIENCE_NOT_CONFIGURED: &str = "audience_not_configured";
 
 words! {
     /// Why a node has refused a request. The strings must never change, because operators match on

@@ -44,7 +44,9 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), LocalRep
             let asked = exchange.match_input(&url);
             let input = &exchange.input;
             let filler = Filler { url: &url, asked: &asked, input, headers: exchange };
-            let mut response = redirect::respond(&*filler.redirect(rule)?, exchange.prefix, &url);
+            let filled = filler.redirect(rule)?;
+            let method = &exchange.parts.method;
+            let mut response = redirect::respond(&filled, exchange.prefix, &url, method);
 
             let parts = rule.templates.iter().flat_map(|templates| templates.parts());
             vary_by_templates(response.headers_mut(), parts);

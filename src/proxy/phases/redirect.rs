@@ -89,7 +89,7 @@ pub(crate) fn respond_elsewhere(
     url: &RequestUrl<'_>,
     method: &Method,
 ) -> Option<Response<ProxyBody>> {
-    is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url))
+    is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url, method))
 }
 
 /// Redirects a plain HTTP request to the same URL with HTTPS at `port`, if a port is given.
@@ -123,10 +123,10 @@ pub(super) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<Proxy
         port: Some(port),
         keeps_port: false,
         path: None,
-        status: StatusCode::PERMANENT_REDIRECT.as_u16(),
+        status: Some(StatusCode::PERMANENT_REDIRECT.as_u16()),
         templates: None,
     };
-    Some(respond(&redirect, None, url))
+    Some(respond(&redirect, None, url, &Method::GET))
 }
 
 fn is_elsewhere(
@@ -135,7 +135,8 @@ fn is_elsewhere(
     url: &RequestUrl<'_>,
     method: &Method,
 ) -> bool {
-    becomes_get(rule.status, method) || !RedirectUrl::of(rule, prefix, url).is(url)
+    let status = rule.status_for(method.as_str());
+    becomes_get(status, method) || !RedirectUrl::of(rule, prefix, url).is(url)
 }
 
 /// Whether the client changes its method to GET when it follows the redirect (RFC 9110, sections
@@ -152,9 +153,11 @@ pub(crate) fn respond(
     rule: &Redirect,
     prefix: Option<usize>,
     url: &RequestUrl<'_>,
+    method: &Method,
 ) -> Response<ProxyBody> {
+    let status = rule.status_for(method.as_str());
     let mut response = Response::new(ProxyBody::empty());
-    *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::FOUND);
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND);
     if let Ok(location) =
         HeaderValue::from_bytes(RedirectUrl::of(rule, prefix, url).text().as_bytes())
     {

@@ -309,7 +309,7 @@ pub(super) fn redirect() -> Redirect {
         port: None,
         keeps_port: false,
         path: None,
-        status: 308,
+        status: Some(308),
         templates: None,
     }
 }

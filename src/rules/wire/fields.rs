@@ -73,6 +73,7 @@ const LATER_FILTER_FIELDS: &[(u32, &str, &str)] = &[
     (19, "filters[].tcp.", "startTls"),
     (20, "filters[].rateLimit.", "onlyFor"),
     (20, "filters[].rateLimit.key.", "identity"),
+    (21, "filters[].jwt.", "anyIssuer"),
 ];
 
 /// A field, or a kind of value, with the version of the rule format that introduced it.

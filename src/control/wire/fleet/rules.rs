@@ -272,7 +272,7 @@ fn action(rule: &Rule) -> &'static str {
 
 fn redirect(rule: &Rule) -> Option<RedirectEntry> {
     let Action::Redirect(redirect) = &rule.action else { return None };
-    Some(RedirectEntry { status: redirect.status, to: destination(redirect) })
+    Some(RedirectEntry { status: redirect.status_for("GET"), to: destination(redirect) })
 }
 
 /// Describes the destination of a redirect. Parts that are taken from the request appear as

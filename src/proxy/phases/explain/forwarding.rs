@@ -128,7 +128,8 @@ pub(super) fn answer_without_targets(request: &RoutedRequest<'_>, trace: &mut Tr
             let headers = request.authenticated_headers();
             match request.filler(&headers).redirect(rule) {
                 Ok(rule) => {
-                    let response = redirect::respond(&rule, request.prefix, request.url);
+                    let method = &request.parts.method;
+                    let response = redirect::respond(&rule, request.prefix, request.url, method);
                     step("redirect", "redirects to").redirects(&response)
                 }
                 Err(failure) => step("redirect", failure.detail()).refuses("invalid", failure),

@@ -49,6 +49,12 @@ fn read(
     // Read the requirements for the token's claims.
     let mut issuers = Vec::from_iter(settings.read("issuer", non_blank_text, findings));
     issuers.extend(settings.read_list("issuers", CONDITIONS, non_blank_text, findings));
+    if settings.flag("anyIssuer", findings) == Some(true) && !issuers.is_empty() {
+        let error = InvalidValue::new("cannot be combined with `issuer` or `issuers`");
+        let hint = "remove anyIssuer to accept only the named issuers";
+        findings
+            .add(&settings.pointer_to("anyIssuer"), error.code(ProblemCode::Conflict).hint(hint));
+    }
     let audience = settings.read_list("audience", CONDITIONS, non_blank_text, findings);
     let readers = (non_blank_text as fn(&str) -> _, non_blank_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);

@@ -50,7 +50,10 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    filter.settings::<Redirect>().map(|redirect| format!("redirects with {}", redirect.status))
+    Some(match filter.settings::<Redirect>()?.status {
+        Some(status) => format!("redirects with {status}"),
+        None => "redirects GET and HEAD with 302, and other methods with 307".to_owned(),
+    })
 }
 
 impl AnswerRequest for Redirect {
@@ -95,7 +98,7 @@ pub(crate) fn read_redirect(
         port: port.and_then(|port| u16::try_from(port).ok()),
         keeps_port,
         path: path.or(prefix),
-        status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(302),
+        status: status.and_then(|status| u16::try_from(status).ok()),
         templates,
     }
 }
