@@ -28,12 +28,15 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();
-    let terminates = settings.flag("terminateTls", findings).unwrap_or_default();
+    let terminate_tls = settings.flag("terminateTls", findings);
+    let terminates = terminate_tls.unwrap_or_default();
     let alpn = settings.read_list("alpn", CONDITIONS, protocol, findings);
     let answers_postgres = passthrough::answers_postgres(settings, findings);
 
+    // An invalid `terminateTls` has been reported, and may have been meant as true.
+    let is_invalid = terminate_tls.is_none() && settings.has("terminateTls");
     for (key, is_given) in [("alpn", !alpn.is_empty()), ("startTls", answers_postgres)] {
-        if is_given && !terminates {
+        if is_given && !terminates && !is_invalid {
             let error = InvalidValue::new("has no effect without TLS").code(ProblemCode::Conflict);
             findings.add(&settings.pointer_to(key), error.hint("add terminateTls: true"));
         }
