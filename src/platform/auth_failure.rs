@@ -2,6 +2,8 @@
 //!
 //! Clients are not told these reasons, because some reveal which users exist.
 
+use tradewind_model::reports::refusal::{AUDIENCE_NOT_CONFIGURED, CERTIFICATE_EXPIRED};
+
 /// The reason for a refusal by `clientCertificate`, `basicAuth`, `jwt` or `forwardAuth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthFailure {
@@ -27,6 +29,8 @@ pub enum AuthFailure {
     TokenNotYetValid,
     WrongIssuer,
     WrongAudience,
+    /// The token has the claim `aud`, but the filter names no audience.
+    AudienceNotConfigured,
     /// A claim that the rule requires is missing or has another value.
     WrongClaim,
     /// The token is valid, but lacks a scope that the rule requires.
@@ -78,6 +82,7 @@ impl AuthFailure {
             AuthFailure::TokenNotYetValid => "token_not_yet_valid",
             AuthFailure::WrongIssuer => "wrong_issuer",
             AuthFailure::WrongAudience => "wrong_audience",
+            AuthFailure::AudienceNotConfigured => AUDIENCE_NOT_CONFIGURED,
             AuthFailure::WrongClaim => "wrong_claim",
             AuthFailure::InsufficientScope => "insufficient_scope",
             AuthFailure::KeysUnavailable => "keys_unavailable",
@@ -86,9 +91,7 @@ impl AuthFailure {
             AuthFailure::NoCertificate => "no_certificate",
             AuthFailure::CertificateNotRequested => "certificate_not_requested",
             AuthFailure::UnknownCa => "unknown_ca",
-            AuthFailure::CertificateExpired => {
-                tradewind_model::reports::refusal::CERTIFICATE_EXPIRED
-            }
+            AuthFailure::CertificateExpired => CERTIFICATE_EXPIRED,
             AuthFailure::CertificateNotYetValid => "certificate_not_yet_valid",
             AuthFailure::CertificateVersion1 => "certificate_version_1",
             AuthFailure::NotAClientCertificate => "not_a_client_certificate",

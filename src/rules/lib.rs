@@ -6,6 +6,7 @@
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod filters;
+pub mod identity_items;
 pub mod schema;
 pub mod wire;
 

@@ -159,9 +159,10 @@ class Deployment:
 
     def apply_rules(self, login):
         claims = dict(zip(("org", "plan", "cell"), IDENTITY["api"], strict=True))
+        jwt = {"keysUrl": f"{self.issuer.url}/keys", "issuer": self.issuer.url, "audience": ["api"]}
         forward_auth = {"rule": "login", "path": "/oauth2/auth", "copyHeaders": IDENTITY["app"]}
         rules = {
-            "api": front_rule("api", {"jwt": {"keysUrl": f"{self.issuer.url}/keys", "copyClaims": claims}}),
+            "api": front_rule("api", {"jwt": jwt | {"copyClaims": claims}}),
             "app": front_rule("app", {"forwardAuth": forward_auth}),
             "login": {
                 "match": {"hosts": ["app.test"], "any": [{"path": {"prefix": "/oauth2"}}]},
@@ -174,7 +175,7 @@ class Deployment:
     def tenant(self, rule, name, plan, cell):
         org = f"{name}@example.com"
         if rule == "api":
-            claims = {"org": org, "plan": plan, "exp": int(time.time()) + 3600}
+            claims = {"iss": self.issuer.url, "aud": "api", "org": org, "plan": plan, "exp": int(time.time()) + 3600}
             token = signed_token(claims if cell == LOBBY else claims | {"cell": cell})
             return Tenant(rule, org, cell, {"authorization": f"Bearer {token}"})
 

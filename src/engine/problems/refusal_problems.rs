@@ -14,7 +14,9 @@ use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::{Dimension, Senders};
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
+use tradewind_model::reports::refusal::{
+    AUDIENCE_NOT_CONFIGURED, CERTIFICATE_EXPIRED, RefusalCause, RefusalReason,
+};
 
 use super::auth_problems::auth_problems;
 use crate::detector::{Incident, MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
@@ -253,6 +255,11 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
             }
             (text, rise.change.undo_step())
         }
+        _ if cause == RefusalCause::Authentication
+            && first.ongoing.auth_failure.as_deref() == Some(AUDIENCE_NOT_CONFIGURED) =>
+        {
+            audience_texts(subject, &requests)
+        }
         RefusalVerdict::CredentialsRefused(_) => {
             credentials_texts(subject, &requests, traffic, now, &mut clauses)
         }
@@ -413,6 +420,14 @@ fn credentials_texts(
             .into(),
         ),
     }
+}
+
+/// The text and the next step for a `jwt` filter that refuses tokens because it has no audience.
+fn audience_texts(subject: &RuleId, requests: &str) -> (String, NextStep) {
+    let text = format!("{subject} refuses {requests}: its jwt filter names no audience");
+    let next =
+        format!("set `audience` in the jwt filter of {subject} to the aud claim of your tokens");
+    (text, next.into())
 }
 
 /// The text and the next step for a rate limit that no commit is blamed for.

@@ -438,6 +438,18 @@ fn auth_lockout_report_includes_failure_reason() {
 }
 
 #[test]
+fn lockout_by_missing_audience_names_the_field_to_add() {
+    let mut node = SimulatedNode::new(RefusalCause::Authentication);
+    node.run(300, 100, 0, MANY);
+
+    node.auth_failure = Some("audience_not_configured");
+    node.run(20, 0, 100, MANY);
+
+    let problem = node.problem().unwrap();
+    assert!(problem.next.contains("set `audience`"), "{}", problem.next);
+}
+
+#[test]
 fn password_guessing_is_not_reported_as_lockout() {
     for (before, served, clients) in [(0, 0, MANY), (100, 100, MANY), (100, 0, FEW)] {
         let mut node = SimulatedNode::new(RefusalCause::Authentication);

@@ -81,6 +81,8 @@ const EXAMPLES: &[(u32, &str)] = &[
     (20, "TARGETS, health: { active: { path: /, rise: 3 } }"),
     (20, "TARGETS, health: { active: { path: /, expectBody: ok } }"),
     (21, "TARGETS, filters: [{ jwt: { keysUrl: 'https://a', anyIssuer: true } }]"),
+    (21, "filters: [{ dispatch: { by: { identity: a }, rules: { b: c } } }]"),
+    (21, "TARGETS, internal: { from: [a] }, filters: [{ requestHeaders: { remove: [a] } }]"),
     (19, "TARGETS, notify: false"),
     (19, "TARGETS, filters: [{ forwardAuth: { rule: a, path: /, signInUrl: '/?a={path}' } }]"),
     (19, "TARGETS, hostHeader: target"),

@@ -151,9 +151,9 @@ impl<'r> CacheKeyInputs<'r> {
         }
 
         if let Some(key) = filters.delegation.as_ref().and_then(|it| it.dispatch_key())
-            && let Ok(Some(value)) = key.value(&self.received)
+            && let Ok(Some(value)) = key.value(filters, &self.received)
         {
-            visit(KeyPart::Field(key.header()), value);
+            visit(KeyPart::Field(key.header()), &value);
         }
 
         // Visit the headers that authentication and filters set.

@@ -10,7 +10,7 @@ use http::{Response, StatusCode, Version, request};
 use tradewind_model::protocol::grpc_timeout;
 
 use crate::transport::bodies::body::BodyError;
-use crate::transport::failure::RequestFailure;
+use crate::transport::failure::{DelegationFault, RequestFailure};
 use crate::transport::fields::headers::{GRPC_STATUS, grpc_status};
 
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -130,6 +130,10 @@ pub(crate) fn status(failure: RequestFailure, overdue: bool) -> u16 {
         | RequestFailure::Internal
         | RequestFailure::Loop
         | RequestFailure::BadResponse => INTERNAL,
+        RequestFailure::NotDelegated(
+            fault @ (DelegationFault::Forbidden | DelegationFault::NotFound),
+            _,
+        ) => status(fault.like(), overdue),
         RequestFailure::SlowRequest => CANCELLED,
         // Callers take this as a reason to get new credentials.
         RequestFailure::Denied(StatusCode::UNAUTHORIZED) => UNAUTHENTICATED,

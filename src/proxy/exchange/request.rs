@@ -21,6 +21,7 @@ use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{
     ActiveFilters, Coding, EditHead, FilterInput, FilterStage, ReceivedRequest, TemplateHeaders,
 };
+use tradewind_rules::identity_items::Items;
 
 use super::client::{Client, Gateway};
 use super::forwarded;
@@ -85,6 +86,8 @@ pub(crate) struct Exchange {
     pub(crate) restored_tags: Vec<CompressedTag>,
     /// Header fields for the target that do not come from the client, such as the user's name.
     pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The items of the claims that `jwt` filters have copied, each with the name of its header.
+    pub(crate) copied_claims: Vec<(HeaderName, Items)>,
     /// The value of `WWW-Authenticate` for a client that has to authenticate.
     pub(crate) challenge: Option<HeaderValue>,
     /// The `Set-Cookie` values from auth services that have approved the request.
@@ -188,6 +191,7 @@ impl Exchange {
             outgoing: OutgoingUrl::default(),
             restored_tags: Vec::new(),
             added_headers: Vec::new(),
+            copied_claims: Vec::new(),
             challenge: None,
             auth_cookies: Vec::new(),
             precompressed: None,
@@ -271,6 +275,7 @@ impl Exchange {
             input: self.input.clone(),
             outgoing: self.outgoing.clone(),
             added_headers: self.added_headers.clone(),
+            copied_claims: self.copied_claims.clone(),
             hash_key: self.hash_key,
             chosen_set: self.chosen_set.clone(),
             preferred_target: self.preferred_target.clone(),
@@ -476,5 +481,9 @@ impl TemplateHeaders for Exchange {
 
     fn identity(&self) -> &[(HeaderName, HeaderValue)] {
         &self.added_headers
+    }
+
+    fn copied_claims(&self) -> &[(HeaderName, Items)] {
+        &self.copied_claims
     }
 }

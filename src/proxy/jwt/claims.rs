@@ -3,11 +3,10 @@
 use serde_json::Value;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
+use tradewind_rules::identity_items::Items;
 
 /// By how many seconds the clocks of the issuer and the node may differ.
 const LEEWAY_SECONDS: f64 = 30.0;
-/// Claims that hold words separated by spaces: `scope` of RFC 9068, and `scp` of Entra ID and Okta.
-const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
 /// Checks the times, the issuer, the audience and the other claims. `now` is in seconds since 1970.
 pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), AuthFailure> {
@@ -30,27 +29,38 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
     if !rule.issuers.is_empty() && !rule.issuers.iter().any(|issuer| claims["iss"] == *issuer) {
         return Err(AuthFailure::WrongIssuer);
     }
-    let is_audience = |audience: &String| has_value(&claims["aud"], audience);
-    if !rule.audience.is_empty() && !rule.audience.iter().any(is_audience) {
-        return Err(AuthFailure::WrongAudience);
-    }
+    check_audience(&claims["aud"], rule)?;
 
     // Check the required claims. Report a missing scope only if no other claim is wrong.
     let mut result = Ok(());
     for (name, required) in &rule.claims {
-        let claim = find(claims, name).unwrap_or(&Value::Null);
-        if has_value(claim, required) {
+        let items = Items::of_claim(name, find(claims, name).unwrap_or(&Value::Null));
+        if items.contains(required) {
             continue;
         }
 
-        if !SCOPE_CLAIMS.contains(&name.as_str()) {
+        if !items.is_scope() {
             return Err(AuthFailure::WrongClaim);
         }
-        if !required.split_ascii_whitespace().all(|scope| has_scope(claim, scope)) {
-            result = Err(AuthFailure::InsufficientScope);
-        }
+        result = Err(AuthFailure::InsufficientScope);
     }
     result
+}
+
+/// Refuses a token for another application, which an issuer signs with the same keys (RFC 7519,
+/// section 4.1.3). The caller compares `claims.aud`.
+fn check_audience(claim: &Value, rule: &TokenAuth) -> Result<(), AuthFailure> {
+    let audiences = Items::of_claim("aud", claim);
+    if !rule.audience.is_empty() {
+        let is_named = rule.audience.iter().any(|audience| audiences.contains(audience));
+        return if is_named { Ok(()) } else { Err(AuthFailure::WrongAudience) };
+    }
+
+    if audiences.is_empty() || rule.claims.contains_key("aud") {
+        return Ok(());
+    }
+    tracing::debug!(aud = %claim, "refusing a token, because the jwt filter has no `audience`");
+    Err(AuthFailure::AudienceNotConfigured)
 }
 
 /// Finds the claim with this name, or else the nested claim with this path, such as
@@ -62,26 +72,6 @@ pub(crate) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
         let mut dots = path.rmatch_indices('.');
         dots.find_map(|(dot, _)| find(object.get(&path[..dot])?, &path[dot + 1..]))
     })
-}
-
-/// Whether a claim equals `text`, or is a list that contains it.
-fn has_value(claim: &Value, text: &str) -> bool {
-    match claim {
-        Value::Array(items) => items.iter().any(|item| has_value(item, text)),
-        Value::String(value) => value == text,
-        Value::Bool(_) | Value::Number(_) => {
-            let value = claim.to_string();
-            value == text
-        }
-        Value::Null | Value::Object(_) => false,
-    }
-}
-
-fn has_scope(claim: &Value, scope: &str) -> bool {
-    match claim {
-        Value::String(scopes) => scopes.split(' ').any(|granted| granted == scope),
-        list => has_value(list, scope),
-    }
 }
 
 #[cfg(test)]
@@ -125,6 +115,27 @@ mod tests {
             (json!({ "aud": "blog" }), Err(AuthFailure::WrongAudience)),
         ] {
             assert_eq!(checked(&more, &[]), expected, "{more}");
+        }
+    }
+
+    #[test]
+    fn token_with_audience_passes_only_if_the_filter_names_it() {
+        let not_configured = Err(AuthFailure::AudienceNotConfigured);
+        let without = TokenAuth { audience: Vec::new(), ..rule(&[]) };
+        let by_claims = TokenAuth { audience: Vec::new(), ..rule(&[("aud", "shop")]) };
+
+        for (filter, audience, expected) in [
+            (&without, json!(null), Ok(())),
+            (&without, json!([]), Ok(())),
+            (&without, json!("blog"), not_configured),
+            (&without, json!(["blog", "shop"]), not_configured),
+            (&without, json!({ "name": "blog" }), not_configured),
+            (&by_claims, json!(["blog", "shop"]), Ok(())),
+            (&by_claims, json!("blog"), Err(AuthFailure::WrongClaim)),
+            (&rule(&[]), json!(null), Err(AuthFailure::WrongAudience)),
+        ] {
+            let claims = json!({ "iss": "id.example", "aud": audience, "exp": 1_000 });
+            assert_eq!(check(&claims, filter, 900), expected, "{audience} for {filter:?}");
         }
     }
 

@@ -43,29 +43,42 @@ fn apply(exchange: &mut Exchange, settings: &Delegation) -> Result<(), RequestFa
         }
     };
 
-    let Some(cell) = cell_of(settings, key, &exchange.received())? else { return Ok(()) };
     let entry = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
+    let Some(cell) = cell_of(entry, settings, key, &exchange.received())? else { return Ok(()) };
     let route = internal_route(exchange, entry, cell)?;
     entry.payload.stats.counters.count(RuleCounter::Dispatches);
     exchange.delegate(route);
     Ok(())
 }
 
-/// The rule of the request's cell, or `None` if the request has no value for `key`.
+/// The rule of the request's cell. `None` if the request has no value for `key`, and is left to the
+/// targets of `entry`.
 pub(super) fn cell_of<'s>(
+    entry: &ActiveRoute,
     settings: &'s Delegation,
     key: &DispatchKey,
     request: &ReceivedRequest<'_>,
 ) -> Result<Option<&'s RuleId>, RequestFailure> {
-    let unknown =
-        DelegationFault::Unavailable.because("no rule is listed for the request's dispatch value");
-    match (key.value(request), key) {
-        (Ok(None), _) => Ok(None),
-        (Ok(Some(value)), _) => settings.rule_for(value).map(Some).ok_or(unknown),
-        (Err(_), DispatchKey::Identity(_)) => Err(unknown),
-        (Err(_), DispatchKey::Header(_)) => {
-            Err(RequestFailure::BadRequest("the header that selects the cell is repeated"))
+    let filters = &entry.payload.policy.filters;
+    let is_authenticated = key.is_authenticated(filters);
+    // A rule whose pools are empty still has targets of its own, which are merely unavailable.
+    let has_targets = !entry.payload.upstreams.is_empty() || entry.rule.pools.is_some();
+
+    match key.value(filters, request) {
+        Ok(Some(value)) => settings.rule_for(&value).map(Some).ok_or(
+            DelegationFault::Unavailable
+                .because("no rule is listed for the request's dispatch value"),
+        ),
+        Ok(None) if has_targets => Ok(None),
+        Ok(None) if is_authenticated => {
+            Err(DelegationFault::Forbidden.because("the client's identity names no cell"))
         }
+        Ok(None) => {
+            Err(DelegationFault::NotFound.because("the header that selects the cell is missing"))
+        }
+        Err(_) if is_authenticated => Err(DelegationFault::Forbidden
+            .because("the client's identity does not name exactly one cell")),
+        Err(_) => Err(RequestFailure::BadRequest("the header that selects the cell is repeated")),
     }
 }
 

@@ -54,8 +54,8 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), LocalRep
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
         Action::Ready(_) => ready::respond(exchange, route).into(),
-        // These actions should not occur here: `wire` rejects a rule that forwards without targets
-        // or pools, `route` has refused a site, and drains and pools match nothing.
+        // These actions should not occur here: a rule that forwards has targets, pools or cells,
+        // `route` has refused a site, and drains and pools match nothing.
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => {
             RequestFailure::NoTarget.into()
         }

@@ -19,7 +19,7 @@ use crate::exchange::Exchange;
 use crate::exchange::reply::LocalReply;
 use crate::routes::active::RouteTraffic;
 use crate::routes::policy::RulePolicy;
-use crate::transport::failure::RequestFailure;
+use crate::transport::failure::{DelegationFault, RequestFailure};
 use crate::transport::fields::headers::{self, X_FORWARDED_FOR};
 
 /// Records a failure if it is a refusal, unless its phase has recorded it already.
@@ -36,6 +36,10 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
             let by =
                 owner(exchange, |filters| filters.cache.all().any(|it| !it.purge_from.is_empty()));
             return record(exchange, refusal, by);
+        }
+        RequestFailure::NotDelegated(DelegationFault::Forbidden | DelegationFault::NotFound, _) => {
+            let refusal = LoggedRefusal { cause: RefusalCause::Access, filter: Some("dispatch") };
+            return record(exchange, refusal, exchange.route.as_ref().map(|route| &route.id));
         }
         RequestFailure::NoRoute => (RefusalCause::NoRule, None),
         RequestFailure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),

@@ -297,7 +297,8 @@ impl Upstreams {
 
 /// Information about the traffic of an [`ActiveRoute`].
 pub trait RouteTraffic {
-    /// Whether the rule forwards requests to targets, even if its pools are currently empty.
+    /// Whether the rule forwards requests to targets, even if its pools are currently empty or only
+    /// its cells have targets.
     fn forwards(&self) -> bool;
 
     /// The rule that has matched the request: this one, or the one that has delegated it.
@@ -317,7 +318,9 @@ pub trait RouteTraffic {
 
 impl RouteTraffic for ActiveRoute {
     fn forwards(&self) -> bool {
-        !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
+        !self.payload.upstreams.is_empty()
+            || self.rule.pools.is_some()
+            || self.payload.policy.filters.delegation.is_some()
     }
 
     #[inline]

@@ -90,6 +90,10 @@ pub enum RequestFailure {
 /// What keeps a request from being dispatched or replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelegationFault {
+    /// The client's identity does not name one cell.
+    Forbidden,
+    /// The client's header names no cell, and the rule has no targets.
+    NotFound,
     /// The rule or the target that should get the request does not exist, or the body is lost.
     Unavailable,
     /// The target's instruction is invalid.
@@ -118,8 +122,10 @@ impl DelegationFault {
     }
 
     /// The failure that has the same status and error type.
-    fn like(self) -> RequestFailure {
+    pub(crate) fn like(self) -> RequestFailure {
         match self {
+            DelegationFault::Forbidden => RequestFailure::Denied(StatusCode::FORBIDDEN),
+            DelegationFault::NotFound => RequestFailure::NoRoute,
             DelegationFault::Unavailable => RequestFailure::NoTarget,
             DelegationFault::Invalid => RequestFailure::BadResponse,
             DelegationFault::TooLarge => RequestFailure::TooLarge,

@@ -128,7 +128,7 @@ impl ActiveLimit {
             ClientKey::Header(name) => headers.get(name).map(|value| text(value.as_bytes())),
             ClientKey::Cookie(name) => cookie(headers, name).map(text),
             ClientKey::Template(parts) => Some(text(&template::filled(parts, request))),
-            ClientKey::Identity { header, .. } => request.authenticated(header).next().map(text),
+            ClientKey::Identity { header, .. } => request.items(header).into_key(),
         };
 
         match named {
@@ -142,13 +142,15 @@ impl ActiveLimit {
         matches!(self.key, ClientKey::Identity { .. })
     }
 
-    /// Whether `onlyFor` exempts this client. A missing value is not an exemption, so that a token
-    /// without a plan is not unlimited.
+    /// Whether `onlyFor` exempts this client. A missing value or an object is not an exemption, so
+    /// that a token without a plan is not unlimited.
     pub fn exempts(&self, request: &ReceivedRequest<'_>) -> bool {
         let ClientKey::Identity { only_for, .. } = &self.key else { return false };
         only_for.iter().any(|(name, wanted)| {
-            let mut values = request.authenticated(name).peekable();
-            values.peek().is_some() && !values.any(|value| has_item(value, wanted))
+            let items = request.items(name);
+            items.has_text()
+                && !items.contains(wanted)
+                && !request.authenticated(name).any(|value| has_between_commas(value, wanted))
         })
     }
 
@@ -241,9 +243,9 @@ pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&Ac
     }
 }
 
-/// Whether an authenticated value is `wanted`, or is a list that contains it. Claims that are lists
-/// arrive as JSON, and auth services separate items with commas.
-fn has_item(value: &[u8], wanted: &str) -> bool {
+/// Whether a header is `wanted`, or has it between commas. Auth services and some issuers write a
+/// list as one string. Reading too much into a value is safe here, because it only adds a limit.
+fn has_between_commas(value: &[u8], wanted: &str) -> bool {
     let text = String::from_utf8_lossy(value);
     text == wanted || text.split(',').any(|item| item.trim_matches([' ', '"', '[', ']']) == wanted)
 }
@@ -364,10 +366,10 @@ mod tests {
     }
 
     #[test]
-    fn only_for_matches_an_item_of_a_list() {
+    fn only_for_matches_between_commas() {
         for value in ["free", r#"["free"]"#, r#"["beta","free"]"#, "beta, free"] {
-            assert!(has_item(value.as_bytes(), "free"), "{value}");
+            assert!(has_between_commas(value.as_bytes(), "free"), "{value}");
         }
-        assert!(!has_item(br#"["freedom"]"#, "free"));
+        assert!(!has_between_commas(br#"["freedom"]"#, "free"));
     }
 }

@@ -109,7 +109,8 @@ pub struct TokenAuth {
     pub source: TokenLocation,
     /// The accepted spellings of the issuer. An empty list accepts any issuer.
     pub issuers: Vec<String>,
-    /// The token must name one of these audiences. An empty list accepts any audience.
+    /// The token must name one of these audiences. With an empty list, it must name none, unless
+    /// `claims` has `aud`.
     pub audience: Vec<String>,
     /// The claims that the token must have, with their required values.
     pub claims: BTreeMap<String, String>,

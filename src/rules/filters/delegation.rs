@@ -1,5 +1,6 @@
 //! The settings of `dispatch` and `replay`, which delegate requests to internal rules.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::header::HeaderName;
@@ -7,8 +8,10 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::NAMED_RULES;
 use tradewind_model::rule::{FilterSettings, Rule, same};
 
+use super::active::ActiveFilters;
 use super::header_spelling::is_read_as;
 use super::received_request::ReceivedRequest;
+use crate::identity_items::NotSingle;
 use crate::schema::problems::Findings;
 use crate::schema::section::{Parser, Section};
 use crate::schema::text::rule_id;
@@ -34,7 +37,7 @@ pub enum Trigger {
 pub enum DispatchKey {
     /// A header as authentication has set it.
     Identity(HeaderName),
-    /// A header of the client.
+    /// A header of the client, unless authentication can set it.
     Header(HeaderName),
 }
 
@@ -45,10 +48,6 @@ pub struct ReplayHeaders {
     /// The request header that tells the next target about the replay.
     pub source: HeaderName,
 }
-
-/// A request has several values for the key of `dispatch`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AmbiguousKey;
 
 impl Delegation {
     /// The rule's `dispatch` or `replay` filter.
@@ -107,29 +106,37 @@ impl DispatchKey {
         name
     }
 
+    /// Whether the value comes from authentication, in a rule that has these filters together with
+    /// its sites.
+    pub fn is_authenticated(&self, filters: &ActiveFilters) -> bool {
+        match self {
+            DispatchKey::Identity(_) => true,
+            DispatchKey::Header(name) => filters.auth.reserves(name),
+        }
+    }
+
     /// The request's value, or `None` if it is missing or empty.
     ///
     /// # Errors
-    /// Fails if there are several values. That includes a client's header in another spelling,
-    /// which an application might read instead.
+    /// Fails unless an authenticated value is a single item. Also fails if a client repeats its
+    /// header, even in another spelling, which an application might read instead.
     pub fn value<'r>(
-        &'r self,
-        request: &'r ReceivedRequest<'_>,
-    ) -> Result<Option<&'r [u8]>, AmbiguousKey> {
-        let only = |values: &mut dyn Iterator<Item = &'r [u8]>| match (values.next(), values.next())
-        {
-            (first, None) => Ok(first.filter(|value| !value.is_empty())),
-            (_, Some(_)) => Err(AmbiguousKey),
-        };
-
+        &self,
+        filters: &ActiveFilters,
+        request: &ReceivedRequest<'r>,
+    ) -> Result<Option<Cow<'r, [u8]>>, NotSingle> {
         let name = self.header().as_str();
-        match self {
-            DispatchKey::Identity(_) => only(&mut request.authenticated(name)),
-            DispatchKey::Header(_) => {
-                let headers = request.parts.headers.iter();
-                let spellings = headers.filter(|(sent, _)| is_read_as(sent.as_str(), name));
-                only(&mut spellings.map(|(_, value)| value.as_bytes()))
-            }
+        if self.is_authenticated(filters) {
+            let item = request.items(name).into_single()?;
+            return Ok(item.map(|item| item.into_bytes().into()));
+        }
+
+        let headers = request.parts.headers.iter();
+        let spellings = headers.filter(|(sent, _)| is_read_as(sent.as_str(), name));
+        let mut values = spellings.map(|(_, value)| value.as_bytes());
+        match (values.next(), values.next()) {
+            (first, None) => Ok(first.filter(|value| !value.is_empty()).map(Cow::from)),
+            (_, Some(_)) => Err(NotSingle),
         }
     }
 }

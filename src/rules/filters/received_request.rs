@@ -9,6 +9,7 @@ use tradewind_routing::matching::matcher::MatchInput;
 
 use super::filter_input::FilterInput;
 use super::header_spelling::is_read_as;
+use crate::identity_items::Items;
 
 /// A request as its client sent it.
 pub struct ReceivedRequest<'r> {
@@ -30,6 +31,11 @@ pub trait TemplateHeaders {
     fn identity(&self) -> &[(HeaderName, HeaderValue)] {
         &[]
     }
+
+    /// The items of the claims that authentication has copied, each with the name of its header.
+    fn copied_claims(&self) -> &[(HeaderName, Items)] {
+        &[]
+    }
 }
 
 /// Provides the unchanged headers of a request that is only being matched or explained.
@@ -45,6 +51,19 @@ impl ReceivedRequest<'_> {
         let identity = self.template_headers.identity().iter();
         let named = identity.filter(move |(set, _)| is_read_as(name, set.as_str()));
         named.map(|(_, value)| value.as_bytes()).filter(|value| !value.is_empty())
+    }
+
+    /// The items of the value that authentication has set for the header with this lower-case name.
+    pub fn items(&self, name: &str) -> Items {
+        let claims = self.template_headers.copied_claims().iter();
+        let mut claims = claims.filter(|(header, _)| is_read_as(name, header.as_str()));
+        let Some((_, first)) = claims.next() else {
+            return Items::of_header(self.authenticated(name));
+        };
+
+        let mut items = first.clone();
+        claims.for_each(|(_, more)| items.extend(more));
+        items
     }
 
     /// Returns the value for a placeholder of a template.

@@ -37,6 +37,7 @@ filters:
   - rateLimit: { rate: 1/s }
   - clientCertificate: { ca: "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n" }
   - basicAuth: { usersFile: staff }
+  - jwt: { keysFile: keys.json }
   - replay: { rules: { primary: b } }
   - mirror: { rule: c }
   - cache: {}

@@ -2,12 +2,14 @@
 //!
 //! Nodes report the format of their release (`RULE_FORMAT`). The module `fields` lists the format
 //! of each field. A new kind of value in an existing field needs a line in `of_value`, because
-//! earlier releases reject that too.
+//! earlier releases reject that too. So does a new combination of fields, in `of_combination`.
 
 use std::collections::BTreeSet;
 
+use prost::Message;
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT, VIA_FALLBACK};
+use tradewind_proto::v1 as proto;
 
 use super::document::decode_rule_data;
 use super::fields::{FEATURES, Feature};
@@ -39,7 +41,32 @@ fn visit_features(data: &[u8], visit: &mut impl FnMut(Feature)) {
         visit(feature(WHEN_GROUPS_FORMAT, "a template that uses a group captured in `when`"));
     }
 
-    visit_message(rule_data(), data, DOCUMENT_DEPTH, visit);
+    let mut has_cells_or_is_internal = false;
+    visit_message(rule_data(), data, DOCUMENT_DEPTH, &mut |feature| {
+        has_cells_or_is_internal |= matches!(feature.name, "dispatch" | "internal");
+        visit(feature);
+    });
+
+    if has_cells_or_is_internal
+        && let Some(feature) = proto::RuleData::decode(data).ok().as_ref().and_then(of_combination)
+    {
+        visit(feature);
+    }
+}
+
+/// Returns the feature that a rule needs, if its combination of fields is newer than those fields.
+fn of_combination(rule: &proto::RuleData) -> Option<Feature> {
+    let has_filter = |is_wanted: fn(&proto::Filter) -> bool| rule.filters.iter().any(is_wanted);
+    if rule.targets.is_empty() && has_filter(|filter| filter.dispatch.is_some()) {
+        return Some(feature(21, "dispatch without targets"));
+    }
+
+    // An older node would keep the rule's previous version, and still pass on a header that the
+    // new version removes.
+    if rule.internal.is_some() && has_filter(|filter| filter.request_headers.is_some()) {
+        return Some(feature(21, "requestHeaders in an internal rule"));
+    }
+    None
 }
 
 fn visit_message(
@@ -168,6 +195,16 @@ mod tests {
             ("{ targets: [{ url: 'https://a', serverName: '{host}' }] }", 10),
             ("{ site: {}, filters: [{ clientHeaders: {} }] }", 11),
             ("{ targets: [{ url: 'http://a', region: b, via: fallback }] }", 15),
+            (
+                "{ targets: ['http://a'], filters: [{ dispatch: { by: { header: a }, rules: { a: b } } }] }",
+                20,
+            ),
+            ("{ filters: [{ dispatch: { by: { header: a }, rules: { a: b } } }] }", 21),
+            ("{ targets: ['http://a'], internal: { from: [b] } }", 20),
+            (
+                "{ targets: ['http://a'], internal: { from: [b] }, filters: [{ requestHeaders: { remove: [a] } }] }",
+                21,
+            ),
             (&grouped("/(?<other>.*)"), 11),
             (&grouped("/(?<name>.*)"), 1),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),

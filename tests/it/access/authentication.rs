@@ -63,6 +63,7 @@ fn jwt_in_header_or_cookie_requires_scope_and_role() {
     let issuer = Issuer::with_key("issuer.pem");
     let filter = json!({ "jwt": {
         "keysFile": "keys.json",
+        "audience": ["shop"],
         "tokenHeader": "x-token",
         "tokenCookie": "token",
         "claims": { "scope": "orders:read", "realm_access.roles": "admin" },

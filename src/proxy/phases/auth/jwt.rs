@@ -7,6 +7,8 @@ use http::header::HeaderValue;
 use serde_json::Value;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
+use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::identity_items::Items;
 
 use super::identity::Identity;
 use super::token_source;
@@ -16,7 +18,8 @@ use crate::jwt::key_set::key_id;
 use crate::routes::auth_sources::RuleSources;
 use crate::transport::failure::RequestFailure;
 
-/// Verifies the token, and returns the claims that the rule copies.
+/// Verifies the token, and returns the headers for the claims that the rule copies. Their items go
+/// into the exchange.
 pub(super) async fn check(
     sources: &RuleSources,
     settings: &TokenAuth,
@@ -26,12 +29,17 @@ pub(super) async fn check(
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
 
     let mut identity = Identity::new();
-    for (claim, header) in &settings.copied {
-        let text = match claims::find(&claims, claim) {
-            None | Some(Value::Null) => continue,
-            Some(Value::String(text)) => text.clone(),
-            Some(other) => other.to_string(),
-        };
+    for (name, header) in &settings.copied {
+        let Some(claim) = claims::find(&claims, name).filter(|it| !it.is_null()) else { continue };
+
+        // The value of an earlier method takes precedence, for the items as for the header.
+        let mut earlier = exchange.added_headers.iter();
+        if earlier.any(|(set, _)| is_read_as(header.as_str(), set.as_str())) {
+            continue;
+        }
+
+        exchange.copied_claims.push((header.clone(), Items::of_claim(name, claim)));
+        let text = claim.as_str().map_or_else(|| claim.to_string(), str::to_owned);
         if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             identity.push((header.clone(), value));
         }

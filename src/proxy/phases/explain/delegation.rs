@@ -67,13 +67,14 @@ fn dispatch(
     };
 
     // `explain` verifies no credentials, so the user has to state the identity.
-    let value = key.value(&received).ok().flatten().map(String::from_utf8_lossy);
+    let value = key.value(request.filters(), &received).ok().flatten();
+    let value = value.as_deref().map(String::from_utf8_lossy);
     let mut result = StepResult::Passes;
-    if let DispatchKey::Identity(_) = key {
+    if key.is_authenticated(request.filters()) {
         result = StepResult::Depends;
         trace.assume(match &value {
             Some(value) => format!("authentication sets {name} to `{value}`"),
-            None => format!("authentication does not set {name}"),
+            None => format!("authentication does not set {name} to a single value"),
         });
         trace.notes.push(format!(
             "`explain` takes the header {name} as the value that authentication sets; nodes ignore \
@@ -82,7 +83,7 @@ fn dispatch(
     }
 
     let rules = listed(settings).unwrap_or_default();
-    let cell = cell_of(settings, key, &received).map_err(|failure| {
+    let cell = cell_of(request.route, settings, key, &received).map_err(|failure| {
         step(format!("{}; the values of {name} are {rules}", failure.detail()))
             .refuses("dispatch", failure)
     })?;

@@ -3,6 +3,7 @@
 mod approvals;
 pub(super) mod auth_proxy;
 mod auth_service;
+mod claim_items;
 mod client_certificates;
 mod clients;
 mod connection_auth;

@@ -122,6 +122,95 @@ fn identity_selects_the_cell_whatever_the_client_sends() {
 }
 
 #[test]
+fn header_that_a_site_authenticates_selects_the_cell() {
+    let rules = json!({ "anna@example.com": "eu", "bob": "us" });
+    let mut proxy = AuthProxy::start(&[
+        json!({ "dispatch": { "by": { "header": "remote-user" }, "rules": rules } }),
+    ]);
+    proxy.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
+    let [eu, us] = [(); 2].map(|()| Origin::start(ok));
+    for (id, origin) in [("eu", &eu), ("us", &us)] {
+        assert!(proxy.inner.put(id, internal(&[origin.address], json!({}))).is_empty());
+    }
+
+    assert_eq!(proxy.status("GET /", &format!("{ANNA}remote-user: bob\r\n")), 200);
+
+    assert!(proxy.target.is_left_alone());
+    assert!(us.is_left_alone());
+    assert_eq!(field(&eu.next().1, "remote-user"), Some("anna@example.com"));
+}
+
+#[test]
+fn rule_without_targets_refuses_a_request_without_a_value() {
+    let (mut logged, [_, eu, _]) = start(&[]);
+
+    for (by, expected) in [("identity", 403), ("header", 404)] {
+        let dispatch = json!({ "dispatch": { "by": { by: "x-cell" }, "rules": { "eu1": "eu" } } });
+        assert!(logged.proxy.put("one", rule(&json!({ "filters": [dispatch] }))).is_empty());
+        let request = Request::get("http://shop/").header("host", "shop").body(()).unwrap();
+
+        let response = get(&logged.proxy, "");
+        let explained = explain(&logged.proxy.state.published().load(), &request, None);
+
+        assert_eq!(status(&response), expected, "{by}");
+        assert_eq!(explained.verdict.status_code(), Some(expected), "{by}");
+        assert_eq!(logged.take_lines(1)[0]["refused_by"], "one", "{by}");
+    }
+
+    assert!(is_from(&get(&logged.proxy, "x-cell: eu1\r\n"), &eu));
+}
+
+#[test]
+fn rule_without_targets_cannot_bypass_a_protected_path() {
+    let (mut logged, [own, ..]) = start(&[]);
+    let dispatch =
+        json!({ "dispatch": { "by": { "header": "x-cell" }, "rules": { "eu1": "eu" } } });
+    assert!(logged.proxy.put("one", rule(&json!({ "filters": [dispatch] }))).is_empty());
+    let admin = json!({
+        "match": { "any": [{ "path": { "prefix": "/admin" } }] },
+        "filters": [{ "access": { "allow": [{ "clientAddress": ["192.0.2.1"] }] } }],
+        "targets": [format!("http://{}", own.address)],
+    });
+    assert!(logged.proxy.put("admin", rule(&admin)).is_empty());
+
+    let head = "GET //admin HTTP/1.1\r\nhost: shop\r\nx-cell: eu1\r\nconnection: close\r\n\r\n";
+
+    assert_eq!(status(&logged.proxy.raw(head)), 403);
+}
+
+#[test]
+fn internal_auth_service_edits_only_its_own_requests() {
+    let mut proxy = AuthProxy::start(&[forward_auth(json!({}))]);
+    let edits = json!({ "remove": ["x-api-key"], "set": [{ "name": "x-realm", "value": "shop" }] });
+    let login =
+        internal(&[proxy.service.address], json!({ "filters": [{ "requestHeaders": edits }] }));
+    assert!(proxy.inner.put("login", login).is_empty());
+
+    let forwarded = proxy.forwarded("GET /public", "x-api-key: bob\r\nx_api_key: bob\r\n");
+
+    let asked = proxy.service.next().1;
+    assert!(!asked.contains("bob"), "{asked}");
+    assert_eq!(field(&asked, "x-realm"), Some("shop"));
+    assert_eq!(field(&forwarded, "x-api-key"), Some("bob"));
+    assert_eq!(field(&forwarded, "x-realm"), None);
+}
+
+#[test]
+fn header_edits_of_a_cell_follow_those_of_the_first_rule() {
+    let set =
+        |value: &str| json!({ "requestHeaders": { "set": [{ "name": "x-by", "value": value }] } });
+    let (mut logged, [_, eu, us]) = start(&[set("front")]);
+    let cell = internal(&[eu.address], json!({ "filters": [set("cell")] }));
+    assert!(logged.proxy.put("eu", cell).is_empty());
+
+    get(&logged.proxy, "x-cell: eu1\r\n");
+    get(&logged.proxy, "x-cell: us1\r\n");
+
+    assert_eq!(field(&eu.next().1, "x-by"), Some("cell"));
+    assert_eq!(field(&us.next().1, "x-by"), Some("front"));
+}
+
+#[test]
 fn first_rule_supplies_the_filters_and_the_cell_the_settings_of_targets() {
     let (mut logged, [_, eu, _]) = start(&[
         json!({ "rewrite": { "pathTemplate": "/v1{path}" } }),

@@ -35,6 +35,32 @@ fn location_for(proxy: &TestProxy, url: &str) -> Option<String> {
 }
 
 #[test]
+fn redirect_without_status_keeps_the_method() {
+    let moved = json!({ "host": "new" });
+    let in_filter = json!({ "respond": {}, "filters": [{ "redirect": moved }] });
+    let with_status = json!({ "redirect": { "host": "new", "status": 302 } });
+
+    for (rule, for_writes) in
+        [(json!({ "redirect": moved }), 307), (in_filter, 307), (with_status, 302)]
+    {
+        let proxy = proxy(&rule);
+        for (method, expected) in
+            [("GET", 302), ("HEAD", 302), ("POST", for_writes), ("DELETE", for_writes)]
+        {
+            let head = format!("{method} / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
+            let request = Request::builder().method(method).uri("/").header("host", "shop");
+            let routes = proxy.state.published().load();
+
+            let response = proxy.raw(&head);
+            let explained = explain::explain(&routes, &request.body(()).unwrap(), None);
+
+            assert_eq!(status(&response), expected, "{method} for {rule}");
+            assert_eq!(explained.verdict.status_code(), Some(expected), "{method} for {rule}");
+        }
+    }
+}
+
+#[test]
 fn redirect_drops_port_when_scheme_or_host_changes() {
     for (redirect, url, location) in [
         // The configured port is used, and omitted if it is the default for the scheme.

@@ -31,7 +31,9 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
             "if": { "required": ["pool"] },
             "then": { "propertyNames": { "enum": ["pool", "targets"] } },
             "else": {
-                "oneOf": each_required(&ACTIONS),
+                "if": { "not": { "anyOf": each_required(&ACTIONS) }, "required": ["filters"] },
+                "then": { "properties": { "filters": { "contains": { "required": ["dispatch"] } } } },
+                "else": { "oneOf": each_required(&ACTIONS) },
                 "properties": { "targets": { "minItems": 1 } },
             },
         }),

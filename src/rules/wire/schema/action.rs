@@ -27,7 +27,7 @@ use crate::wire::schema::policies::label_value;
 use crate::wire::schema::target_url::target_address;
 use crate::wire::schema::{balance, policies, pools, readiness};
 
-/// The keys of which every rule has exactly one, unless it is a pool.
+/// The keys of which every rule has exactly one, unless it is a pool or has only cells.
 pub(in crate::wire) const ACTIONS: [&str; 7] =
     ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
@@ -43,6 +43,12 @@ pub(super) fn read(
         let name = pools::pool(data, findings);
         let targets = target_list(data, None, findings);
         return Some(Action::Pool(Pool { name: name?, targets }));
+    }
+
+    // A rule with `dispatch` needs no targets of its own.
+    let dispatches = !filters::pointers(data, |kind| kind.name == "dispatch").is_empty();
+    if dispatches && !ACTIONS.iter().any(|key| data.has(key)) {
+        return Some(Action::Forward(Vec::new()));
     }
 
     // Every action that is present is read, so that the problems inside it are reported too.

@@ -4,7 +4,7 @@
 //! not know the field would take it for a rule of every host, and might refuse their requests.
 
 use tradewind_model::limits::NAMED_RULES;
-use tradewind_model::rule::{Filter, HostPattern, Internal, Rule};
+use tradewind_model::rule::{Action, Filter, HostPattern, Internal, Rule};
 
 use crate::filters::delegation::Delegation;
 use crate::filters::kinds::replay::DEFAULT_BUFFER_BYTES;
@@ -31,6 +31,11 @@ const FIELDS: [&str; 13] = [
     "waitForTarget",
     "connections",
 ];
+/// The filters of an internal rule.
+const FILTERS: [&str; 3] = ["targetTls", "requestHeaders", "groupHeaders"];
+/// The fields that apply to a rule's own targets, and that its cells do not inherit.
+const FOR_OWN_TARGETS: [&str; 5] =
+    ["balance", "health", "hostHeader", "waitForTarget", "connections"];
 
 /// Makes `rule` internal if its document says so, and refuses the settings that it cannot have.
 pub(super) fn read(data: &mut Section<'_>, rule: &mut Rule, findings: &mut Findings) {
@@ -43,8 +48,7 @@ pub(super) fn read(data: &mut Section<'_>, rule: &mut Rule, findings: &mut Findi
     rule.internal = Some(Box::new(Internal { from }));
     rule.hosts = vec![HostPattern::Exact(PLACEHOLDER_HOST.to_owned())];
 
-    let mut refused =
-        filters::pointers(data, |it| !matches!(it.name, "targetTls" | "groupHeaders"));
+    let mut refused = filters::pointers(data, |it| !FILTERS.contains(&it.name));
     refused.extend(data.other_keys(&FIELDS).into_iter().map(|key| data.pointer_to(key)));
     if rule.limits.max_request_body.is_some() {
         refused.push(data.pointer_to("limits") + "/maxRequestBody");
@@ -65,8 +69,8 @@ pub(super) fn read(data: &mut Section<'_>, rule: &mut Rule, findings: &mut Findi
     }
 }
 
-/// Refuses filters that could take a request to a cell other than its own, and raises the default
-/// buffer of a rule with `replay`.
+/// Refuses filters that could take a request to a cell other than its own, and settings for targets
+/// that the rule does not have. Raises the default buffer of a rule with `replay`.
 pub(super) fn check_delegation(data: &Section<'_>, rule: &mut Rule, findings: &mut Findings) {
     let Some(delegation) = Delegation::of(rule) else { return };
     let mut refuse = |name: &str, detail: &str, hint: &str| {
@@ -83,6 +87,16 @@ pub(super) fn check_delegation(data: &Section<'_>, rule: &mut Rule, findings: &m
     if mirrors.any(|mirror| delegation.has_cell(&mirror.rule)) {
         let detail = "would send the requests of all cells to one of the rules of dispatch";
         refuse("mirror", detail, "mirror to a rule that is not a cell");
+    }
+
+    if matches!(rule.action, Action::Forward(_)) && !data.has("targets") {
+        let fields = FOR_OWN_TARGETS.into_iter().filter(|key| data.has(key));
+        let fields = fields.map(|key| data.pointer_to(key));
+        for at in fields.chain(filters::pointers(data, |kind| kind.name == "targetTls")) {
+            let error = InvalidValue::new("has no effect in a rule without targets");
+            let hint = "move this setting to the internal rules of dispatch";
+            findings.add(&at, error.code(ProblemCode::Conflict).hint(hint));
+        }
     }
 
     if delegation.replay_headers().is_some() {
@@ -180,6 +194,21 @@ mod tests {
         ] {
             assert_eq!(read(&data).unwrap_err(), [format!("/data/{at}")], "{data}");
         }
+    }
+
+    #[test]
+    fn rule_with_only_cells_refuses_settings_for_its_own_targets() {
+        let read = |more: &str| {
+            let dispatch = "{ dispatch: { by: { header: a }, rules: { a: b } } }";
+            rules_from_yaml_or_json(&format!("id: a\ndata: {{ filters: [{dispatch}], {more} }}"))
+        };
+
+        let parsed = read("timeouts: { request: 5s }").unwrap().remove(0);
+        assert_eq!(parsed.rule.action, Action::Forward(Vec::new()));
+        assert_eq!(decode_rule_data(&parsed.data).unwrap(), parsed.rule);
+
+        let problems = read("waitForTarget: 5s").unwrap_err();
+        assert_eq!(problems.list()[0].pointer, "/data/waitForTarget");
     }
 
     #[test]

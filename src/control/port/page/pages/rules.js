@@ -110,7 +110,7 @@ const ruleLinks = (ids, most) => [ids.slice(0, most).map((id, at) => [at > 0 && 
 
 /** The cells of `dispatch`, or the destinations of `replay`. */
 export const internalRules = (rule, most) => rule.internalRules
-  && h("div", {}, "or to ", ruleLinks(rule.internalRules, most));
+  && h("div", {}, rule.targets?.length || rule.pools ? "or to " : "to ", ruleLinks(rule.internalRules, most));
 
 export function ruleAction(rule, fleet) {
   if (rule.action === "redirect") {
