@@ -106,7 +106,7 @@ fn redirect(redirect: &Redirect, draft: &mut Draft) {
     settings.insert("scheme".to_owned(), json!(redirect.scheme));
     settings.insert("host".to_owned(), json!(redirect.hostname));
     settings.insert("port".to_owned(), json!(redirect.port));
-    settings.insert("status".to_owned(), json!(redirect.status_code));
+    settings.insert("status".to_owned(), json!(redirect.status_code.unwrap_or(302)));
     settings.retain(|_, value| !value.is_null());
 
     if redirect.hostname.is_some() && redirect.scheme.is_none() && redirect.port.is_none() {

@@ -278,3 +278,14 @@ fn oldest_gateway_route_wins_precedence_tie() {
     assert_eq!(names, expected);
     assert_eq!(drafts[0].order, None, "a rule without a competitor stays one rule");
 }
+
+#[test]
+fn gateway_redirect_without_status_code_gets_302() {
+    let filter = json!({ "type": "RequestRedirect", "requestRedirect": { "scheme": "https" } });
+    let mut route = route("a", at("http"));
+    route["spec"]["rules"][0] = json!({ "filters": [filter] });
+
+    let all = translate(&[route], &[]);
+
+    assert_eq!(all.drafts[0].data["redirect"]["status"], 302);
+}

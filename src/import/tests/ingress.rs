@@ -424,3 +424,19 @@ fn ingress_without_class_uses_default_class() {
         assert!(all.len() == 1 && !is_closed(named(&all, name)), "{class}: {all:?}");
     }
 }
+
+#[test]
+fn every_ingress_redirect_has_explicit_status() {
+    for (key, value, status) in [
+        ("app-root", "/app", 302),
+        ("rewrite-target", "https://other.example/new", 302),
+        ("temporal-redirect", "https://other.example/", 302),
+        ("permanent-redirect", "https://other.example/", 301),
+        ("from-to-www-redirect", "true", 308),
+    ] {
+        let all = drafts(&[ingress("web", "/", &[(key, value)])]);
+
+        let redirect = all.iter().find_map(|draft| draft.data.get("redirect")).unwrap();
+        assert_eq!(redirect["status"], status, "{key}");
+    }
+}

@@ -151,6 +151,7 @@ fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
         Some((scheme, _)) => {
             settings["scheme"] = json!(scheme);
             settings["host"] = json!(host);
+            settings["status"] = json!(302);
             draft.set("redirect", settings);
         }
         None => draft.filters.add("rewrite", settings),

@@ -461,7 +461,7 @@ impl<'a> IngressContext<'a> {
             };
             draft.hosts.sort();
             draft.hosts.dedup();
-            draft.set("redirect", json!({ "path": root }));
+            draft.set("redirect", json!({ "path": root, "status": 302 }));
             rules.push(draft);
         }
 
