@@ -15,6 +15,9 @@ pub struct InputState {
     pub hides_ingresses: bool,
     /// Whether entire routes, other than Ingresses, may be missing from the input.
     pub hides_routes: bool,
+    /// Whether some routes are closed unless they are already published, because their protection
+    /// is unknown.
+    pub closes_new_routes: bool,
     /// Whether an Ingress relies on the defaults of ingress-nginx.
     pub has_nginx_class: bool,
     /// Whether the ConfigMap of ingress-nginx is missing. Its settings are then taken from the

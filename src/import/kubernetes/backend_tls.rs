@@ -18,6 +18,10 @@ impl<'a> BackendTls<'a> {
     /// Reads a BackendTLSPolicy. The error explains why the policy cannot be applied.
     pub(super) fn read(policy: &'a Policy, cluster: &Cluster) -> Result<BackendTls<'a>, String> {
         let source = policy.source();
+        if let Some(flaw) = policy.spec.flaws.first() {
+            return Err(format!("spec{} of {source} is unknown or invalid", flaw.path));
+        }
+
         let validation = policy.spec.validation.as_ref();
         let named = validation.and_then(|it| Some((it.hostname.as_ref()?, &it.subject_alt_names)));
         let (hostname, names) =

@@ -373,8 +373,10 @@ pub(super) fn is_granted(
     let is_to = |it: &ObjectReference| {
         it.group.is_empty() && it.has_kind(kind) && it.name.as_ref().is_none_or(|it| it == name)
     };
-    let fits =
-        |it: &ReferenceGrant| it.spec.from.iter().any(is_from) && it.spec.to.iter().any(is_to);
+    // A field that cannot be read may narrow the grant, so such a grant allows nothing.
+    let fits = |it: &ReferenceGrant| {
+        it.spec.flaws.is_empty() && it.spec.from.iter().any(is_from) && it.spec.to.iter().any(is_to)
+    };
 
     namespace == by.namespace() || !cluster.is_live() || cluster.in_namespace(namespace).any(fits)
 }

@@ -49,6 +49,27 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
     notes
 }
 
+/// The notes about the class of a Gateway.
+pub(super) fn class_notes(gateway: &Gateway, cluster: &Cluster) -> Vec<Note> {
+    let Some(class) = cluster.class_of(gateway) else { return Vec::new() };
+    let location = format!("GatewayClass {}, spec", class.name());
+    let mut notes = class.spec.notes(&location);
+
+    // `sync` refuses such a class instead, and keeps its published routes.
+    if !cluster.is_live() && class.spec.parameters_ref.as_ref().is_some_and(may_decide_access) {
+        notes.push(Note::unknown(&format!("{location}.parametersRef")));
+    }
+    notes
+}
+
+/// The note that closes the routes of a Gateway which may ask for a private address.
+pub(super) fn address_note(gateway: &Gateway) -> Option<Note> {
+    let what = format!("Gateway {}, {}", gateway.full_name(), gateway.spec.unsupported_address()?);
+    let instead = "remove the setting if the routes may be public, or map the listener to a \
+                   private port with --map-listener";
+    Some(Note::closing(what, instead))
+}
+
 /// Whether the `parametersRef` of a Gateway may decide who has access.
 pub(super) fn has_unknown_parameters(gateway: &Gateway) -> bool {
     gateway.spec.infrastructure.parameters_ref.as_ref().is_some_and(may_decide_access)

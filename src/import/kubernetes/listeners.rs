@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::api::gateway::Listener;
+use super::api::gateway::{Listener, RouteKind};
 use super::api::object::{Key, Object, Route};
 use super::api::route::ParentReference;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::gateways::{Gateways, ParentGateway};
 use super::hosts::{ServedHost, intersection, narrower};
 use super::listener_sets::{GatewayListener, Listeners};
@@ -377,8 +377,10 @@ impl AtListener<'_> {
     /// namespace labels that are not known.
     fn allows_route(&self) -> Option<bool> {
         let allowed = &self.listener.spec.allowed_routes;
-        if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(|it| it.kind == self.route.key.0)
-        {
+        let names_kind = |it: &RouteKind| {
+            it.kind == self.route.key.0 && it.group.as_ref().is_none_or(|it| it == GATEWAY_GROUP)
+        };
+        if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(names_kind) {
             return Some(false);
         }
 
@@ -390,9 +392,18 @@ impl AtListener<'_> {
     /// left unset.
     fn settings(&self) -> ServedHost {
         let GatewayListener { gateway, spec, .. } = self.listener;
-        let RouteContext { cluster, policies, .. } = self.surroundings;
+        let RouteContext { cluster, gateways, policies, .. } = self.surroundings;
         let mut notes = listener_settings::notes(gateway, spec);
+        notes.extend(listener_settings::class_notes(gateway, cluster));
         notes.extend(listener_settings::policy_notes(self.parent, spec.name.as_deref(), policies));
+
+        // With `--map-listener` to a named port, the operator has chosen the address.
+        let is_placed = !gateways.choices.verdict(&gateway.full_name()).has_own_address()
+            && gateways.choices.mapping(gateway, spec).is_some_and(Option::is_some);
+        if !is_placed {
+            notes.extend(listener_settings::address_note(gateway));
+        }
+
         let mut host = ServedHost { is_tls: spec.terminates_tls(), notes, ..ServedHost::default() };
         listener_settings::check_clients(gateway, spec, cluster, &mut host);
         host

@@ -289,3 +289,45 @@ fn gateway_redirect_without_status_code_gets_302() {
 
     assert_eq!(all.drafts[0].data["redirect"]["status"], 302);
 }
+
+#[test]
+fn cluster_routability_closes_routes_except_at_named_port() {
+    let mut edge = gateway("edge");
+    edge["spec"]["addresses"] = json!([{ "routability": "Cluster" }]);
+    let text = json!([edge, route("a", at("http"))]).to_string();
+
+    for (port, expected) in [(None, "a: closed"), (Some("internal".to_owned()), "a: whole")] {
+        let mapped_listeners = [(("shop/edge".to_owned(), 80), port)].into();
+        let mut documents = Documents::new(Choices { mapped_listeners, ..Choices::default() });
+        documents.read("all.yaml", &text, &|_| None).unwrap();
+
+        assert_eq!(states(&documents.translate()), [expected]);
+    }
+}
+
+#[test]
+fn gateway_class_with_unknown_settings_closes_routes() {
+    for (spec, expected) in [
+        (json!({ "parametersRef": { "kind": "EnvoyProxy", "name": "a" } }), "a: whole"),
+        (json!({ "parametersRef": { "kind": "LoadBalancerConfiguration" } }), "a: closed"),
+        (json!({ "scope": "Private" }), "a: closed"),
+    ] {
+        let mut class = object("GatewayClass", "edge", spec.clone());
+        class["metadata"] = json!({ "name": "edge" });
+
+        let all = translate(&[class, gateway("edge"), route("a", at("http"))], &[]);
+
+        assert_eq!(states(&all), [expected], "{spec}");
+    }
+}
+
+#[test]
+fn listener_does_not_admit_kind_of_another_group() {
+    let mut edge = gateway("edge");
+    let kinds = json!([{ "group": "example.com", "kind": "HTTPRoute" }]);
+    edge["spec"]["listeners"][0]["allowedRoutes"] = json!({ "kinds": kinds });
+
+    let all = translate(&[edge, route("a", at("http"))], &[]);
+
+    assert!(all.drafts.is_empty());
+}

@@ -440,3 +440,16 @@ fn every_ingress_redirect_has_explicit_status() {
         assert_eq!(redirect["status"], status, "{key}");
     }
 }
+
+#[test]
+fn ingress_class_with_unknown_settings_closes_its_paths() {
+    for (name, field, closes) in
+        [("alb", "parameters", true), ("nginx", "parameters", false), ("nginx", "scope", true)]
+    {
+        let class = with(class(name, name), "spec", field, json!({ "name": "internal" }));
+
+        let all = choose(&cluster(None, &[class, of_class("web", name)]), &[]);
+
+        assert_eq!(is_closed(named(&all.drafts, "web")), closes, "{name} {field}");
+    }
+}

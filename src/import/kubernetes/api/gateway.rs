@@ -8,25 +8,27 @@ use serde::{Deserialize, Serialize};
 use super::checked::Checked;
 use super::references::{LabelSelector, ObjectReference};
 
-lenient! {
+strict! {
     pub struct GatewayClassSpec {
         pub controller_name: String,
         pub parameters_ref: Option<ObjectReference>,
+        pub description: IgnoredAny,
     }
 
     pub struct RequestedAddress {
         pub r#type: Option<String>,
         /// The address. If it is empty, any address of this type is acceptable.
         pub value: String,
+        /// From where the address may be reachable, such as `Cluster` (GEP-5093). If it is empty,
+        /// the controller chooses.
+        pub routability: String,
     }
 
     pub struct GrantSpec {
         pub from: Vec<ObjectReference>,
         pub to: Vec<ObjectReference>,
     }
-}
 
-strict! {
     pub struct GatewaySpec {
         pub gateway_class_name: String,
         pub listeners: Vec<Checked<Listener>>,
@@ -134,6 +136,19 @@ pub enum FromNamespaces {
     Same,
     Selector,
     None,
+}
+
+impl GatewaySpec {
+    /// Describes a setting in `addresses` that may keep the Gateway private, and that cannot be
+    /// applied.
+    pub fn unsupported_address(&self) -> Option<String> {
+        if let Some(flaw) = self.addresses.flaws.first() {
+            return Some(format!("spec.addresses{} is unknown or invalid", flaw.path));
+        }
+
+        let limited = self.addresses.iter().find(|it| !it.routability.is_empty())?;
+        Some(format!("spec.addresses: routability {} is not supported", limited.routability))
+    }
 }
 
 impl Listener {

@@ -6,13 +6,12 @@ use serde::de::IgnoredAny;
 use super::checked::Checked;
 use super::service::PortReference;
 
-lenient! {
+strict! {
     pub struct IngressClassSpec {
         pub controller: Option<String>,
+        pub parameters: Option<IgnoredAny>,
     }
-}
 
-strict! {
     pub struct IngressSpec {
         pub ingress_class_name: Option<String>,
         #[serde(alias = "backend")]

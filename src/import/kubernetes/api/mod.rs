@@ -1,7 +1,7 @@
 //! The objects of Kubernetes as types, with only the fields that are used or known to be harmless.
 //!
-//! A type is declared with `strict!` if an unknown field could be one that protects a route.
-//! `Checked` then reports such a field.
+//! A type is declared with `strict!` if an unknown field could be one that protects a route, or that
+//! decides where it is exposed. `Checked` then reports such a field, and its reader must act on it.
 
 /// Defines types that ignore unknown fields. An absent field gets its default value.
 macro_rules! lenient {

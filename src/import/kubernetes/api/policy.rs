@@ -1,5 +1,6 @@
 //! Policies of any API group that attach to routes, Gateways or Services (GEP-713).
 
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
@@ -45,16 +46,27 @@ lenient! {
         #[serde(flatten)]
         pub labels: Map<String, Value>,
     }
+}
 
+strict! {
     pub struct Validation {
         pub hostname: Option<String>,
         pub subject_alt_names: Vec<AltName>,
         pub ca_certificate_refs: Vec<ObjectReference>,
+        #[serde(rename = "wellKnownCACertificates")]
+        pub well_known_ca_certificates: Option<WellKnownCas>,
     }
 
     pub struct AltName {
+        pub r#type: IgnoredAny,
         pub hostname: String,
+        pub uri: IgnoredAny,
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub enum WellKnownCas {
+    System,
 }
 
 impl PolicySpec {

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-lenient! {
+strict! {
     pub struct ObjectReference {
         pub group: String,
         pub kind: Option<String>,
@@ -10,9 +10,7 @@ lenient! {
         pub name: Option<String>,
         pub section_name: Option<String>,
     }
-}
 
-strict! {
     pub struct LabelSelector {
         pub match_labels: Map<String, Value>,
         pub match_expressions: Vec<LabelSelectorRequirement>,

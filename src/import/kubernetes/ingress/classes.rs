@@ -116,6 +116,17 @@ impl<'a> IngressClasses<'a> {
         self.declared.get(class).copied()
     }
 
+    /// Returns a closing note if a class has settings that may make its Ingresses private, such as
+    /// the `IngressClassParams` of AWS. ingress-nginx ignores `parameters`.
+    pub(crate) fn settings_note(&self, class: &str, is_for_nginx: bool) -> Option<Note> {
+        let spec = &self.object(class)?.spec;
+        let location = format!("IngressClass {class}, spec");
+        if spec.parameters.is_some() && !is_for_nginx {
+            return Some(Note::unknown(&format!("{location}.parameters")));
+        }
+        spec.notes(&location).pop()
+    }
+
     /// Whether an Ingress is translated as routers of Traefik.
     pub(crate) fn is_for_traefik(&self, ingress: &'a Ingress) -> bool {
         self.of_traefik.contains(self.of(ingress))

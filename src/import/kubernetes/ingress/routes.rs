@@ -114,6 +114,10 @@ fn read_served<'a>(
         if annotations.template.filters.reads_client_address() {
             all.input.balancer.add(global.balancer);
         }
+        if annotations.note_for_new_routes.is_none() {
+            annotations.note_for_new_routes = classes.settings_note(class, global.is_for_nginx());
+        }
+        all.input.closes_new_routes |= annotations.note_for_new_routes.is_some();
 
         // Serve the Ingress, or close its paths.
         let ingress = Ingress::new(object, annotations, position, cluster);

@@ -110,7 +110,7 @@ impl Global {
         Global { headers: Some(headers), ..Global::default() }
     }
 
-    pub(super) fn is_for_nginx(&self) -> bool {
+    pub(crate) fn is_for_nginx(&self) -> bool {
         self.headers.is_some()
     }
 

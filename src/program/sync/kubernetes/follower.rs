@@ -56,6 +56,7 @@ struct ClusterFollower {
 #[derive(Default, PartialEq)]
 struct Reliance {
     lacks_nginx_config_map: bool,
+    closes_new_routes: bool,
     mixed_gateways: BTreeSet<String>,
     verdicts: BTreeMap<String, GatewayVerdict>,
 }
@@ -200,9 +201,11 @@ impl ClusterFollower {
 
         // Choose the Gateways and classes to serve, which depends on what is already published.
         // Without the labels of namespaces, so does every route at a listener with a selector.
+        // While new routes are closed, a deleted route must stop counting as published.
         let health = prefix.shared().health.clone();
         let lacks_labels = self.objects.cluster.unreadable.contains("Namespace");
-        if !self.knows_published || self.entrances.is_undecided() || lacks_labels {
+        let needs_fresh_rules = lacks_labels || self.reliance.closes_new_routes;
+        if !self.knows_published || self.entrances.is_undecided() || needs_fresh_rules {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
             self.knows_published = true;
         }
@@ -229,6 +232,7 @@ impl ClusterFollower {
         choices.verdicts.retain(|_, verdict| verdict.relies_on_published());
         let reliance = Reliance {
             lacks_nginx_config_map: outcome.import.input.lacks_nginx_config_map,
+            closes_new_routes: outcome.import.input.closes_new_routes,
             mixed_gateways: choices.mixed_gateways,
             verdicts: choices.verdicts,
         };

@@ -17,17 +17,20 @@ pub(super) fn missing_address(
     actual: &[PublishedAddress],
     place: GatewayPlace,
 ) -> Option<GatewayObstacle> {
+    let refused = |why: String| {
+        Some(GatewayObstacle::Refused(RouteCondition::fails("UnsupportedAddress", why)))
+    };
+    if let Some(why) = gateway.spec.unsupported_address() {
+        return refused(why);
+    }
+
     // Collect the requested addresses, and refuse the types that cannot be requested.
     let is_own = place != GatewayPlace::ByFlags;
     let mut wanted = Vec::new();
     for address in gateway.spec.addresses.iter() {
         let kind = address.r#type.as_deref().unwrap_or("IPAddress");
         if kind != "IPAddress" && (kind != "Hostname" || is_own && !address.value.is_empty()) {
-            let message = format!("unsupported address type {kind}");
-            return Some(GatewayObstacle::Refused(RouteCondition::fails(
-                "UnsupportedAddress",
-                message,
-            )));
+            return refused(format!("unsupported address type {kind}"));
         }
         if !address.value.is_empty() {
             wanted.push(&address.value);

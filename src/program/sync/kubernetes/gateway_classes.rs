@@ -33,6 +33,12 @@ pub(super) fn is_from_chart(class: &GatewayClass) -> bool {
 
 /// The condition `Accepted` of a served class.
 pub(super) fn acceptance(class: &GatewayClass, choices: &Choices) -> RouteCondition {
+    if let Some(flaw) = class.spec.flaws.first() {
+        let message =
+            format!("spec{} of GatewayClass {} is unknown or invalid", flaw.path, class.name());
+        return RouteCondition::fails(INVALID_PARAMETERS, message);
+    }
+
     match &class.spec.parameters_ref {
         Some(parameters) if choices.has_gateway_services || may_decide_access(parameters) => {
             let message =

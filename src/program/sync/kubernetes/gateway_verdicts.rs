@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::choices::Choices;
 use tradewind_import::choices::gateway_verdict::{GatewayObstacle, GatewayPlace, GatewayVerdict};
+use tradewind_import::kubernetes::api::gateway::Infrastructure;
 use tradewind_import::kubernetes::api::object::{Gateway, GatewayClass};
 use tradewind_import::kubernetes::{Cluster, Gateways, RouteCondition, may_decide_access};
 
@@ -136,6 +137,14 @@ impl VerdictInputs<'_> {
 
     fn obstacle_at_own_address(&self, gateway: &Gateway) -> Option<GatewayObstacle> {
         let services = self.services?;
+
+        // An annotation or a label that cannot be read may be meant to make the Service private.
+        let Infrastructure { annotations, labels, .. } = &gateway.spec.infrastructure;
+        if !annotations.flaws.is_empty() || !labels.flaws.is_empty() {
+            let why = "the annotations and labels in spec.infrastructure must be strings";
+            return Some(GatewayObstacle::Refused(RouteCondition::fails(INVALID_PARAMETERS, why)));
+        }
+
         if let Err(why) = services.template.source_ranges(gateway) {
             return Some(GatewayObstacle::Refused(RouteCondition::fails(INVALID_PARAMETERS, why)));
         }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod classes;
+mod exposure;
 mod listeners;
 mod privacy;
 mod routes;
