@@ -42,6 +42,14 @@ pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> Stri
     id
 }
 
+/// Returns the common start of the ids of all names that begin with `name` and a dot.
+pub(super) fn start_of_ids(prefix: &str, name: &str) -> String {
+    let mut start = id(prefix, name, &mut BTreeSet::new()) + ".";
+    // A hash may replace the rest of a long id.
+    start.truncate(MAX_ID_BYTES - 9);
+    start
+}
+
 #[cfg(test)]
 mod tests {
     use tradewind_model::ids::RuleId;

@@ -137,10 +137,7 @@ impl Translation {
     /// Notes a part of the source that could not be read.
     pub(super) fn note_gap(&mut self, location: &str, what: &str, instead: &str) {
         self.input.is_incomplete = true;
-        let what = format!(
-            "{what}; existing routes keep their access restrictions, but new paths may be \
-             unrestricted"
-        );
+        let what = format!("{what}; existing routes keep their access restrictions");
         self.note(location, Note::fault(what, instead));
     }
 

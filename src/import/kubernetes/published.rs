@@ -2,17 +2,20 @@
 //!
 //! A restarted `sync` keeps serving these routes even where it would refuse new ones. This happens
 //! beside a second Gateway, at another port, or without permission to read the objects that admit
-//! them.
+//! or protect them.
 //!
 //! The routes also keep their HSTS header as long as the ConfigMap of ingress-nginx has never been
 //! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Map, Value, json};
+use tradewind_model::rule::Alternative;
+use tradewind_rules::wire::document::rule_data_from_json;
 
+use super::api::object::Route;
 use crate::draft::{Draft, NodePort};
-use crate::ids::id;
+use crate::ids::{id, start_of_ids};
 use crate::input_state::StoredInput;
 
 /// The hosts of each rule, keyed by the rule's id. An empty list matches all hosts.
@@ -33,6 +36,8 @@ pub struct PublishedRules {
     pub hsts: BTreeMap<String, Option<String>>,
     /// The host and the path of each route, in the format of `host_path`.
     pub host_paths: BTreeSet<(String, String)>,
+    /// The `match.any` of each open rule, keyed by the rule's id.
+    pub alternatives: BTreeMap<String, Vec<Value>>,
     pub input: StoredInput,
 }
 
@@ -49,6 +54,29 @@ impl PublishedRules {
             .alternatives
             .iter()
             .any(|it| self.host_paths.contains(&host_path(host, it.get("path"))))
+    }
+
+    /// Whether any rule of a route serves an alternative at this port and host. The rule's own id
+    /// is not compared, because it contains a position that an edit can shift.
+    pub(super) fn has_match(
+        &self,
+        route: &Route,
+        port: &NodePort,
+        host: Option<&String>,
+        alternative: &Map<String, Value>,
+    ) -> bool {
+        let rules = port.as_ref().map_or(Some(&self.rules), |port| self.at_ports.get(port));
+        let Some((rules, wanted)) = rules.zip(own_conditions(alternative)) else { return false };
+
+        let start = start_of_ids(&self.prefix, &route.id());
+        let of_route = rules.range(start.clone()..).take_while(|(id, _)| id.starts_with(&start));
+        let mut of_host = of_route.filter(|(_, hosts)| serves(hosts, host));
+        of_host.any(|(id, _)| match self.alternatives.get(id).map(Vec::as_slice) {
+            None | Some([]) => wanted == Alternative::default(),
+            Some(all) => {
+                all.iter().filter_map(|it| own_conditions(it.as_object()?)).any(|it| it == wanted)
+            }
+        })
     }
 
     /// Whether there is a rule for a draft of this name.
@@ -83,9 +111,7 @@ impl PublishedRules {
     }
 
     fn is_among(&self, rules: &HostsById, names: &[String], host: Option<&String>) -> bool {
-        let fits =
-            |hosts: &Vec<String>| hosts.is_empty() || host.is_some_and(|it| hosts.contains(it));
-        names.iter().any(|name| self.hosts_of(name, rules).any(fits))
+        names.iter().any(|name| self.hosts_of(name, rules).any(|hosts| serves(hosts, host)))
     }
 
     /// Returns `SUFFIX` for each rule in `rules` whose id is `{prefix}{name}.SUFFIX`.
@@ -107,4 +133,21 @@ impl PublishedRules {
         let end = format!("{first}/");
         rules.range(first..end).map(|(_, hosts)| hosts)
     }
+}
+
+fn serves(hosts: &[String], host: Option<&String>) -> bool {
+    hosts.is_empty() || host.is_some_and(|it| hosts.contains(it))
+}
+
+/// Parses an alternative without `scheme` and `not`, which change with the other routes and
+/// listeners of its host. Returns `None` if it is invalid.
+fn own_conditions(alternative: &Map<String, Value>) -> Option<Alternative> {
+    let mut own = alternative.clone();
+    own.retain(|key, _| key != "scheme" && key != "not");
+    if own.is_empty() {
+        return Some(Alternative::default());
+    }
+
+    let parsed = rule_data_from_json("match", &json!({ "match": { "any": [own] }, "respond": {} }));
+    Some(parsed.ok()?.rule.alternatives.first().cloned().unwrap_or_default())
 }

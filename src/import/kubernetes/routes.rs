@@ -19,7 +19,7 @@ use super::own_filters::OwnFilters;
 use super::policies::{Policies, PolicyTarget};
 use super::precedence::{self, RankedRule};
 use super::route_rules::{rule_name, rules};
-use super::{grpc_route, http_route, regions, route_filters, route_mirrors};
+use super::{grpc_route, http_route, regions, route_filters, route_mirrors, unreadable};
 use crate::choices::NodePort;
 use crate::choices::gateway_verdict::GatewayPlace;
 use crate::condition::RouteCondition;
@@ -98,7 +98,9 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
             for variant in &variants {
                 let candidate =
                     read_rule(rule, position, route, variant, &surroundings, &mut state, all);
-                candidates.extend(for_each_group(&candidate, &variant.groups));
+                for rule in for_each_group(&candidate, &variant.groups) {
+                    candidates.extend(unreadable::close_new_parts(rule, route, cluster));
+                }
             }
         }
 

@@ -291,6 +291,8 @@ pub(super) fn published(prefix: &str, documents: Documents) -> PublishedRules {
         if is_closed {
             let at_port = published.closed.entry(port.map(str::to_owned)).or_default();
             at_port.insert(id.clone(), hosts.clone());
+        } else {
+            published.alternatives.insert(id.clone(), list(&data["match"]["any"]).to_vec());
         }
         if let Some(port) = port {
             if !is_closed {

@@ -78,7 +78,17 @@ impl<'a> ConfigMaps<'a> {
         all: &mut Translation,
     ) -> &Global {
         if !self.by_class.contains_key(name) {
-            self.by_class.insert(name.to_owned(), self.read(name, class, all));
+            let mut global = self.read(name, class, all);
+
+            // Even a known copy may lack protection that was added since it was read.
+            let is_outdated =
+                self.cluster.unreadable.contains("ConfigMap") || self.is_unread(name, class);
+            if is_outdated && global.is_for_nginx() {
+                let what = "new paths are closed because the service account cannot read \
+                            ConfigMaps, and that of ingress-nginx may protect them";
+                global.note_for_new_routes = Some(Note::closing(what, ALLOW));
+            }
+            self.by_class.insert(name.to_owned(), global);
         }
         &self.by_class[name]
     }
@@ -225,6 +235,11 @@ impl<'a> ConfigMaps<'a> {
 
     fn is_unreadable(&self) -> bool {
         self.cluster.unreadable.contains("ConfigMap") || self.cluster.has_unread_config_map
+    }
+
+    /// Whether the ConfigMap of a class may be one whose content could not be read.
+    fn is_unread(&self, name: &str, class: Option<&IngressClass>) -> bool {
+        self.cluster.has_unread_config_map && self.candidates(name, class).is_empty()
     }
 
     /// Explains why the ConfigMap is missing, and what to do about it. `wanted` is its name, if

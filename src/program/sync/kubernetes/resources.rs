@@ -41,7 +41,11 @@ pub(super) const RESOURCES: &[WatchedKind] = &[
     // Other controllers protect routes with the following policies.
     WatchedKind::new("SecurityPolicy", &[ENVOY], Need::IfInstalled),
     WatchedKind::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
-    WatchedKind::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
+    WatchedKind::new(
+        "AuthPolicy",
+        &["/apis/kuadrant.io/v1", "/apis/kuadrant.io/v1beta3", "/apis/kuadrant.io/v1beta2"],
+        Need::IfInstalled,
+    ),
 ];
 
 /// TCPRoutes are watched only with `--map-listener` or `--gateway-services`, so other installations

@@ -4,6 +4,7 @@ mod addresses;
 mod classes;
 mod exposure;
 mod listeners;
+mod policies;
 mod privacy;
 mod routes;
 mod services;
