@@ -46,6 +46,9 @@ pub struct Choices {
     pub verdicts: BTreeMap<String, GatewayVerdict>,
     /// Whether mirrors are left out, because a second backend may not expect their requests.
     pub ignores_mirrors: bool,
+    /// Whether common filters stay in their rules. A site would also apply to the routes that other
+    /// writers have for its hosts.
+    pub shares_hosts: bool,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
     pub nginx_config_map: Option<(String, String)>,
     /// Whether ingress-nginx runs without `--enable-ssl-passthrough`.

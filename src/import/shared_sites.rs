@@ -69,8 +69,8 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
     drafts.extend(sites);
 }
 
-/// Merges all sites of each host into one. If a host had two sites, nodes would apply only those
-/// filters of the newer site that restrict access.
+/// Merges all sites of each host into one, so that the order of their filters does not depend on
+/// which site was written first.
 pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
         std::mem::take(drafts).into_iter().partition(Draft::is_site);

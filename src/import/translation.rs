@@ -237,9 +237,7 @@ impl Translation {
         }
         shadowed.extend(order::apply(drafts));
 
-        // With pools, leave common filters in their rules. A site would also apply to the routes
-        // that other sources have for the same host, and those may differ.
-        if !self.choices.placement.has_pools() {
+        if !self.choices.shares_hosts && !self.choices.placement.has_pools() {
             shared_sites::gather(drafts);
         }
         shared_sites::join_sites(drafts);

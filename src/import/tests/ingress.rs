@@ -453,3 +453,19 @@ fn ingress_class_with_unknown_settings_closes_its_paths() {
         assert_eq!(is_closed(named(&all.drafts, "web")), closes, "{name} {field}");
     }
 }
+
+#[test]
+fn shared_host_keeps_common_filters_in_its_rules() {
+    let filters = "[{ requestHeaders: { set: [{ name: x-team, value: shop }] } }]";
+    let annotations = [("tradewind.dev/filters", filters)];
+    let cluster =
+        cluster(None, &[ingress("a", "/a", &annotations), ingress("b", "/b", &annotations)]);
+
+    for (shares_hosts, copies) in [(false, 1), (true, 2)] {
+        let mut all = Translation::new(Choices { shares_hosts, ..Choices::default() });
+        translate(&cluster, &mut all);
+
+        let text = all.finish("").to_yaml().unwrap();
+        assert_eq!(text.matches("x-team").count(), copies, "{text}");
+    }
+}

@@ -186,7 +186,12 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), CommandFailure> {
 
 impl SyncArguments {
     fn added_to(&self, choices: Choices) -> Choices {
-        Choices { placement: self.pools.placement(), ignores_mirrors: !self.mirrors, ..choices }
+        Choices {
+            placement: self.pools.placement(),
+            ignores_mirrors: !self.mirrors,
+            shares_hosts: true,
+            ..choices
+        }
     }
 
     async fn prefix(
