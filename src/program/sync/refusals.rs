@@ -65,7 +65,7 @@ impl RefusalTracker {
         writes: &[ClientWrite],
         mark: ClientWrite,
     ) -> Result<(), CommandFailure> {
-        match prefix.client.apply(&[mark], true).await {
+        match prefix.client.apply(std::slice::from_ref(&mark), true).await {
             Err(failure) if failure.is_denied() => {
                 return Err(CommandFailure::denied(MARK_DENIED).evidence(failure.reason()));
             }
@@ -74,11 +74,11 @@ impl RefusalTracker {
 
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
-            let Some(why) = denial(prefix, part).await? else { continue };
+            let Some(why) = denial(prefix, part, &mark).await? else { continue };
             if let [write] = part {
                 self.first_denied_at.get_or_insert_with(Instant::now);
                 if let Some(data) = &write.data {
-                    self.find_hosts(prefix, data).await?;
+                    self.find_hosts(prefix, data, &mark).await?;
                 }
                 self.denied.writes.insert((write.id.clone(), write.data.clone()), why);
             } else {
@@ -93,10 +93,11 @@ impl RefusalTracker {
         &mut self,
         prefix: &SharedPrefix,
         data: &Bytes,
+        mark: &ClientWrite,
     ) -> Result<(), CommandFailure> {
         for host in hosts_of(data) {
             if !self.denied.hosts.contains_key(&host)
-                && let Some(why) = denial(prefix, &probe(prefix, &host)?).await?
+                && let Some(why) = denial(prefix, &probe(prefix, &host)?, mark).await?
             {
                 self.denied.hosts.insert(host, why);
             }
@@ -163,17 +164,20 @@ pub(super) fn is_refusal(failure: &CommandFailure, writes: &[ClientWrite]) -> bo
     failure.is_denied() || failure.is_configuration() && claims.any(|it| !it.ports.is_empty())
 }
 
-/// Sends the writes as a dry run, and returns the reason if they are refused.
+/// Sends the writes as a dry run, and returns the reason if they are refused. `mark` is added as in
+/// a real commit, because it shows the orchestrator that the writes come from `sync`.
 async fn denial(
     prefix: &SharedPrefix,
     writes: &[ClientWrite],
+    mark: &ClientWrite,
 ) -> Result<Option<String>, CommandFailure> {
     if writes.is_empty() {
         return Ok(None);
     }
 
     let plain = |write: &ClientWrite| ClientWrite::new(write.id.clone(), write.data.clone());
-    let writes: Vec<ClientWrite> = writes.iter().map(plain).collect();
+    let others = writes.iter().filter(|write| write.id != mark.id);
+    let writes: Vec<ClientWrite> = others.chain([mark]).map(plain).collect();
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
         Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
