@@ -14,6 +14,7 @@ mod reference;
 mod settings_file;
 mod syntax_hints;
 mod values;
+mod variables;
 
 mod access;
 mod fleet;
@@ -25,6 +26,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use tradewind_platform::telemetry::logs;
 
 use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
 use self::arguments::{Arguments, Command};
@@ -32,6 +34,7 @@ use self::fleet::{check, drain, inspect, nodes, paging, purge, status, tap, targ
 use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
 use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
+use self::variables::Variables;
 use crate::build_info::RELEASE;
 use crate::console::failure::CommandFailure;
 use crate::console::output::say;
@@ -41,8 +44,9 @@ use crate::lab::{bench, demo};
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     completion::answer_shell(Arguments::command);
-    let variable = |name: &str| std::env::var_os(name);
-    match parse(std::env::args_os().collect(), &variable).and_then(run) {
+    let variables = Variables::new(std::env::vars_os());
+    let parsed = parse(std::env::args_os().collect(), &variables);
+    match parsed.inspect(|it| warn_of_variables(&it.command, &variables)).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("{failure}");
@@ -53,15 +57,28 @@ pub fn main() -> ExitCode {
 
 /// Parses the command line together with the settings file. Exits if the arguments are invalid or
 /// ask for help.
-fn parse(
-    words: Vec<OsString>,
-    variable: &dyn Fn(&str) -> Option<OsString>,
-) -> Result<Arguments, CommandFailure> {
-    let command = values::ignore_empty_variables(help::grouped(Arguments::command()), variable);
+fn parse(words: Vec<OsString>, variables: &Variables) -> Result<Arguments, CommandFailure> {
+    let command = variables.bind(help::grouped(Arguments::command()));
     let words = syntax_hints::rewrite(words, &command)?;
-    let words = settings_file::expand(words, &command, variable)?;
+    let words = settings_file::expand(words, &command, &|name| variables.value(name))?;
     let mut matches = command.get_matches_from(words);
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))
+}
+
+/// Logs the variables that have no effect, if the command is a server.
+fn warn_of_variables(command: &Command, variables: &Variables) {
+    let is_server = match command {
+        Command::Node(_) | Command::Serve(_) | Command::Sync(_) => true,
+        Command::Orchestrator(arguments) => arguments.command.is_none(),
+        _ => false,
+    };
+
+    if is_server {
+        logs::begin("info");
+        for warning in variables.warnings(&Arguments::command()) {
+            tracing::warn!("{warning}");
+        }
+    }
 }
 
 fn run(arguments: Arguments) -> Result<(), CommandFailure> {

@@ -1,10 +1,8 @@
 //! Parsers for the values of flags, environment variables and settings.
 
-use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::Command;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::net::sockets::all_interfaces;
 use tradewind_rules::schema::quantity::parse_duration;
@@ -91,22 +89,6 @@ pub(super) fn duration(text: &str) -> Result<std::time::Duration, CommandFailure
 
 pub(super) fn rule_id(text: &str) -> Result<RuleId, CommandFailure> {
     RuleId::parse(text).ok_or_else(|| CommandFailure::usage(format!("invalid rule id {text:?}")))
-}
-
-/// Makes a command ignore empty environment variables, so that the defaults apply. An expansion
-/// such as `${SEED:-}` in a container's configuration produces such variables.
-pub(super) fn ignore_empty_variables(
-    command: Command,
-    variable: &dyn Fn(&str) -> Option<OsString>,
-) -> Command {
-    let is_empty = |name: &str| variable(name).is_some_and(|value| value.is_empty());
-    command
-        .mut_args(|argument| {
-            let name = argument.get_env().and_then(|name| name.to_str());
-            let is_empty = name.is_some_and(is_empty);
-            if is_empty { argument.env(None::<&'static str>) } else { argument }
-        })
-        .mut_subcommands(|command| ignore_empty_variables(command, variable))
 }
 
 #[cfg(test)]

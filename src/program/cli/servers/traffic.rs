@@ -34,9 +34,7 @@ pub(crate) struct TrafficArguments {
     /// A named port that serves only the rules that list it in match.ports, such as ssh=:2222
     /// (repeatable). It accepts both HTTP and TLS unless you append /http or /tls.
     /// spare=:20000-20063 opens spare-0 to spare-63
-    // The variable is plural because Kubernetes sets `TRADEWIND_PORT` for a Service named
-    // tradewind.
-    #[arg(long = "port", env = "TRADEWIND_PORTS", value_name = "NAME=ADDRESS")]
+    #[arg(long = "port", env = "TRADEWIND_PORT", value_name = "NAME=ADDRESS")]
     #[arg(value_delimiter = ',', value_parser = |text: &str| NamedPort::read(text, listener))]
     ports: Vec<NamedPort>,
     /// Also serve HTTP/3 over UDP on the --listen-tls addresses

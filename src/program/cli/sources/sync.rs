@@ -39,7 +39,7 @@ pub(crate) enum SyncCommand {
         socket: String,
         /// The Docker network that nodes use to reach the containers; the label traefik.docker.network
         /// takes precedence
-        #[arg(long, env = "TRADEWIND_DOCKER_NETWORK", value_name = "NAME")]
+        #[arg(long, env = "TRADEWIND_NETWORK", value_name = "NAME")]
         network: Option<String>,
         /// The Docker host's name or address; published ports on it are used as targets
         #[arg(
