@@ -17,6 +17,7 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::TargetAddress;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::store::Certificates;
@@ -24,6 +25,7 @@ use tradewind_proxy::transport::node_identity::NodeIdentity;
 use tradewind_proxy::upstream::dial::Distance;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 
+use super::disk;
 use super::error::NodeError;
 use super::joined::Joined;
 use super::net::connect::ControlDistance;
@@ -88,12 +90,35 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Returns all invalid options and conflicts at once.
+    /// Returns all invalid options and conflicts at once. Every start begins with this.
     pub fn check(&self) -> Result<(), NodeError> {
+        self.check_for(self.joined.is_some())
+    }
+
+    /// Checks the options of a node that gets its certificate before it starts.
+    pub fn check_as_member(&self) -> Result<(), NodeError> {
+        self.check_for(true)
+    }
+
+    /// Checks that an existing data directory is a node's, without opening its database.
+    pub fn check_data(&self) -> Result<(), NodeError> {
+        if !self.data.exists() {
+            return Ok(());
+        }
+        disk::check_directory(&self.data).map_err(NodeError::Disk)
+    }
+
+    /// Returns the addresses of all ports but the peer port.
+    pub fn traffic_addresses(&self) -> Vec<SocketAddr> {
+        let named = self.traffic.ports.iter().flat_map(NamedPort::singles).map(|it| it.address);
+        self.listen.iter().copied().chain(self.traffic.listeners()).chain(named).collect()
+    }
+
+    fn check_for(&self, has_joined: bool) -> Result<(), NodeError> {
         let mut wrong = Vec::new();
 
         // Require authentication on a peer port that other machines can reach.
-        if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
+        if !self.peer_listen.ip().is_loopback() && self.token.is_none() && !has_joined {
             wrong.push(format!(
                 "--peer-listen {} is not a loopback address, so authentication is required; pass \
                  --join TOKEN with a token from `tradewind join-token`, or use --token-file on a \
@@ -106,10 +131,11 @@ impl NodeOptions {
         if self.listen.is_empty() {
             wrong.push("--listen requires at least one address".to_string());
         }
-        self.traffic.check(self.joined.is_some() || self.simulated_identity.is_some(), &mut wrong);
+        self.traffic.check(has_joined || self.simulated_identity.is_some(), &mut wrong);
         wrong.extend(self.traffic.check_ports(&self.listen).err());
+        wrong.extend(self.traffic.target_tls().err().map(|error| error.to_string()));
 
-        if !self.relays.is_empty() && self.joined.is_none() {
+        if !self.relays.is_empty() && !has_joined {
             wrong.push(format!("--relay {NEEDS_CERTIFICATE}"));
         }
         if !self.traffic.listen_relay.is_empty() && self.region.is_empty() {
@@ -125,7 +151,7 @@ impl NodeOptions {
             let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
             match uri.as_ref().and_then(|uri| uri.scheme_str()) {
                 Some("http") => {}
-                Some("https") if self.joined.is_some() => {}
+                Some("https") if has_joined => {}
                 Some("https") => wrong.push(format!(
                     "--orchestrator {url}: TLS requires a node that has joined the fleet; pass \
                      --join TOKEN with a token from `tradewind join-token` (the token includes the \

@@ -13,6 +13,7 @@ use tradewind_model::moment::WallTime;
 use super::etcd::address::EtcdOptions;
 use super::etcd::log::{LogError, LogPosition, SharedLog};
 use super::store::error::StoreError;
+use super::store::key_file::KeyFile;
 use super::store::recent_changes::RecentChanges;
 use super::store::{OpenedStore, STORE_FILE, Store};
 
@@ -109,6 +110,20 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         Some(_) => {}
     }
     complete(opened, Some((log, position)), now).await
+}
+
+/// Reads the files that `open` needs besides the store, which a running orchestrator has locked.
+pub(crate) fn dry_run(storage: &Storage) -> Result<(), StoreError> {
+    if let Some(options) = &storage.shared {
+        SharedLog::new(options)?;
+    }
+
+    let key_file = KeyFile::within(&storage.keys);
+    let has_key = key_file.settled()?.is_some() || key_file.unfinished()?.is_some();
+    if !has_key && storage.data.join(STORE_FILE).exists() {
+        return Err(StoreError::KeyLost(key_file.path().to_owned()));
+    }
+    Ok(())
 }
 
 /// Blocks an empty store with this fence. It must not serve nodes while rules exist, or existed,

@@ -172,6 +172,17 @@ impl OrchestratorOptions {
         }
     }
 
+    /// Runs the checks with which every start begins, and then reads the files that opening the
+    /// store needs. It neither changes nor locks anything, but needs a runtime.
+    ///
+    /// # Errors
+    /// A start would fail with the same error.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn dry_run(&self) -> Result<(), OrchestratorError> {
+        check(self)?;
+        opening::dry_run(&self.storage()).map_err(OrchestratorError::Store)
+    }
+
     pub(crate) fn storage(&self) -> Storage {
         Storage {
             data: self.data.clone(),

@@ -178,6 +178,18 @@ pub(crate) fn is_in_use(directory: &Path) -> bool {
     matches!(std::panic::catch_unwind(open), Ok(Err(redb::DatabaseError::DatabaseAlreadyOpen)))
 }
 
+/// Checks that an existing directory is a node's, or is empty.
+pub(crate) fn check_directory(directory: &Path) -> Result<(), DiskError> {
+    let path = directory.to_owned();
+    match foreign_entry(directory) {
+        Ok(None) => Ok(()),
+        Ok(Some(found)) => Err(DiskError::NotOurs { directory: path, found }),
+        Err(error) => {
+            Err(DiskError::Unusable { attempted: "list", path, reason: error.to_string() })
+        }
+    }
+}
+
 /// Removes another node's state from a copied data directory.
 ///
 /// That state is the key and the database, which holds the other node's right to write, its
@@ -207,9 +219,7 @@ fn open_with(
 
     // Make sure that the directory exists, is a node's, and keeps its files private.
     fs::create_dir_all(directory).map_err(unusable("create the directory"))?;
-    if let Some(found) = foreign_entry(directory).map_err(unusable("list"))? {
-        return Err(DiskError::NotOurs { directory: directory.to_owned(), found });
-    }
+    check_directory(directory)?;
     private_file::correct_all(directory, &[DATABASE, KEY, MEMBERSHIP]);
 
     let (store, loaded, failure) = load(&files)?;

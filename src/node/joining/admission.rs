@@ -42,6 +42,8 @@ pub struct JoinFlags {
     pub id: String,
     /// The value of `--region`, or an empty string.
     pub region: String,
+    /// Whether `--check` is set. The decision then neither writes nor uses the token.
+    pub only_checks: bool,
 }
 
 /// How a node starts.
@@ -126,7 +128,9 @@ impl JoinFlags {
 
             // Keep the membership and store this machine's id. Either the disk was moved, or a
             // process in another container is handing over to this one.
-            if let Err(why) = member.save() {
+            if !self.only_checks
+                && let Err(why) = member.save()
+            {
                 tracing::warn!(%why, "failed to save the machine id");
             }
         }
@@ -163,7 +167,7 @@ impl JoinFlags {
 
     /// Joins anew if the orchestrators no longer accept the certificate of the member.
     async fn replace_if_unusable(&self, member: &Joined, token: &SignedToken) -> Option<Joined> {
-        if !is_unusable(member, token).await {
+        if self.only_checks || !is_unusable(member, token).await {
             return None;
         }
 
@@ -205,6 +209,11 @@ impl JoinFlags {
     }
 
     fn candidate(&self, token: SignedToken) -> Result<JoinCandidate, JoinError> {
+        // A real start first gives an orchestrator, whose clock takes precedence, time to respond.
+        if self.only_checks && token.has_expired() {
+            return Err(JoinError::Refused(EXPIRED.to_owned()));
+        }
+
         let joined = Joined::candidate(&self.data, &token).map_err(JoinError::Failed)?;
         Ok(JoinCandidate::new(self.complete(joined, Some(&token)), token, self.data.clone()))
     }

@@ -101,9 +101,14 @@ impl TrafficOptions {
         }
     }
 
-    /// Checks that no named port has the address of another port, such as one of `listen`. The kernel would
-    /// distribute the clients over both.
+    /// Checks that no port has the address of another kind of port, such as one of `listen`. The
+    /// kernel would distribute the clients over both.
     pub(crate) fn check_ports(&self, listen: &[SocketAddr]) -> Result<(), String> {
+        if let Some(both) = self.listeners().iter().find(|at| at.port() != 0 && listen.contains(at))
+        {
+            return Err(format!("two listeners use {both}"));
+        }
+
         let named: Vec<NamedPort> = self.ports.iter().flat_map(NamedPort::singles).collect();
         if named.len() > PORTS_PER_NODE {
             return Err(format!(
@@ -175,12 +180,6 @@ impl TrafficOptions {
             HttpsRedirect::To(port) => Some(port.get()),
         };
         Some(TlsListeners { addresses, certificates, redirect_port })
-    }
-
-    /// Reads the files that are otherwise read only when the node starts.
-    #[cfg_attr(not(doc), doc(hidden))]
-    pub fn check_files(&self) -> Result<(), NodeError> {
-        self.target_tls().map(drop)
     }
 
     /// The listeners besides plain HTTP, in the order of the sockets.

@@ -23,6 +23,7 @@ pub(super) fn admission(
         orchestrators: entries(&arguments.orchestrators),
         id: arguments.id.clone(),
         region: arguments.common.region.trim().to_owned(),
+        only_checks: arguments.check,
     };
 
     let mut decided = None;

@@ -37,7 +37,7 @@ use super::{inherited_sockets, joining, validation};
 use crate::build_info::{RELEASE, begin_server_log};
 use crate::cli::values::entries;
 use crate::console::failure::CommandFailure;
-use crate::console::runtime::{Command, Signals, control_runtime};
+use crate::console::runtime::{Command, Signals, control_runtime, wait_for};
 use crate::console::token;
 use crate::lab::distances::SimulatedDistances;
 
@@ -48,9 +48,10 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
     let admission = joining::admission(&arguments)?;
     let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;
+    // Check the options before joining, which may take long and may use up the token.
+    options.check().map_err(validation::invalid)?;
     if arguments.check {
-        options.check().map_err(|error| CommandFailure::configuration(error.to_string()))?;
-        return validation::of_node(&options, options.rules.as_deref(), &[]);
+        return wait_for(async { dry_run(&options, arguments.hot_restart.as_deref()) });
     }
     let passed = inherited_sockets()?;
 
@@ -102,8 +103,6 @@ async fn start(
     path: Option<PathBuf>,
 ) -> Result<(Node, Option<OldProcess>, Option<HotRestartSocket>), CommandFailure> {
     if let Some(NodeAdmission::Candidate(candidate)) = admission {
-        // Check the settings before joining, which may take long and may use up the token.
-        options.check().map_err(|error| CommandFailure::configuration(error.to_string()))?;
         waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
     }
 
@@ -118,12 +117,7 @@ async fn start(
 
     // Create the socket for the next hot restart now, so that a wrong path is reported before the
     // node serves anything.
-    let restart_socket =
-        path.as_deref().map(HotRestartSocket::make).transpose().map_err(|error| {
-            CommandFailure::configuration(format!(
-                "failed to listen on the --hot-restart socket: {error}"
-            ))
-        })?;
+    let restart_socket = path.as_deref().map(make_restart_socket).transpose()?;
 
     let data = options.data.clone();
     let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
@@ -139,6 +133,30 @@ async fn start(
     Ok((running, before, restart_socket))
 }
 
+/// Tries the remaining steps of `start` without affecting a running node.
+fn dry_run(options: &NodeOptions, restart_path: Option<&Path>) -> Result<(), CommandFailure> {
+    if let Some(path) = &options.rules {
+        rules_file::check(path).map_err(|why| rules_file_failure(path, why))?;
+    }
+
+    // The socket has only a temporary name, and is deleted when it is dropped.
+    drop(restart_path.map(make_restart_socket).transpose()?);
+    validation::dry_run(Some(options), None)
+}
+
+fn make_restart_socket(path: &Path) -> Result<HotRestartSocket, CommandFailure> {
+    HotRestartSocket::make(path).map_err(|error| {
+        CommandFailure::configuration(format!(
+            "failed to listen on the --hot-restart socket: {error}"
+        ))
+    })
+}
+
+fn rules_file_failure(path: &Path, why: String) -> CommandFailure {
+    let cause = format!("failed to load the rules file {}", path.display());
+    CommandFailure::configuration(cause).evidence(why)
+}
+
 /// Takes over the sockets of the process that listens at `path`. Returns `None` if there is no such
 /// process.
 async fn take_sockets(
@@ -152,9 +170,7 @@ async fn take_sockets(
 
     taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
         TakeError::Unprepared(why) => {
-            let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
-            CommandFailure::configuration(format!("failed to load the rules file {file}"))
-                .evidence(why)
+            rules_file_failure(options.rules.as_deref().unwrap_or(Path::new("")), why)
                 .next("fix the file and try again; the running process keeps serving")
         }
         TakeError::Io(error) => {

@@ -22,55 +22,16 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
         return run_command(command);
     }
 
-    // Validate the flags.
-    let token = token::read(arguments.token_file.as_deref())?;
-    let token_reconciler = token_reconciler(&arguments)?;
-    let store = arguments.store.as_deref().filter(|store| !store.is_empty());
-    let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
-    let acme = arguments.acme.settings()?;
-    let notify = arguments.notify.webhook()?;
-
-    let mut wrong = Vec::new();
-    let traces = arguments.traces.options(&mut |what| wrong.push(what));
-    let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
-    if !wrong.is_empty() {
-        return Err(CommandFailure::configuration(wrong.join("\n")));
-    }
-
-    // Listen on loopback by default, and on all interfaces with `--advertise`.
-    let loopback = IpAddr::from([127, 0, 0, 1]);
-    let ip = if arguments.advertise.is_some() { all_interfaces() } else { loopback };
-    let or_default =
-        |given: Option<SocketAddr>, port: u16| given.unwrap_or(SocketAddr::from((ip, port)));
-    let grpc_listen = or_default(arguments.grpc_listen, 7400);
-    let http_listen = or_default(arguments.http_listen, 7401);
-    if arguments.check {
-        return validation::of_ports(&[grpc_listen, http_listen]);
-    }
-
     begin_server_log();
+    let options = options(&arguments)?;
+    let token_reconciler = token_reconciler(&arguments)?;
+    if arguments.check {
+        return wait_for(async { validation::dry_run(None, Some(&options)) });
+    }
+
     let inherited = inherited_sockets()?;
     run_control(async move {
         let mut signals = Signals::new()?;
-        let options = OrchestratorOptions {
-            grpc_listen,
-            http_listen,
-            keys: arguments.keys,
-            cluster: arguments.cluster,
-            token,
-            // A shared store means several orchestrators. More frequent beacons let nodes notice a
-            // failed one sooner, and switch to another.
-            beacon_interval: Duration::from_millis(if store.is_some() { 500 } else { 1_000 }),
-            store,
-            traces,
-            advertise: arguments.advertise.clone(),
-            rollouts: arguments.rollouts,
-            acme,
-            control_certificates,
-            notify,
-            ..local_orchestrator(arguments.data)
-        };
-
         let running = tokio::select! {
             started = Orchestrator::start_with(options, inherited) => started,
             // Startup may wait for etcd, so a signal has to interrupt it.
@@ -97,6 +58,47 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
             () = signals.ended() => {}
         }
         Ok(())
+    })
+}
+
+/// Validates the flags, and converts them to options.
+fn options(arguments: &OrchestratorArguments) -> Result<OrchestratorOptions, CommandFailure> {
+    let token = token::read(arguments.token_file.as_deref())?;
+    let store = arguments.store.as_deref().filter(|store| !store.is_empty());
+    let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
+    let acme = arguments.acme.settings()?;
+    let notify = arguments.notify.webhook()?;
+
+    let mut wrong = Vec::new();
+    let traces = arguments.traces.options(&mut |what| wrong.push(what));
+    let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
+    if !wrong.is_empty() {
+        return Err(CommandFailure::configuration(wrong.join("\n")));
+    }
+
+    // Listen on loopback by default, and on all interfaces with `--advertise`.
+    let loopback = IpAddr::from([127, 0, 0, 1]);
+    let ip = if arguments.advertise.is_some() { all_interfaces() } else { loopback };
+    let or_default =
+        |given: Option<SocketAddr>, port: u16| given.unwrap_or(SocketAddr::from((ip, port)));
+
+    Ok(OrchestratorOptions {
+        grpc_listen: or_default(arguments.grpc_listen, 7400),
+        http_listen: or_default(arguments.http_listen, 7401),
+        keys: arguments.keys.clone(),
+        cluster: arguments.cluster.clone(),
+        token,
+        // A shared store means several orchestrators. More frequent beacons let nodes notice a
+        // failed one sooner, and switch to another.
+        beacon_interval: Duration::from_millis(if store.is_some() { 500 } else { 1_000 }),
+        store,
+        traces,
+        advertise: arguments.advertise.clone(),
+        rollouts: arguments.rollouts.clone(),
+        acme,
+        control_certificates,
+        notify,
+        ..local_orchestrator(&arguments.data)
     })
 }
 

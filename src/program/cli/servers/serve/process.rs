@@ -37,10 +37,8 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
     let only_checks = arguments.check;
     let ServeSettings { orchestrator, node, is_named, is_advertised, mut source, drain } =
         arguments.settings()?;
-    if only_checks {
-        let control_ports = [orchestrator.grpc_listen, orchestrator.http_listen];
-        return validation::of_node(&node, source.file(), &control_ports);
-    }
+    let node = with_stored_name(node, is_named, &orchestrator.data)?;
+    node.check_as_member().map_err(validation::invalid)?;
     let inherited = inherited_sockets()?;
 
     let data = orchestrator.data.clone();
@@ -55,11 +53,14 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
         if is_advertised {
             warn_of_loopback_targets(&rules);
         }
+        if only_checks {
+            return validation::dry_run(Some(&node), Some(&orchestrator));
+        }
 
         // Start the orchestrator, and issue the node's certificate.
         let orchestrator = start_orchestrator(orchestrator).await?;
         let served = async {
-            let (options, identity) = with_membership(node, is_named, &orchestrator, &data)?;
+            let (options, identity) = with_membership(node, &orchestrator)?;
             writer.allow_targets(&rules).await?;
 
             // Start the node, which holds its clients back until `prepared` has written the rules.
@@ -104,18 +105,13 @@ async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator
     })
 }
 
-/// Makes the node a member of the orchestrator's fleet, and returns its options and identity.
-///
-/// The node gets a new certificate at each start, so no key rotation, revocation or long downtime
-/// can lock it out.
-fn with_membership(
+/// Gives the node the name and the region of the previous start.
+fn with_stored_name(
     options: NodeOptions,
     is_named: bool,
-    orchestrator: &Orchestrator,
     data: &Path,
-) -> Result<(NodeOptions, Identity), CommandFailure> {
-    // Keep the name and the region of the previous start. Nothing else of the stored membership is
-    // needed, so a corrupt one is simply replaced.
+) -> Result<NodeOptions, CommandFailure> {
+    // Nothing else of the stored membership is needed, so a corrupt one is simply replaced.
     let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());
@@ -132,11 +128,22 @@ fn with_membership(
         _ => options.region.clone(),
     };
 
-    // Get a new certificate from the orchestrator.
+    Ok(NodeOptions { id, region, ..options })
+}
+
+/// Makes the node a member of the orchestrator's fleet, and returns its options and identity.
+///
+/// The node gets a new certificate at each start, so no key rotation, revocation or long downtime
+/// can lock it out.
+fn with_membership(
+    options: NodeOptions,
+    orchestrator: &Orchestrator,
+) -> Result<(NodeOptions, Identity), CommandFailure> {
+    let NodeOptions { id, region, .. } = &options;
     let grpc = orchestrator.grpc_addr();
     let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
     let orchestrators = vec![format!("http://{address}")];
-    let certify = |key: &[u8]| orchestrator.certify_node(&id, &region, key);
+    let certify = |key: &[u8]| orchestrator.certify_node(id, region, key);
     let joined = Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
         .map_err(|why| {
         CommandFailure::failed("failed to issue the node's certificate").evidence(why)
@@ -144,10 +151,7 @@ fn with_membership(
 
     let identity = joined.identity.clone();
     let trusted = vec![orchestrator.first_key()];
-    Ok((
-        NodeOptions { id, region, orchestrators, trusted, joined: Some(joined), ..options },
-        identity,
-    ))
+    Ok((NodeOptions { orchestrators, trusted, joined: Some(joined), ..options }, identity))
 }
 
 fn node_failure(error: NodeError) -> CommandFailure {
