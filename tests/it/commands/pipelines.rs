@@ -1,5 +1,7 @@
 //! Deployments from CI: what `apply`, `rollback` and `--check` keep, show and refuse.
 
+mod settings;
+
 use crate::harness::{DEADLINE, Fleet, RulesNode, http, ok, run};
 
 const SHOP: &str = "id: shop\ndata: { match: { hosts: [shop.test] }, respond: {} }\n";
