@@ -288,6 +288,15 @@ impl NodeSelector {
             && self.labels.iter().all(has)
     }
 
+    /// Whether this selects every node that `inner` selects.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn includes(&self, inner: &NodeSelector) -> bool {
+        if inner.regions.is_empty() {
+            return self.selects("", &inner.labels);
+        }
+        inner.regions.iter().all(|region| self.selects(region, &inner.labels))
+    }
+
     /// Whether some node could match both selectors.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn overlaps(&self, other: &NodeSelector) -> bool {

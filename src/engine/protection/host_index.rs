@@ -77,3 +77,20 @@ pub fn key(pattern: Option<&HostPattern>) -> String {
         Some(HostPattern::Suffix(suffix)) => reversed(suffix) + ".",
     }
 }
+
+/// Ranks a host pattern. The rule or site with the higher rank takes precedence.
+pub fn specificity(pattern: Option<&HostPattern>) -> usize {
+    match pattern {
+        None => 0,
+        Some(HostPattern::Suffix(suffix)) => suffix.len(),
+        Some(HostPattern::Exact(_)) => usize::MAX,
+    }
+}
+
+/// The hosts that two overlapping patterns have in common.
+pub fn narrower<'p>(
+    one: Option<&'p HostPattern>,
+    other: Option<&'p HostPattern>,
+) -> Option<&'p HostPattern> {
+    if specificity(one) >= specificity(other) { one } else { other }
+}

@@ -9,7 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{HostPattern, NodeSelector, Rule};
 
-use super::host_index::HostIndex;
+use super::host_index::{HostIndex, specificity};
 
 /// The hosts and the nodes that a rule or a site is for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,14 +117,5 @@ impl ServedHosts {
     /// Whether the write takes the last rule from these hosts, so that their requests get a 404.
     pub(super) fn is_vacated(&self, hosts: Option<&HostPattern>) -> bool {
         !self.replaced.overlapping(hosts).is_empty() && self.remaining.overlapping(hosts).is_empty()
-    }
-}
-
-/// Ranks a host pattern. The site with the higher rank takes precedence.
-fn specificity(pattern: Option<&HostPattern>) -> usize {
-    match pattern {
-        None => 0,
-        Some(HostPattern::Suffix(suffix)) => suffix.len(),
-        Some(HostPattern::Exact(_)) => usize::MAX,
     }
 }

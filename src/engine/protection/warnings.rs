@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
-use tradewind_model::rule::{HostPattern, NodeSelector};
 
 use super::host_index::HostIndex;
 use super::scope::ServedHosts;
@@ -153,9 +153,7 @@ fn replaces(
 
     let has_requests = other.is_site
         || !before.is_site && includes_requests(other.conditions(), before.conditions());
-    has_requests
-        && includes_nodes(&other.nodes, &before.nodes)
-        && other.protections.iter().any(is_like)
+    has_requests && other.nodes.includes(&before.nodes) && other.protections.iter().any(is_like)
 }
 
 /// Whether one filter can take the place of another.
@@ -167,11 +165,4 @@ fn covers(new: &Protection, old: &Protection) -> bool {
 
 fn includes_requests(wide: &[Bytes], narrow: &[Bytes]) -> bool {
     wide.is_empty() || !narrow.is_empty() && narrow.iter().all(|one| wide.contains(one))
-}
-
-fn includes_nodes(wide: &NodeSelector, narrow: &NodeSelector) -> bool {
-    if narrow.regions.is_empty() {
-        return wide.selects("", &narrow.labels);
-    }
-    narrow.regions.iter().all(|region| wide.selects(region, &narrow.labels))
 }

@@ -258,11 +258,8 @@ impl<T> Table<T> {
 
     /// Returns the sites of a host, most specific first.
     ///
-    /// Of several sites with the same host pattern, only the oldest is returned. The others
-    /// contribute only their protection.
-    ///
-    /// For the same pattern, a site that names the port is more specific than a site for every
-    /// port.
+    /// For the same pattern, a site that names the port comes before a site for every port, and then
+    /// the older site comes first.
     pub fn sites_at(&self, port: Option<&str>, host: &str) -> Vec<&Arc<Route<T>>> {
         let common = &self.everywhere.sites;
         let mut sites = if common.is_empty() { Vec::new() } else { common.levels(self.seed, host) };

@@ -15,7 +15,7 @@ pub enum Extent {
     Whole,
     /// The rule or site applies only to some hosts or nodes, so it replaces no other filter.
     Partial,
-    /// Only the site's protection applies, because an older site has the same host pattern.
+    /// Only the protection applies, because another rule or the site of another region is used.
     Protection,
 }
 

@@ -68,7 +68,7 @@ fn removing_access_control_warns_even_without_orchestrator() {
 }
 
 #[test]
-fn effective_config_inherits_only_protection_from_second_site() {
+fn effective_config_inherits_settings_from_second_site() {
     let fleet = Fleet::start(1);
     let url = fleet.url();
     let second = format!("{SITE}    - compression: {{}}\n");
@@ -77,5 +77,5 @@ fn effective_config_inherits_only_protection_from_second_site() {
     }
     let shown = ok(&["rule", "get", "demo", "--effective", "--orchestrator", &url]);
     assert!(shown.contains("/admin") && shown.contains("office"), "{shown}");
-    assert!(!shown.contains("compression"), "{shown}");
+    assert!(shown.contains("compression"), "{shown}");
 }

@@ -4,16 +4,14 @@
 //! document looks up only those of the rules that it lists.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
-use tradewind_model::rule::{
-    Action, Alternative, Filter, HostPattern, NodeSelector, PathMatch, Rule,
-};
+use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
 use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::applied::{AppliedFilter, Extent, applied_filters};
@@ -32,10 +30,6 @@ const MAX_FILTERS: usize = 100;
 #[derive(Default)]
 pub struct SiteSummary {
     index: SiteIndex,
-    /// The index of the sites whose settings apply. If several sites have the same host pattern,
-    /// only the oldest supplies settings. A site is therefore listed only under the patterns for
-    /// which it is the oldest at some node.
-    oldest: SiteIndex,
     sites: BTreeMap<RuleId, SummarisedSite>,
 }
 
@@ -61,10 +55,8 @@ impl SiteSummary {
         listed.sort_by_key(|(created, id, site)| {
             (RulePorts::of(site) == RulePorts::Every, *created, *id)
         });
-        let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of_rule(site)));
-        let index = SiteIndex::new(scopes());
-        let oldest =
-            oldest_sites(scopes().zip(listed.iter().map(|(.., site)| RulePorts::of(site))));
+        let scopes = listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of_rule(site)));
+        let index = SiteIndex::new(scopes);
 
         let site = |rule: &Rule| SummarisedSite {
             rule: rule.clone(),
@@ -84,19 +76,15 @@ impl SiteSummary {
             }
         }
 
-        SiteSummary { index, oldest, sites }
+        SiteSummary { index, sites }
     }
 
     /// Returns the sites that apply to some requests for the hosts and nodes in `scope`, each with
     /// the extent to which it applies. More specific sites come first, and then older ones.
     pub fn sites_of(&self, scope: &Scope, ports: &RulePorts) -> Vec<(&RuleId, Extent)> {
-        let oldest: BTreeSet<&RuleId> =
-            self.oldest.sites_of(scope).into_iter().map(|(id, _)| id).collect();
         let extent = |id: &RuleId, site: &Scope| {
-            if !oldest.contains(id) {
-                Extent::Protection
-            } else if self.oldest.covers(id, scope)
-                && includes(&site.nodes, &scope.nodes)
+            if self.index.covers(id, scope)
+                && site.nodes.includes(&scope.nodes)
                 && self.sites[id].ports.includes(ports)
             {
                 Extent::Whole
@@ -182,35 +170,6 @@ impl SiteSummary {
     }
 }
 
-/// Indexes `sites`, which must be sorted oldest first. A site's host pattern is left out if an
-/// older site has that pattern at the same ports and at all of the site's nodes.
-fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), RulePorts)>) -> SiteIndex {
-    let mut taken: BTreeMap<(Option<HostPattern>, RulePorts), Vec<NodeSelector>> = BTreeMap::new();
-    SiteIndex::new(sites.filter_map(|((id, site), ports)| {
-        let mut own = Vec::new();
-        for pattern in site.patterns() {
-            let older = taken.entry((pattern.cloned(), ports.clone())).or_default();
-            if !older.iter().any(|nodes| includes(nodes, &site.nodes)) {
-                older.push(site.nodes.clone());
-                own.push(pattern.cloned());
-            }
-        }
-
-        (!own.is_empty())
-            .then(|| (id, Scope { hosts: own.into_iter().flatten().collect(), ..site }))
-    }))
-}
-
-/// Whether `outer` selects every node that `inner` selects.
-fn includes(outer: &NodeSelector, inner: &NodeSelector) -> bool {
-    let selects = |region: &String| outer.selects(region, &inner.labels);
-    if inner.regions.is_empty() {
-        selects(&String::new())
-    } else {
-        inner.regions.iter().all(selects)
-    }
-}
-
 /// Describes a filter in the same words as `explain`.
 fn entry(applied: &AppliedFilter<'_>, from: &RuleId, has_all_hosts: bool) -> FilterEntry {
     let AppliedFilter { filter, replaced_headers, .. } = applied;
@@ -263,6 +222,7 @@ mod tests {
 
     use serde_json::json;
     use tradewind_model::ids::Version;
+    use tradewind_model::rule::{HostPattern, NodeSelector};
     use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
     use super::*;
@@ -290,7 +250,7 @@ mod tests {
 ";
 
     #[test]
-    fn only_oldest_matching_site_applies_in_full() {
+    fn sites_of_one_host_apply_oldest_first() {
         let text = "
 - { id: regional, data: { site: {}, match: { hosts: [a] }, nodes: { regions: [iad] } } }
 - { id: older, data: { site: {}, match: { hosts: [a] } } }
@@ -312,11 +272,11 @@ mod tests {
             )
         };
 
-        assert_eq!(extents(&["a"], None), ["regional Partial", "older Whole", "newer Protection"]);
-        assert_eq!(extents(&["a"], Some("fra")), ["older Whole", "newer Protection"]);
+        assert_eq!(extents(&["a"], None), ["regional Partial", "older Whole", "newer Whole"]);
+        assert_eq!(extents(&["a"], Some("fra")), ["older Whole", "newer Whole"]);
         assert_eq!(extents(&["a"], Some("iad"))[0], "regional Whole");
         assert_eq!(extents(&["b"], None), ["newer Whole"]);
-        assert_eq!(extents(&["a", "b"], Some("fra")), ["older Partial", "newer Partial"]);
+        assert_eq!(extents(&["a", "b"], Some("fra")), ["older Partial", "newer Whole"]);
     }
 
     #[test]

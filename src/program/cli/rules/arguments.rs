@@ -146,8 +146,7 @@ pub(crate) enum RuleCommand {
     },
     /// List pairs of rules that match the same requests; the older rule takes precedence
     ///
-    /// If two sites have the same host, the access restrictions of both apply. All other settings come
-    /// from the older site.
+    /// Two sites with the same host both apply, and the older site's settings come first.
     Conflicts(FleetOnlyArguments),
     /// Watch for rule changes and print them as they happen
     Watch {

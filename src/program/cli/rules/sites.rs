@@ -9,7 +9,6 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern};
-use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
 use tradewind_rules::wire::version::RuleVersion;
 
@@ -61,7 +60,6 @@ pub(super) async fn show_effective(
         let scope = Scope { hosts: Vec::from_iter(pattern.cloned()), nodes: decoded.nodes.clone() };
         let mut of_host = summary.sites_of(&scope, &RulePorts::of(entry));
         of_host.retain(|(id, _)| summary.has_all_hosts(id, &scope));
-        of_host.sort_by_key(|(_, extent)| *extent == Extent::Protection);
 
         let of_host =
             of_host.into_iter().map(|(id, extent)| SettingsLevel { extent, ..sites[id].1.clone() });

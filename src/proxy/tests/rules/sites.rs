@@ -63,6 +63,24 @@ fn site_access_filter_runs_before_routing() {
 }
 
 #[test]
+fn every_site_of_host_applies_oldest_first() {
+    let mut proxy = TestProxy::start(rule(&json!({ "respond": {} })));
+    let marking = |own: &str| {
+        let headers = json!([{ "name": own, "value": "1" }, { "name": "x-first", "value": own }]);
+        json!({ "filters": [{ "responseHeaders": { "set": headers } }] })
+    };
+    let (older, newer) = (marking("x-older"), marking("x-newer"));
+    put(&mut proxy, "a-older", &site(&["a.x"], &older));
+    put(&mut proxy, "b-newer", &site(&["a.x", "*.x"], &newer));
+
+    let response = get(&proxy, "a.x", "/");
+
+    assert_eq!(field(&response, "x-older"), Some("1"));
+    assert_eq!(field(&response, "x-newer"), Some("1"));
+    assert_eq!(field(&response, "x-first"), Some("x-older"));
+}
+
+#[test]
 fn nested_sites_merge_headers_and_access_rules() {
     let origin = Origin::start(ok);
     let mut data = json!({

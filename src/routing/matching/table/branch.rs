@@ -63,7 +63,7 @@ impl<T> HostBranch<T> {
     }
 
     pub(super) fn any_route(&self) -> Option<&Arc<Route<T>>> {
-        self.buckets().find_map(PathBucket::first)
+        self.buckets().find_map(|bucket| bucket.routes().next())
     }
 
     /// Iterates over all buckets. The buckets of prefixes and exact paths come last, because
@@ -157,9 +157,9 @@ impl<T> HostBranch<T> {
         by_regex.or_else(|| self.any.find(meets, wanted, None))
     }
 
-    /// The first rule without a path condition.
-    pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
-        self.any.first()
+    /// The rules without a path condition, in the order of precedence.
+    pub(super) fn routes_for_all_paths(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
+        self.any.routes()
     }
 
     /// The length of the longest prefix.

@@ -153,22 +153,12 @@ impl<T> PathBucket<T> {
         }
     }
 
-    /// The rule of the first entry. Rules whose `home` is another region are skipped if the bucket
-    /// has a rule of this region.
-    pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
-        match self {
-            PathBucket::None => None,
-            PathBucket::One(entry) => Some(&entry.route),
-            PathBucket::Many(many) => {
-                let mut routes = many.values().map(|entry| &entry.route);
-                let has_own = || many.values().any(|entry| entry.route.rule.is_at_home());
-                let first = routes.next()?;
-                if first.rule.is_away() && has_own() {
-                    return routes.find(|route| !route.rule.is_away());
-                }
-                Some(first)
-            }
-        }
+    /// The rules of the entries, in the order of precedence. Rules whose `home` is another region are
+    /// skipped if the bucket has a rule of this region.
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
+        let routes = || self.entries().map(|entry| &entry.route);
+        let skips_away = self.len() > 1 && routes().any(|route| route.rule.is_at_home());
+        routes().filter(move |route| !skips_away || !route.rule.is_away())
     }
 
     /// The pairs of rules between which only age and id decide. The first rule of each pair takes

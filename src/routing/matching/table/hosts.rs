@@ -64,15 +64,16 @@ impl<T> HostBranches<T> {
         find(&self.any)
     }
 
-    /// The first rule of each pattern that matches this host, the most specific pattern first.
+    /// The sites of each pattern that matches this host: by specificity, and then the oldest first.
     pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
         let mut found: Vec<&Arc<Route<T>>> = Vec::new();
         let mut add = |branch: &'t HostBranch<T>| {
-            // Add each rule only once, even if several of its patterns match the host.
-            if let Some(first) = branch.first()
-                && !found.iter().any(|known| Arc::ptr_eq(known, first))
-            {
-                found.push(first);
+            // Add each site only once, even if several of its patterns match the host.
+            let earlier = found.len();
+            for site in branch.routes_for_all_paths() {
+                if !found[..earlier].iter().any(|known| Arc::ptr_eq(known, site)) {
+                    found.push(site);
+                }
             }
         };
 
