@@ -70,7 +70,7 @@ impl ChildRequest {
             let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
             let mut held = None;
             let sites = routes.sites_at(Some(port), &query.resource.host);
-            let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
+            let route = routes.with_sites(&sites, &Default::default(), matched, &mut held)?.route;
             let has_cache = route.payload.policy.filters.cache.all().any(|settings| !settings.off);
             has_cache.then(|| route.clone())
         })?;

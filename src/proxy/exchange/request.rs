@@ -473,7 +473,7 @@ impl TemplateHeaders for Exchange {
             received: &self.parts.headers,
             added: &self.added_headers,
             generated_id: self.generated_id.as_ref(),
-            auth: self.filters().map(|filters| &filters.auth),
+            filters: self.filters(),
             is_from_trusted_proxy: self.client.gateway().is_trusted,
         };
         sources.first(name).map_or(&[], HeaderValue::as_bytes)

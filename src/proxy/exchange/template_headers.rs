@@ -5,8 +5,8 @@
 //! authentication.
 
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
+use tradewind_rules::filters::ActiveFilters;
 use tradewind_rules::filters::header_spelling::is_read_as;
-use tradewind_rules::filters::{AuthMethod, FilterStage};
 
 use crate::transport::fields::headers;
 use crate::transport::fields::headers::REQUEST_ID;
@@ -17,8 +17,8 @@ pub(crate) struct HeaderSources<'e> {
     /// The headers that authentication has added so far.
     pub(crate) added: &'e [(HeaderName, HeaderValue)],
     pub(crate) generated_id: Option<&'e HeaderValue>,
-    /// The authentication methods of the rule and its sites, whether or not they apply.
-    pub(crate) auth: Option<&'e FilterStage<AuthMethod>>,
+    /// The filters of the rule and its sites, which reserve headers for authentication.
+    pub(crate) filters: Option<&'e ActiveFilters>,
     pub(crate) is_from_trusted_proxy: bool,
 }
 
@@ -39,7 +39,7 @@ impl<'e> HeaderSources<'e> {
     }
 
     fn is_withheld(&self, name: &HeaderName) -> bool {
-        let is_identity = self.auth.is_some_and(|methods| methods.reserves(name));
+        let is_identity = self.filters.is_some_and(|filters| filters.reserves(name));
         let is_forwarding =
             *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes());
 

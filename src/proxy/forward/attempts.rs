@@ -163,9 +163,7 @@ pub(crate) fn request_body(
         exchange.recorder.upload.set(Some(progress.clone()));
         dropped_trailers = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
         // A client must not be able to forge authentication headers by sending them as trailers.
-        for method in policy.filters.auth.all() {
-            dropped_trailers.extend(method.headers().cloned());
-        }
+        dropped_trailers.extend(policy.filters.authenticated_headers().cloned());
         dropped_trailers.extend(policy.replay_headers().map(|it| it.source.clone()));
     }
 

@@ -50,7 +50,7 @@ pub(super) fn rule_for(
         let matched = route::rule_for(routes, &url, &method, &get);
 
         let mut held = None;
-        let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
+        let route = routes.with_sites(&sites, &Default::default(), matched, &mut held)?.route;
         let takes_purges = networks(route).next().is_some();
         takes_purges.then(|| route.clone())
     })

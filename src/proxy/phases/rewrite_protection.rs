@@ -87,9 +87,10 @@ fn obstacles(
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
 
-    let mut found = Vec::from_iter(further.rejected.map(|_| AppliedProtection::RejectedRule));
+    let mut found =
+        Vec::from_iter(further.rejected.as_ref().map(|_| AppliedProtection::RejectedRule));
     let mut held = None;
-    if let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) {
+    if let Some(matched) = routes.with_sites(&sites, &further, matched, &mut held) {
         let filters = &matched.route.payload.policy.filters;
         let input = filters.input(&asked, None);
         let answering = filters.answer.applying(&input);

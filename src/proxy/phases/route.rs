@@ -29,7 +29,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
     let refusal = further.rejected.is_some().then_some(RequestFailure::ProtectionRejected);
     let mut held = None;
-    let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
+    let matched = routes.with_sites(&sites, &further, matched, &mut held);
     let matched = matched.ok_or(refusal.unwrap_or(RequestFailure::NoRoute))?;
 
     let route = matched.route.clone();

@@ -1,15 +1,18 @@
 //! Finds the protection that applies to a request besides that of its own rule and sites.
 //!
 //! This further protection comes from:
-//! - other sites with the same host pattern,
+//! - sites whose `home` is another region,
 //! - rules that would match if a target read the request's path differently,
 //! - rules that this node has rejected. Their filters cannot run, so the requests that they cover
 //!   are refused.
+//! - other rules of the host whose authentication sets headers, which a client must not forge.
 //!
 //! A node without any of these pays one branch per request.
 
 use std::sync::Arc;
 
+use http::HeaderName;
+use http::header::AUTHORIZATION;
 use imbl::OrdSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -20,7 +23,9 @@ use tradewind_routing::matching::protection::conditions::{ProtectingConditions, 
 use tradewind_routing::matching::regex_sizes;
 use tradewind_routing::matching::regex_sizes::RegexSizes;
 use tradewind_routing::matching::table::guards::{Guard, Guards, MatchedRequest};
+use tradewind_routing::matching::table::reservations::Reservation;
 use tradewind_routing::matching::table::{Matched, Table};
+use tradewind_rules::filters::{self, ActiveFilters};
 use tradewind_rules::wire::readable_part::ReadablePart;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
@@ -74,6 +79,8 @@ struct RejectedProtection {
 pub(crate) struct FurtherProtection<'p> {
     /// Sites and rules whose protecting filters apply.
     pub(crate) routes: Vec<&'p Arc<ActiveRoute>>,
+    /// The headers that other rules reserve on the host, beyond those of the rule and its sites.
+    pub(crate) reservations: Vec<&'p Arc<Reservation>>,
     /// A rejected rule or site that would protect the request.
     pub(crate) rejected: Option<RuleId>,
 }
@@ -104,7 +111,8 @@ impl ActiveProtection {
                 let rule = route.rule.clone();
                 let guard =
                     Guard::new(id.clone(), rule, created, RegexMode::Compiled, route.clone());
-                self.active.insert(guard);
+                self.active
+                    .insert(guard.reserving(identity_headers(&route.payload.policy.filters)));
             }
         }
     }
@@ -173,8 +181,10 @@ impl ActiveProtection {
         };
 
         let created = readable.has_precedence_of_rule().then_some(created);
-        let rule = Arc::new(readable.rule);
-        self.rejected.insert(Guard::new(id.clone(), rule, created, expressions, rejected));
+        let filters = readable.filters.filter(|_| expressions == RegexMode::Compiled);
+        let headers = identity_headers(&filters::activate(id, &filters.unwrap_or_default()));
+        let guard = Guard::new(id.clone(), Arc::new(readable.rule), created, expressions, rejected);
+        self.rejected.insert(guard.reserving(headers));
     }
 
     /// Finds the protection that applies to a request besides that of its matched rule, `taken`,
@@ -200,18 +210,30 @@ impl ActiveProtection {
         routed: &MatchedRequest<'_, ActiveRule>,
         sites: &[&Arc<ActiveRoute>],
     ) -> FurtherProtection<'p> {
-        // Find the other active rules and sites whose protection the request could bypass.
         let taken = routed.taken.map(|taken| taken.route);
-        let is_level = |id: &RuleId| sites.iter().copied().chain(taken).any(|it| it.id == *id);
+        let levels = || sites.iter().copied().chain(taken);
+
+        // Keep only the reservations that add a header, so that a rule with the usual
+        // authentication of its host needs no combined route.
+        let mut reservations = Vec::new();
+        let is_own = |name| levels().any(|it| it.payload.policy.filters.reserves(name));
+        let mut reserve = |reservation: &'p Arc<Reservation>| {
+            if taken.is_some() && !reservation.headers.iter().all(is_own) {
+                reservations.push(reservation);
+            }
+        };
+
+        // Find the other active rules and sites whose protection the request could bypass.
+        let is_level = |id: &RuleId| levels().any(|it| it.id == *id);
         let is_wanted = |guard: &Guard<Arc<ActiveRoute>>| {
             !is_level(&guard.id) && self.can_be_bypassed(&guard.payload, taken)
         };
-        let routes: Vec<&Arc<ActiveRoute>> =
-            self.active.find(routed, &is_wanted).into_iter().map(|guard| &guard.payload).collect();
+        let guards = self.active.find(routed, &is_wanted, &mut reserve);
+        let routes: Vec<&Arc<ActiveRoute>> = guards.into_iter().map(|it| &it.payload).collect();
 
         // Refuse the request if its own rule must no longer serve.
         if let Some(taken) = taken.filter(|taken| self.withdrawn.contains(&taken.id)) {
-            return FurtherProtection { routes, rejected: Some(taken.id.clone()) };
+            return FurtherProtection { routes, reservations, rejected: Some(taken.id.clone()) };
         }
 
         // Never refuse requests for maintenance and `ready` rules, which give no access to a
@@ -219,7 +241,7 @@ impl ActiveProtection {
         // of DNS.
         let is_exempt = |route: &Arc<ActiveRoute>| route.is_maintenance() || route.is_ready_rule();
         if self.rejected.is_empty() || taken.is_some_and(is_exempt) {
-            return FurtherProtection { routes, rejected: None };
+            return FurtherProtection { routes, reservations, rejected: None };
         }
 
         // Look for a rejected rule or site whose protection the request would miss.
@@ -227,9 +249,14 @@ impl ActiveProtection {
             let applies = is_level(&guard.id) || routes.iter().any(|route| route.id == guard.id);
             !(applies && guard.payload.is_as_active)
         };
-        let mut missing = self.rejected.find(routed, &is_missing).into_iter();
+        let mut missing = self.rejected.find(routed, &is_missing, &mut reserve).into_iter();
         let rejected = missing.find(|guard| guard.payload.refusable.hold(routed.request));
-        FurtherProtection { routes, rejected: rejected.map(|guard| guard.id.clone()) }
+        FurtherProtection { routes, reservations, rejected: rejected.map(|it| it.id.clone()) }
+    }
+
+    /// The ids of the active and the rejected rules and sites that have protection.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &RuleId> {
+        self.active.ids().chain(self.rejected.ids())
     }
 
     /// Whether the matched rule `taken` could give a request access to content that `protecting`
@@ -254,4 +281,9 @@ impl ActiveProtection {
             _ => true,
         }
     }
+}
+
+/// The headers in which the authentication of these filters passes an identity to the target.
+fn identity_headers(filters: &ActiveFilters) -> Vec<HeaderName> {
+    filters.authenticated_headers().filter(|name| **name != AUTHORIZATION).cloned().collect()
 }

@@ -14,6 +14,7 @@ use imbl::OrdMap;
 use tokio_util::sync::CancellationToken;
 use tradewind_model::ids::RuleId;
 use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::reservations::Reservation;
 use tradewind_routing::matching::table::{Matched, Table};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
@@ -43,8 +44,8 @@ pub struct Routes {
 /// The cache key of a combined route.
 ///
 /// It holds the number of sites, followed by the memory addresses of the sites, the further
-/// protecting routes and the rule. The snapshot keeps those routes alive, so the addresses are
-/// stable.
+/// protecting routes, the reservations and the rule. The snapshot keeps those alive, so the
+/// addresses are stable.
 ///
 /// For a request that is delegated, the further route is the one that delegates it, which the
 /// combined route keeps alive. No other key ends with an internal rule, so the two cannot be confused.
@@ -82,6 +83,11 @@ impl Routes {
         self.protection.of_request(&self.table, request, matched, sites)
     }
 
+    /// The ids of the rules and sites that have protection at this node.
+    pub fn protecting_rules(&self) -> impl Iterator<Item = &RuleId> {
+        self.protection.ids()
+    }
+
     /// Whether the handshake for this name asks the client for a certificate.
     pub(crate) fn asks_for_certificate(&self, port: Option<&str>, name: Option<&str>) -> bool {
         self.protection.asking.asks(port, name)
@@ -96,27 +102,30 @@ impl Routes {
         self.protection.asking.authority_names(port, name)
     }
 
-    /// Combines the matched rule with the settings of `sites` and the protecting filters of
-    /// `protecting`.
+    /// Combines the matched rule with the settings of `sites`, and with the `further` protection.
     ///
     /// If no rule has matched, the sites alone form the route. A combined route is stored in
     /// `held`, from which the result borrows.
     pub(crate) fn with_sites<'r>(
         &self,
         sites: &[&Arc<ActiveRoute>],
-        protecting: &[&Arc<ActiveRoute>],
+        further: &FurtherProtection<'_>,
         matched: Option<Matched<'r, ActiveRule>>,
         held: &'r mut Option<Arc<ActiveRoute>>,
     ) -> Option<Matched<'r, ActiveRule>> {
-        if sites.is_empty() && (protecting.is_empty() || matched.is_none()) {
+        let FurtherProtection { routes: protecting, reservations, .. } = further;
+        let is_alone = protecting.is_empty() && reservations.is_empty();
+        if sites.is_empty() && (is_alone || matched.is_none()) {
             return matched;
         }
 
         let (alternative, prefix) =
             matched.as_ref().map_or((0, None), |matched| (matched.alternative, matched.prefix));
         let rule = matched.map(|matched| matched.route);
-        let route = held.insert(self.within(sites, protecting, rule, || {
-            let policy = RulePolicy::within(sites, protecting, rule.map(|route| &**route));
+        let route = held.insert(self.within(sites, protecting, reservations, rule, || {
+            let mut policy = RulePolicy::within(sites, protecting, rule.map(|route| &**route));
+            let reserved = reservations.iter().flat_map(|reservation| &reservation.headers);
+            policy.filters.headers_of_host = reserved.cloned().collect();
             with_policy(rule.unwrap_or_else(|| sites[0]), policy)
         }));
         Some(Matched { route, alternative, prefix })
@@ -131,7 +140,7 @@ impl Routes {
         id: &RuleId,
     ) -> Option<Arc<ActiveRoute>> {
         let internal = self.route(id).filter(|route| route.rule.is_internal_to(&entry.id))?;
-        Some(self.within(sites, &[entry], Some(internal), || {
+        Some(self.within(sites, &[entry], &[], Some(internal), || {
             let outer =
                 Vec::from_iter(self.route(&entry.id).into_iter().chain(sites.iter().copied()));
             with_policy(internal, RulePolicy::delegated(entry, &outer, internal))
@@ -148,17 +157,21 @@ impl Routes {
         &self,
         sites: &[&Arc<ActiveRoute>],
         protecting: &[&Arc<ActiveRoute>],
+        reservations: &[&Arc<Reservation>],
         rule: Option<&Arc<ActiveRoute>>,
         combine: impl FnOnce() -> ActiveRoute,
     ) -> Arc<ActiveRoute> {
         // Build the cache key, on the stack if it is short.
         let address = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
-        let addresses = sites.iter().chain(protecting).chain(rule.as_ref()).map(address);
+        let routes = sites.iter().chain(protecting).map(address);
+        let reserved = reservations.iter().map(|reservation| Arc::as_ptr(reservation) as usize);
+        let addresses = routes.chain(reserved).chain(rule.iter().map(address));
         let numbers = std::iter::once(sites.len()).chain(addresses);
+        let length = 1 + sites.len() + protecting.len() + reservations.len() + rule.iter().len();
 
         let mut usual = [0; USUAL_KEY_LENGTH];
         let long: Key;
-        let key = match usual.get_mut(..1 + sites.len() + protecting.len() + rule.iter().len()) {
+        let key = match usual.get_mut(..length) {
             Some(key) => {
                 for (slot, number) in key.iter_mut().zip(numbers) {
                     *slot = number;

@@ -25,6 +25,41 @@ pub struct RegexRefused {
     pub too_large: bool,
 }
 
+/// The `hostRegex` conditions to which the alternatives of a rule limit its hosts.
+#[derive(Debug)]
+pub struct HostExpressions(Vec<(String, Regex)>);
+
+impl HostExpressions {
+    /// Compiles the expression of each alternative. The hosts are not limited if an alternative has
+    /// no expression, or one that does not compile.
+    pub fn of<'p>(alternatives: impl Iterator<Item = Option<&'p str>>) -> HostExpressions {
+        let patterns: Vec<&str> = alternatives.collect::<Option<_>>().unwrap_or_default();
+        let compiled = patterns.into_iter().map(|it| Some((it.to_owned(), compile(it).ok()?)));
+        HostExpressions(compiled.collect::<Option<_>>().unwrap_or_default())
+    }
+
+    /// Whether a host is within the limits.
+    pub fn matches(&self, host: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|(_, regex)| regex.is_match(host))
+    }
+
+    /// Whether one of the two has no limits, or both have an expression in common.
+    pub fn may_overlap(&self, other: &HostExpressions) -> bool {
+        let is_shared = |pattern| other.patterns().any(|theirs| theirs == pattern);
+        self.0.is_empty() || other.0.is_empty() || self.patterns().any(is_shared)
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(pattern, _)| pattern.as_str())
+    }
+}
+
+impl PartialEq for HostExpressions {
+    fn eq(&self, other: &HostExpressions) -> bool {
+        self.patterns().eq(other.patterns())
+    }
+}
+
 /// Compiles an expression that must match the whole path.
 ///
 /// Every expression that `compiled_bytes` accepts also compiles. The size limit is higher here,

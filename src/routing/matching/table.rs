@@ -36,6 +36,7 @@ pub mod guards;
 mod hosts;
 mod port_rules;
 mod readiness;
+pub mod reservations;
 mod route;
 mod trie;
 

@@ -39,6 +39,8 @@ pub struct ActiveFilters {
     pub answer: FilterStage<dyn AnswerRequest>,
     pub limits: FilterStage<ActiveLimit>,
     pub auth: FilterStage<AuthMethod>,
+    /// The headers that the authentication of other rules sets on the request's host.
+    pub headers_of_host: Vec<HeaderName>,
     /// The `dispatch` or `replay` filter.
     pub delegation: Option<Arc<Delegation>>,
     /// Rewrites of the URL and `Host`. The first that applies runs when the rule is chosen.
@@ -236,6 +238,19 @@ impl ActiveFilters {
         input
     }
 
+    /// The headers that the authentication of this rule, or of another on its host, can set.
+    pub fn authenticated_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.auth.all().flat_map(AuthMethod::headers).chain(&self.headers_of_host)
+    }
+
+    /// Whether this header is reserved for authentication, so that the client's own value must not
+    /// be used. That is so if authentication can set it, even in another spelling such as `_` for
+    /// `-`. `Authorization` is not reserved, because it carries the client's credentials.
+    pub fn reserves(&self, name: &HeaderName) -> bool {
+        let mut set = self.authenticated_headers();
+        *name != AUTHORIZATION && set.any(|header| is_read_as(name.as_str(), header.as_str()))
+    }
+
     /// The `cache` filter of a request: the most specific one that applies, unless that is `off`.
     pub fn cache_for(&self, input: &FilterInput) -> Option<&Arc<CacheFilter>> {
         let step = self.cache.0.iter().find(|step| input.includes(step.when))?;
@@ -426,16 +441,6 @@ impl FilterStage<ActiveLimit> {
     /// Carries the clients' usage over from the limits of an `earlier` version of the rule.
     pub fn succeed(&self, earlier: &FilterStage<ActiveLimit>) {
         active_limit::succeed(self.all().collect(), earlier.all().collect());
-    }
-}
-
-impl FilterStage<AuthMethod> {
-    /// Whether this header is reserved for authentication, so that the client's own value must not
-    /// be used. That is so if an authentication method can set it, even in another spelling such as
-    /// `_` for `-`. `Authorization` is not reserved, because it carries the client's credentials.
-    pub fn reserves(&self, name: &HeaderName) -> bool {
-        let mut set = self.all().flat_map(AuthMethod::headers);
-        *name != AUTHORIZATION && set.any(|header| is_read_as(name.as_str(), header.as_str()))
     }
 }
 

@@ -58,6 +58,7 @@ impl ActiveFilters {
         ActiveFilters {
             answer,
             auth,
+            headers_of_host: Vec::new(),
             delegation: rule.and_then(|rule| rule.delegation.clone()),
             limits: most_specific_first(answering, |filters| &filters.limits),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),

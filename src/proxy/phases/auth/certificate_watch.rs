@@ -125,7 +125,7 @@ impl OpenRequest {
         let sites = routes.sites_at(asked.port, asked.host);
         let further = routes.further_protection(&asked, matched.as_ref(), &sites);
         let mut held = None;
-        let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
+        let Some(matched) = routes.with_sites(&sites, &further, matched, &mut held) else {
             return Vec::new();
         };
 

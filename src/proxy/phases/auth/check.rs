@@ -24,7 +24,7 @@ pub(crate) async fn authenticate(
         certificate_watch::register(exchange);
     }
 
-    if exchange.filters().is_none_or(|filters| filters.auth.is_empty()) {
+    if exchange.filters().is_none_or(|it| it.auth.is_empty() && it.headers_of_host.is_empty()) {
         return Ok(());
     }
     // Box the future, so that it does not enlarge the futures of the many requests without
@@ -36,13 +36,14 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), L
     // Clone the rule and the input, because the checks below borrow the exchange mutably.
     let Some(route) = exchange.route.clone() else { return Ok(()) };
     let input = exchange.input.clone();
-    let stage = &route.payload.policy.filters.auth;
+    let filters = &route.payload.policy.filters;
     let sources = &route.payload.policy.auth_sources;
 
     // Remove the identity headers that the client has sent, even if no method applies.
-    identity::remove_from_client(stage, &mut exchange.parts.headers);
-    let methods: Vec<&AuthMethod> = stage.applying(&input).collect();
+    identity::remove_from_client(filters, &mut exchange.parts.headers);
+    let methods: Vec<&AuthMethod> = filters.auth.applying(&input).collect();
     if methods.is_empty() {
+        identity::remove_tokens(filters, &mut exchange.parts.headers);
         return Ok(());
     }
 
@@ -72,6 +73,7 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), L
 
     // Remove the credentials that the target must not receive. This comes last, because any method
     // may need to read them.
+    identity::remove_tokens(filters, &mut exchange.parts.headers);
     for method in &methods {
         if let AuthMethod::Token(settings) = method {
             token_source::remove_unverified(&settings.source, &mut exchange.parts.headers);

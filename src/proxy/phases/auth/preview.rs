@@ -34,7 +34,7 @@ pub(crate) fn preview<'r>(
     lacks_source: bool,
 ) -> Result<PendingVerification<'r>, AuthFailure> {
     let mut headers = headers.clone();
-    identity::remove_from_client(&route.payload.policy.filters.auth, &mut headers);
+    identity::remove_from_client(&route.payload.policy.filters, &mut headers);
 
     match method {
         AuthMethod::Certificate(_) => Ok(PendingVerification::Certificate),

@@ -155,6 +155,13 @@ pub(super) fn describe_identity_limits(request: &RoutedRequest<'_>, trace: &mut 
 
 /// Explains the authentication methods, as far as that is possible without verifying credentials.
 pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
+    let forged = request.parts.headers.keys().filter(|name| request.filters().reserves(name));
+    for name in forged {
+        trace.notes.push(format!(
+            "the client's header {name} is removed, because authentication sets it on this host"
+        ));
+    }
+
     let methods = &request.filters().auth;
     for filter in methods.sourced(&request.input) {
         if !request.applies(&filter, trace) {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Request, request, uri};
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_rules::filters::{AuthMethod, FilterStage, TemplateHeaders};
+use tradewind_rules::filters::{ActiveFilters, AuthMethod, TemplateHeaders};
 
 use crate::exchange::template_headers::HeaderSources;
 use crate::exchange::url;
@@ -29,7 +29,7 @@ pub(super) struct PortName(pub(super) String);
 /// value, the header's name in upper case serves as a placeholder.
 pub(super) struct DescribedHeaders<'r> {
     received: &'r HeaderMap,
-    auth: &'r FilterStage<AuthMethod>,
+    filters: &'r ActiveFilters,
     identity: Vec<(HeaderName, HeaderValue)>,
     generated_id: Option<HeaderValue>,
 }
@@ -70,10 +70,9 @@ pub(super) fn match_input<'r>(
 
 impl<'r> DescribedHeaders<'r> {
     /// Builds the headers as they are after the authentication methods in `succeeded` have run.
-    /// `auth` has all of the rule's methods.
     pub(super) fn new<'m>(
         received: &'r HeaderMap,
-        auth: &'r FilterStage<AuthMethod>,
+        filters: &'r ActiveFilters,
         succeeded: impl Iterator<Item = &'m AuthMethod>,
     ) -> DescribedHeaders<'r> {
         let placeholder = |name: &HeaderName| {
@@ -84,7 +83,7 @@ impl<'r> DescribedHeaders<'r> {
 
         let generated_id =
             if received.contains_key(REQUEST_ID) { None } else { placeholder(&REQUEST_ID) };
-        DescribedHeaders { received, auth, identity, generated_id }
+        DescribedHeaders { received, filters, identity, generated_id }
     }
 }
 
@@ -94,7 +93,7 @@ impl TemplateHeaders for DescribedHeaders<'_> {
             received: self.received,
             added: &self.identity,
             generated_id: self.generated_id.as_ref(),
-            auth: Some(self.auth),
+            filters: Some(self.filters),
             is_from_trusted_proxy: false,
         };
         sources.first(name).map_or(&[], HeaderValue::as_bytes)

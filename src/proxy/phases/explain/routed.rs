@@ -75,13 +75,13 @@ impl<'r> RoutedRequest<'r> {
 
     /// The headers for templates before authentication.
     pub(super) fn received_headers(&self) -> DescribedHeaders<'r> {
-        DescribedHeaders::new(&self.parts.headers, &self.filters().auth, std::iter::empty())
+        DescribedHeaders::new(&self.parts.headers, self.filters(), std::iter::empty())
     }
 
     /// The headers for templates after authentication has succeeded.
     pub(super) fn authenticated_headers(&self) -> DescribedHeaders<'r> {
-        let auth = &self.filters().auth;
-        DescribedHeaders::new(&self.parts.headers, auth, auth.applying(&self.input))
+        let filters = self.filters();
+        DescribedHeaders::new(&self.parts.headers, filters, filters.auth.applying(&self.input))
     }
 
     pub(super) fn filler<'f>(&'f self, headers: &'f DescribedHeaders<'_>) -> Filler<'f> {

@@ -210,8 +210,8 @@ fn explain_routed<'r>(
     let matched = route::rule_for(routes, url, &parts.method, asked);
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(asked, matched.as_ref(), &sites);
-    if let Some(rule) = further.rejected {
-        return of_rejected(rule, trace);
+    if let Some(rule) = &further.rejected {
+        return of_rejected(rule.clone(), trace);
     }
 
     let rule = matched.as_ref().map(|matched| matched.route);
@@ -219,7 +219,7 @@ fn explain_routed<'r>(
 
     // Combine the rule with its sites and with the other routes that protect the request.
     let mut held = None;
-    let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
+    let Some(matched) = routes.with_sites(&sites, &further, matched, &mut held) else {
         if asked.client.is_none() && routes.routes().any(|it| is_for_some_clients(it, asked)) {
             trace.notes.push(UNKNOWN_CLIENT.to_owned());
         }
@@ -354,7 +354,7 @@ fn match_step(route: &ActiveRoute, alternative: usize) -> ExplainedStep {
 /// Explains why the protecting filters of another rule or site also apply to the request.
 fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> ExplainedStep {
     let why = if route.is_site() {
-        ", although an older site has the same host pattern".to_owned()
+        ", although its `home` is another region".to_owned()
     } else if let MatchEvidence::Met { reading, .. } =
         evidence::possibly(&route.rule.alternatives, asked)
     {

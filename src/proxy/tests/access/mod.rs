@@ -7,6 +7,7 @@ mod claim_items;
 mod client_certificates;
 mod clients;
 mod connection_auth;
+mod host_headers;
 mod identity_headers;
 mod identity_keys;
 mod passwords;

@@ -9,6 +9,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use http::HeaderName;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -16,6 +17,7 @@ use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
 
 use super::branch::prefixes;
+use super::reservations::{HostReservations, Reservation};
 use super::trie::{IsEmpty, Seed, Trie};
 use super::{Matched, Route, Table};
 use crate::matching::matcher;
@@ -51,6 +53,7 @@ pub struct Guard<T> {
     created: Option<WallTime>,
     /// The compiled conditions, one for each alternative of the rule.
     conditions: Vec<ProtectingCondition>,
+    reservation: Option<Arc<Reservation>>,
 }
 
 /// A request with the rule that the table has found for it.
@@ -74,6 +77,7 @@ struct HostGuards<T> {
     /// An upper bound for the length of the keys in `literal`.
     longest: usize,
     others: GuardEntries<T>,
+    reservations: HostReservations,
 }
 
 /// A list of guards, each with the index of one of its alternatives.
@@ -94,7 +98,13 @@ impl<T> Guard<T> {
     ) -> Guard<T> {
         let compile = |it| ProtectingCondition::new(it, Sense::Possibly, expressions);
         let conditions = rule.alternatives.iter().map(compile).collect();
-        Guard { id, payload, ports: RulePorts::of(&rule), rule, created, conditions }
+        let ports = RulePorts::of(&rule);
+        Guard { id, payload, ports, rule, created, conditions, reservation: None }
+    }
+
+    /// Reserves the headers that the rule's authentication sets, on all paths of its hosts.
+    pub fn reserving(self, headers: Vec<HeaderName>) -> Guard<T> {
+        Guard { reservation: Reservation::new(&self.rule, headers).map(Arc::new), ..self }
     }
 
     /// Whether the matching rule `other` takes precedence over this alternative, in the order of
@@ -152,31 +162,42 @@ impl<T> Guards<T> {
         self.by_id.is_empty()
     }
 
+    /// The ids of all guards.
+    pub fn ids(&self) -> impl Iterator<Item = &RuleId> {
+        self.by_id.keys()
+    }
+
     /// Adds a guard, in place of the one with the same id.
     pub fn insert(&mut self, guard: Guard<T>) {
         self.remove(&guard.id);
         let guard = Arc::new(guard);
-        self.change(&guard.rule, |entries, alternative| entries.push((guard.clone(), alternative)));
+        let add = |entries: &mut Vec<Entry<T>>, index| entries.push((guard.clone(), index));
+        self.change(&guard, add, HostReservations::insert);
         self.by_id.insert(guard.id.clone(), guard);
     }
 
     /// Removes the guard with this id, if there is one.
     pub fn remove(&mut self, id: &RuleId) {
         let Some(guard) = self.by_id.remove(id) else { return };
-        self.change(&guard.rule, |entries, _| entries.retain(|(other, _)| other.id != *id));
+        let remove = |entries: &mut Vec<Entry<T>>, _| entries.retain(|(other, _)| other.id != *id);
+        self.change(&guard, remove, HostReservations::remove);
     }
 
-    /// Returns the `wanted` guards that apply to a request, sorted by id.
+    /// Returns the `wanted` guards that apply to a request, sorted by id. Passes each reservation of
+    /// the request's host and port to `reserve`.
     pub fn find<'g, R>(
         &'g self,
         routed: &MatchedRequest<'_, R>,
         wanted: &dyn Fn(&Guard<T>) -> bool,
+        reserve: &mut dyn FnMut(&'g Arc<Reservation>),
     ) -> Vec<&'g Guard<T>> {
         let mut found: Vec<&Guard<T>> = Vec::new();
         let mut interpretations = None;
         let wanted = &|guard: &Guard<T>| wanted(guard) && guard.ports.has(routed.request.port);
 
         self.visit_host(routed.request.host, |paths| {
+            paths.reservations.applying(routed.request).for_each(&mut *reserve);
+
             // Skip the analysis of the path if no guard can apply. That is the usual case: the only
             // guards are the request's own rule and sites, which are not `wanted`.
             if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
@@ -250,10 +271,19 @@ impl<T> Guards<T> {
         }
     }
 
-    /// Changes the entries for each host and alternative of a rule.
-    fn change(&mut self, rule: &Rule, change: impl Fn(&mut Vec<Entry<T>>, usize)) {
+    /// Changes the entries for each host and alternative of a guard, and its hosts' reservations.
+    fn change(
+        &mut self,
+        guard: &Guard<T>,
+        change: impl Fn(&mut Vec<Entry<T>>, usize),
+        change_reservations: fn(&mut HostReservations, &Arc<Reservation>),
+    ) {
+        let rule = &guard.rule;
         let seed = self.seed;
         let change_paths = |paths: &mut HostGuards<T>| {
+            if let Some(reservation) = &guard.reservation {
+                change_reservations(&mut paths.reservations, reservation);
+            }
             for (index, alternative) in rule.alternatives.iter().enumerate() {
                 let change = |entries: &mut GuardEntries<T>| {
                     change(Arc::make_mut(entries.0.get_or_insert_default()), index);
@@ -390,5 +420,5 @@ impl<T> Default for GuardEntries<T> {
 }
 
 impl_clone!(Guards { by_id, exact, suffix, any, seed });
-impl_clone!(HostGuards { literal, longest, others });
-impl_default!(HostGuards { literal, longest, others });
+impl_clone!(HostGuards { literal, longest, others, reservations });
+impl_default!(HostGuards { literal, longest, others, reservations });
