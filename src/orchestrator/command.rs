@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
+use tradewind_control::wire::rules::safety::write_check::UnsafeWrite;
 use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError, Recovered};
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::commits::write_error::WriteError;
@@ -108,6 +109,9 @@ pub(crate) enum DriverError {
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),
+    /// The rules would be unsafe together; nothing was touched.
+    #[error("{0}")]
+    Unsafe(UnsafeWrite),
     /// A rule names a port that it cannot have; nothing was touched.
     #[error("{0}")]
     Port(PortError),

@@ -188,6 +188,7 @@ pub(crate) fn problems_of(
     // Check the sources of `sync`, the rules and the regions.
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger, &shared.fleet.followers()));
     problems.extend(shared.records.never_matching.problems());
+    problems.extend(shared.records.unsafe_rules.problems(&shared.fleet.followers()));
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, traffic, overview, now));
 

@@ -25,6 +25,7 @@ use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{RolloutIndex, RolloutRules};
 use super::indexes::targets::TargetIndex;
+use super::indexes::unsafe_rules::UnsafeRules;
 use super::store::Store;
 use super::store::error::StoreError;
 use super::store::recent_changes::{Period, RecentChange, RecentChanges};
@@ -40,6 +41,7 @@ pub(crate) struct LedgerRecords {
     facts: FactIndex,
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
+    pub(crate) unsafe_rules: Arc<UnsafeRules>,
     pub(crate) pools: PoolIndex,
     pub(crate) joining: JoiningIndex,
     pub(crate) sites: SitesIndex,
@@ -73,6 +75,7 @@ impl LedgerRecords {
             facts: FactIndex::default(),
             certificate_records: CertificateRecords::default(),
             never_matching: Arc::default(),
+            unsafe_rules: Arc::default(),
             joining: JoiningIndex::default(),
             pools: PoolIndex::default(),
             sites: SitesIndex::default(),

@@ -10,10 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdSet;
+use tradewind_control::wire::rules::safety::facts::{Role, SafetyFacts};
+use tradewind_control::wire::rules::safety::write_check::{ExistingRules, Hosts, Sort};
 use tradewind_engine::protection::host_index::{including_keys, key};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
+use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::version::RuleVersions;
@@ -38,6 +41,8 @@ pub(crate) enum RuleCategory {
     Expressions,
     /// The rules whose filters send requests to another rule. Their key is the id of that rule.
     Using,
+    /// The rules that the checks across rules look for.
+    With(Role),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,6 +150,23 @@ impl RulesByHost {
     }
 }
 
+impl ExistingRules for RulesByHost {
+    fn existing(&self, id: &RuleId) -> Option<(WallTime, Bytes)> {
+        let record = self.ledger.record(id).filter(|record| record.is_live_rule())?;
+        Some((record.created, record.body.data()?.clone()))
+    }
+
+    fn sharing_hosts(&self, sort: Sort, hosts: &Hosts<'_>) -> BTreeSet<RuleId> {
+        let category = match sort {
+            Sort::All => RuleCategory::All,
+            Sort::Sites => RuleCategory::Sites,
+            Sort::With(role) => RuleCategory::With(role),
+        };
+        let named = hosts.iter().flat_map(|host| self.naming(category, *host).map(|(_, id)| id));
+        self.with_pattern(category, None).chain(named).cloned().collect()
+    }
+}
+
 fn entries_of(record: &Record) -> BTreeSet<Entry> {
     let mut entries = BTreeSet::new();
     let data = record.body.data().filter(|_| record.is_live_rule());
@@ -156,7 +178,11 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
     let entry =
         |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
 
-    for version in versions.iter().map(NamedHosts::of) {
+    for version in versions.iter() {
+        let facts = SafetyFacts::of_version(&record.id, None, version);
+        let with = |role| (RuleCategory::With(role), facts.as_ref().is_some_and(|it| it.has(role)));
+
+        let version = NamedHosts::of(version);
         let keys: Vec<String> = version.indexed_patterns().into_iter().map(key).collect();
         for (listing, is_listed) in [
             (RuleCategory::All, true),
@@ -164,6 +190,9 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
             (RuleCategory::Sticky, version.is_sticky),
             (RuleCategory::TerminatingTls, version.terminates_tls),
             (RuleCategory::Expressions, !version.expressions.is_empty()),
+            with(Role::SetsHeaders),
+            with(Role::ReadsHeaders),
+            with(Role::ProtectsPaths),
         ] {
             if is_listed {
                 entries.extend(keys.iter().map(|key| entry(listing, key)));

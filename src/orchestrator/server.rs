@@ -435,6 +435,9 @@ fn spawn_tasks(shared: &ErasedArc<OrchestratorContext>, data: PathBuf) -> Vec<Jo
             stopping(),
         )),
         background::spawn(never_matching.follow(records.published.clone(), stopping())),
+        background::spawn(
+            records.unsafe_rules.clone().follow(records.published.clone(), stopping()),
+        ),
         background::spawn(dependencies::watch(shared.dependencies.clone(), *clock, stopping())),
         background::spawn(identity::renew(cluster.clone(), data, stopping())),
         background::spawn(reconciler::run(shared.clone())),

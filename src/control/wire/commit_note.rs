@@ -43,6 +43,17 @@ pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
     }
 }
 
+/// Marks a write that only restores or renames rules, so that it is accepted like rules that are
+/// already stored.
+pub fn mark_restoring(metadata: &mut MetadataMap) {
+    metadata.insert(RESTORE, MetadataValue::from_static("true"));
+}
+
+/// Whether a write has the mark of `mark_restoring`.
+pub fn is_restoring(metadata: &MetadataMap) -> bool {
+    metadata.get(RESTORE).is_some_and(|value| value == "true")
+}
+
 /// Encodes a version of a rule together with its note, for the rule's history.
 pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     let mut bytes = encode_record(record);
@@ -75,6 +86,7 @@ struct NoteFields {
 const AUTHOR: &str = "x-tradewind-author";
 const MESSAGE: &str = "x-tradewind-message";
 const FORCE: &str = "x-tradewind-force";
+const RESTORE: &str = "x-tradewind-restore";
 /// The ASCII characters to percent-encode: control characters, and `%` itself.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 

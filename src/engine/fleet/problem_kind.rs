@@ -93,6 +93,8 @@ words! {
         HostClosed = "host_closed",
         HostOpen = "host_open",
         RuleNeverMatches = "rule_never_matches",
+        RuleUnsafe = "rule_unsafe",
+        UpgradeChangesRule = "upgrade_changes_rule",
         ProtectionUnused = "protection_unused",
         AuthUnavailable = "auth_unavailable",
         AuthDegraded = "auth_degraded",

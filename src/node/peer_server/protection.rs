@@ -1,7 +1,13 @@
 //! Checks a write's effect on protection, readiness and ports when no orchestrator is reachable.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use tradewind_control::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
+use tradewind_control::wire::rules::safety::facts::Role;
+use tradewind_control::wire::rules::safety::write_check::{
+    ExistingRules, Hosts, Sort, UnsafeWrite, check_write,
+};
 use tradewind_control::wire::rules::scope::served_hosts;
 use tradewind_engine::port::{OverrideWrite, WriteRefused};
 use tradewind_engine::protection::auth_services::auth_service_warning;
@@ -9,6 +15,7 @@ use tradewind_engine::protection::order::order_overrides;
 use tradewind_engine::protection::warnings::{Warning, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::moment::WallTime;
 use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
@@ -55,6 +62,38 @@ pub(super) fn check_ready_rules(
         .collect();
     let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
     check_health_checks(&written, &held, |id| data(set, id))
+}
+
+/// Checks that the writes are safe together with this node's other rules.
+pub(super) fn check_safety(
+    writes: &[OverrideWrite],
+    set: &RuleSet,
+    routes: &Routes,
+) -> Result<Vec<Warning>, UnsafeWrite> {
+    let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
+    run_blocking(|| check_write(&written, &RulesAtNode { set, routes }))
+}
+
+/// A node's rules. They have no index by host, but most writes need only the protecting rules.
+struct RulesAtNode<'n> {
+    set: &'n RuleSet,
+    routes: &'n Routes,
+}
+
+impl ExistingRules for RulesAtNode<'_> {
+    fn existing(&self, id: &RuleId) -> Option<(WallTime, Bytes)> {
+        let rule = self.set.effective(id)?;
+        Some((rule.created, rule.body.data()?.clone()))
+    }
+
+    fn sharing_hosts(&self, sort: Sort, _: &Hosts<'_>) -> BTreeSet<RuleId> {
+        match sort {
+            Sort::With(Role::SetsHeaders | Role::ProtectsPaths) => {
+                self.routes.protecting_rules().cloned().collect()
+            }
+            _ => self.set.ids().into_iter().collect(),
+        }
+    }
 }
 
 /// Returns the conflict that the writes would cause at a port with a TCP rule, if any.

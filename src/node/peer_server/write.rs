@@ -51,7 +51,7 @@ use super::super::message::DriverMessage;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
 use super::idempotency::{self, IdempotencyLookup};
 use super::preconditions::WriteCondition;
-use super::protection::{check_ready_rules, port_conflict, prepare_overrides};
+use super::protection::{check_ready_rules, check_safety, port_conflict, prepare_overrides};
 use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 
@@ -445,7 +445,11 @@ async fn write_without_orchestrator(
         return Err(WriteFailure::Refused(response));
     }
 
-    let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
+    let mut warnings = check_safety(&writes, &set, &server.published.load()).map_err(|why| {
+        let status = StatusCode::UNPROCESSABLE_ENTITY;
+        WriteFailure::Refused(problem::response(status, "rule_unsafe", &why.to_string()))
+    })?;
+    warnings.extend(prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?);
     let written = write_overrides(server, writes, options.writer()).await;
     let rules = written.map_err(|refused| refusal(&refused))?;
     for (rule, warning) in &warnings {

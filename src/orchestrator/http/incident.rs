@@ -27,7 +27,7 @@ use crate::command::DriverError;
 use crate::earlier_rules::{ChangedSince, ChangedSinceQuery, RuleAtRevision, changed_since};
 use crate::fleet_document;
 use crate::host_claim::HostClaim;
-use crate::service::checked_write::write_and_warn;
+use crate::service::checked_write::{Provenance, write_and_warn};
 use crate::service::permissions::CallerPermissions;
 use crate::shared::OrchestratorContext;
 
@@ -63,7 +63,7 @@ pub(super) async fn commit(
     note: CommitNote,
 ) -> Response {
     let write = Write { intents, note, ..Write::default() };
-    match write_and_warn(&shared.records, &shared.fleet, write, claim).await {
+    match write_and_warn(&shared.records, &shared.fleet, write, Provenance::Known, claim).await {
         Ok((answer, warnings)) => {
             let version = answer.results.first().map(|result| result.version);
             let mut body = json!({ "version": version });

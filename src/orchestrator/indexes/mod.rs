@@ -23,3 +23,4 @@ pub(super) mod side_effects;
 pub(super) mod sites;
 pub(super) mod staged_rules;
 pub(super) mod targets;
+pub(super) mod unsafe_rules;

@@ -2,6 +2,7 @@
 
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::rules::relay_use::relay_use;
+use tradewind_control::wire::rules::safety::write_check::check_write;
 use tradewind_engine::commits::write::{Answer, Intent, Write};
 use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
@@ -17,11 +18,21 @@ use crate::indexes::protection::ProtectionChanges;
 use crate::indexes::side_effects;
 use crate::records::LedgerRecords;
 
+/// Where the rules of a write come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Provenance {
+    /// A client has composed them, so they are refused if they are unsafe.
+    Composed,
+    /// They were stored before, as in a rollback, or the orchestrator has built them.
+    Known,
+}
+
 /// Commits a write, and logs its warnings unless it is a dry run.
 pub(crate) async fn write_and_warn(
     records: &ErasedArc<LedgerRecords>,
     fleet: &ErasedArc<FleetState>,
     write: Write,
+    provenance: Provenance,
     claim: Option<Box<HostClaim>>,
 ) -> Result<(Answer, Vec<Warning>), DriverError> {
     let reading = records.clone();
@@ -33,8 +44,16 @@ pub(crate) async fn write_and_warn(
             let checked = reading.facts().readiness.check(&reading.view().ledger, &write.intents);
             checked.map_err(DriverError::NoHealthCheck)?;
         }
-        let warnings = warnings(&reading, &fleet, &write);
-        Ok::<_, DriverError>((write, warnings))
+
+        let written = write.intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
+        let written = written.map(|intent| (&intent.id, intent.body.data())).collect();
+        let mut found = match check_write(&written, &reading.view().hosts) {
+            Ok(warnings) => warnings,
+            Err(refusal) if provenance == Provenance::Known => refusal.into_warnings(&written),
+            Err(refusal) => return Err(DriverError::Unsafe(refusal)),
+        };
+        found.extend(warnings(&reading, &fleet, &write));
+        Ok::<_, DriverError>((write, found))
     });
 
     let failed = |_| DriverError::Unavailable("failed to compare the rules".to_owned());

@@ -21,7 +21,7 @@ use tradewind_proto::v1::{
 use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use super::Reply;
-use super::checked_write::write_and_warn;
+use super::checked_write::{Provenance, write_and_warn};
 use super::permissions::CallerPermissions;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
@@ -125,7 +125,14 @@ impl ControlService for ControlCalls {
             .await?;
 
         let write = Write { intents, note, ..Write::default() };
-        let written = write_and_warn(&self.shared.records, &self.shared.fleet, write, claim).await;
+        let written = write_and_warn(
+            &self.shared.records,
+            &self.shared.fleet,
+            write,
+            Provenance::Known,
+            claim,
+        )
+        .await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Put))?;
 

@@ -23,7 +23,7 @@ use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use super::Reply;
-use super::checked_write::write_and_warn;
+use super::checked_write::{Provenance, write_and_warn};
 use super::permissions::CallerPermissions;
 use super::rules::{RuleCalls, WriteContext, read_large};
 use super::status::{self, WriteMethod};
@@ -48,7 +48,7 @@ impl RolloutService for RolloutCalls {
         let mut writer = rules.writer(&request);
 
         // Parse and validate the request.
-        let state = self.records.read_state();
+        let state = rules.read_state(&writer);
         let read = |request: StageRulesRequest| {
             let wanted = read_request(&request);
             (wanted, words::write_from_apply(request.apply.unwrap_or_default(), state))
@@ -72,6 +72,7 @@ impl RolloutService for RolloutCalls {
                 note: writer.note.clone(),
                 trace: writer.trace.take(),
                 caller: writer.caller.clone(),
+                provenance: writer.provenance,
             };
             match rules.write(Ok(planned), context, WriteMethod::Apply).await {
                 // A running rollout may have advanced since the plan was made, so plan again.
@@ -141,7 +142,8 @@ impl RolloutService for RolloutCalls {
             }),
         };
 
-        let written = write_and_warn(&self.records, &self.fleet, write, claim).await;
+        let written =
+            write_and_warn(&self.records, &self.fleet, write, Provenance::Known, claim).await;
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Apply))?;
 

@@ -18,7 +18,7 @@ use tradewind_control::port::bodies::HeldBody;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
-use tradewind_control::wire::commit_note::note_from_headers;
+use tradewind_control::wire::commit_note::{is_restoring, note_from_headers};
 use tradewind_engine::commits::sequencer::Write;
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::ids::{Revision, RuleId};
@@ -39,11 +39,12 @@ use tradewind_proto::v1::{
     ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest,
 };
 use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use self::watch::{WatchSession, Watched};
 use super::Reply;
-use super::checked_write::write_and_warn;
+use super::checked_write::{Provenance, write_and_warn};
 use super::permissions::CallerPermissions;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
@@ -72,6 +73,7 @@ pub(super) struct WriteContext {
     pub(super) note: CommitNote,
     pub(super) trace: Option<WriteTrace>,
     pub(super) caller: Option<Caller>,
+    pub(super) provenance: Provenance,
 }
 
 impl RuleCalls {
@@ -94,7 +96,7 @@ impl RuleCalls {
         writer: WriteContext,
         method: WriteMethod,
     ) -> Result<Result<ApplyRulesResponse, DriverError>, Status> {
-        let WriteContext { note, trace, caller } = writer;
+        let WriteContext { note, trace, caller, provenance } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
         let claim =
             CallerPermissions::new(caller).check_write(&self.records, &write.intents).await?;
@@ -105,7 +107,7 @@ impl RuleCalls {
         let rollouts = self.records.rollouts_under_way();
 
         // Commit, and finish the trace whatever the result.
-        let result = write_and_warn(&self.records, &self.fleet, write, claim).await;
+        let result = write_and_warn(&self.records, &self.fleet, write, provenance, claim).await;
         if let Some(trace) = trace {
             let traced =
                 result.as_ref().map(|(answer, _)| answer).map_err(|it| status::refused(it, method));
@@ -135,7 +137,17 @@ impl RuleCalls {
             Some(caller) => caller.sign(said),
             None => said,
         };
-        WriteContext { note, trace, caller }
+        let provenance =
+            if is_restoring(metadata) { Provenance::Known } else { Provenance::Composed };
+        WriteContext { note, trace, caller, provenance }
+    }
+
+    /// The state for parsing the rules of a write.
+    pub(super) fn read_state(&self, writer: &WriteContext) -> ReadState {
+        match writer.provenance {
+            Provenance::Composed => self.records.read_state(),
+            Provenance::Known => ReadState::of_write(Arc::new(|_, _| true)),
+        }
     }
 }
 
@@ -150,7 +162,7 @@ fn visible_rule(record: &Record, reader: &CallerPermissions) -> proto::StoredRul
 impl RuleService for RuleCalls {
     async fn put_rule(&self, request: Request<PutRuleRequest>) -> Reply<PutRuleResponse> {
         let writer = self.writer(&request);
-        let write = words::write_from_put(request.into_inner(), self.records.read_state());
+        let write = words::write_from_put(request.into_inner(), self.read_state(&writer));
         let ApplyRulesResponse { mut results, position } =
             self.write(write, writer, WriteMethod::Put).await?;
         Ok(Response::new(PutRuleResponse { result: results.pop(), position }))
@@ -158,7 +170,7 @@ impl RuleService for RuleCalls {
 
     async fn apply_rules(&self, request: Request<ApplyRulesRequest>) -> Reply<ApplyRulesResponse> {
         let writer = self.writer(&request);
-        let state = self.records.read_state();
+        let state = self.read_state(&writer);
         // A whole configuration takes seconds to parse, which must not block a thread that serves
         // streams.
         let write = read_large(request, |request| words::write_from_apply(request, state)).await?;

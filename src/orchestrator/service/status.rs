@@ -117,6 +117,7 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::Port(PortError::Unknown(..)) => (Code::InvalidArgument, "PORT_UNKNOWN"),
         DriverError::Port(PortError::Conflict(_)) => (Code::InvalidArgument, "PORT_CONFLICT"),
         DriverError::NoHealthCheck(_) => (Code::InvalidArgument, "NO_HEALTH_CHECK"),
+        DriverError::Unsafe(_) => (Code::InvalidArgument, "RULE_UNSAFE"),
         DriverError::Unavailable(_) => (Code::Unavailable, "STORE_UNAVAILABLE"),
         DriverError::Busy => (Code::ResourceExhausted, "BUSY"),
         DriverError::Stopped => (Code::Unavailable, "STOPPED"),

@@ -26,7 +26,7 @@ use crate::Orchestrator;
 use crate::command::DriverError;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::rules_by_host::RulesByHost;
-use crate::service::checked_write::write_and_warn;
+use crate::service::checked_write::{Provenance, write_and_warn};
 use crate::service::permissions::CallerPermissions;
 
 /// The permissions of a token with `--prefix NAME-`.
@@ -71,7 +71,11 @@ async fn claim(
     let permissions = CallerPermissions::new(Some(Caller::Known(Identity::from(&team(name)))));
     let claim = permissions.check_write(&shared.records, &intents).await.unwrap();
     let write = Write { intents, ..Write::default() };
-    async move { write_and_warn(&shared.records, &shared.fleet, write, claim).await.map(drop) }
+    async move {
+        write_and_warn(&shared.records, &shared.fleet, write, Provenance::Known, claim)
+            .await
+            .map(drop)
+    }
 }
 
 /// Lets two teams claim the same hosts at these orchestrators.

@@ -21,4 +21,5 @@ mod rollouts;
 mod sharing;
 mod side_effects;
 mod tokens;
+mod unsafe_rules;
 mod writing;

@@ -57,6 +57,9 @@ pub(crate) enum Command {
     /// Show what `apply` would change; exit code 3 if there are changes
     Diff(DiffArguments),
     /// Validate rules offline, without an orchestrator or a node
+    ///
+    /// Given the output of `rule list -o yaml`, it also lists the rules that behave differently than in
+    /// 0.7.0.
     Validate(RulePaths),
     /// Print the JSON Schema of rule files, for editors
     Schema,

@@ -94,7 +94,7 @@ fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         Command::Node(arguments) => node::run(*arguments),
         Command::Apply(arguments) => wait_for(apply::apply(&arguments)),
         Command::Diff(arguments) => wait_for(differences::diff(&arguments)),
-        Command::Validate(paths) => apply::validate(&paths),
+        Command::Validate(paths) => rules::validate::validate(&paths),
         Command::Schema => schema::print(),
         Command::Explain(arguments) => wait_for(explain::run(&arguments)),
         Command::Rule(command) => wait_for(rule::run(&command)),

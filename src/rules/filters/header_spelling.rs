@@ -16,6 +16,11 @@ pub fn is_misread_as(name: &str, other: &str) -> bool {
     is_read_as(name, other) && name != other
 }
 
+/// The spelling that all names share which an application may treat as this header.
+pub fn common_spelling(name: &str) -> String {
+    name.replace(|character: char| !character.is_ascii_alphanumeric(), "-")
+}
+
 /// Whether `name` starts with `prefix` if all punctuation is treated as equal.
 #[inline]
 pub fn begins_as(name: &[u8], prefix: &[u8]) -> bool {

@@ -49,7 +49,7 @@ pub enum FilterEffect {
 }
 
 /// How a setting (a filter or a field) of a rule combines with the same setting of its sites.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Inheritance {
     /// A rule never inherits the setting from a site. Filters of this sort apply to all of the
     /// rule's traffic, so they cannot have a `when` either.

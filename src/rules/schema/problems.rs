@@ -44,6 +44,8 @@ pub enum ProblemCode {
     TooLarge,
     /// A key or value is given twice.
     Duplicate,
+    /// The setting admits more than its author can have meant. Only a stored rule may have it.
+    Unsafe,
     /// Warns that a setting changes nothing.
     NoEffect,
     /// Warns that a condition matches fewer requests than it seems to.
@@ -65,6 +67,7 @@ impl ProblemCode {
             ProblemCode::Conflict => "conflict",
             ProblemCode::TooLarge => "too_large",
             ProblemCode::Duplicate => "duplicate",
+            ProblemCode::Unsafe => "unsafe",
             ProblemCode::NoEffect => "no_effect",
             ProblemCode::NarrowMatch => "narrow_match",
             ProblemCode::Permissive => "permissive",

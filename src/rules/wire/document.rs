@@ -22,7 +22,7 @@ use super::version::RuleVersion;
 use super::yaml::document_to_yaml;
 use crate::schema::descriptor::{self, rule_data};
 use crate::schema::empty_list::EmptyList;
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, Problems};
+use crate::schema::problems::{Findings, InvalidValue, Problem, ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Section, pointer_to};
 use crate::schema::tree::Tree;
@@ -207,6 +207,17 @@ pub fn decode_rule_data(bytes: &[u8]) -> Result<Rule, Problems> {
     let mut state = ReadState::of_accepted_rule();
     let read = read_data(&mut tree, String::from("/data"), &mut state, &mut findings);
     findings.finish(read)
+}
+
+/// The unsafe settings of a stored rule, for which it would be refused as a new rule.
+pub fn unsafe_settings(bytes: &[u8]) -> Vec<Problem> {
+    let Ok(mut tree) = stored_tree(bytes) else { return Vec::new() };
+    let mut findings = Findings::default();
+    read_data(&mut tree, String::from("/data"), &mut ReadState::of_new_rules(), &mut findings);
+
+    let problems = findings.finish(Some(())).err();
+    let problems = problems.iter().flat_map(Problems::list);
+    problems.filter(|problem| problem.code == ProblemCode::Unsafe).cloned().collect()
 }
 
 /// The hosts of a rule from the ledger, including both versions during a rollout. The rest of the

@@ -65,13 +65,19 @@ impl RuleVersion {
             is_site: self.is_site,
             has_limits: message.limits.is_some(),
             has_cache: self.has_cache,
-            protections: self.encoded().all("filters").filter_map(protection_of).collect(),
+            protections: self.protecting_filters().map(|(protection, _)| protection).collect(),
             auth_rules: filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: newest_feature(self.bytes()).format,
             newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
         };
         Some(outline.with_ports(self.matching().map_or(&[], |matching| &matching.ports)))
+    }
+
+    /// The filters that refuse requests, each with its protection.
+    pub fn protecting_filters(&self) -> impl Iterator<Item = (Protection, &proto::Filter)> {
+        let filters = self.encoded().all("filters").zip(self.filters());
+        filters.filter_map(|(encoded, filter)| Some((protection_of(encoded)?, filter)))
     }
 
     /// Whether the rule has a condition `peerAddress`.

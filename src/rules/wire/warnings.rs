@@ -13,6 +13,7 @@ use prost::Message;
 use tradewind_model::rule::{Retry, Timeouts};
 use tradewind_proto::v1 as proto;
 
+pub use self::authentication::lacks_audience;
 use crate::schema::problems::{Problem, ProblemCode};
 use crate::schema::quantity::{parse_duration, show_duration};
 use crate::wire::variables;
@@ -25,6 +26,7 @@ pub fn warnings(data: &[u8]) -> Vec<Problem> {
     balance::check(&data, &mut warnings);
     unused_hedge(&data, &mut warnings);
     unknown_groups(&data, &mut warnings);
+    authentication::check(&data, &mut warnings);
 
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
@@ -34,7 +36,6 @@ pub fn warnings(data: &[u8]) -> Vec<Problem> {
     for (index, alternative) in data.r#match.iter().flat_map(|it| &it.any).enumerate() {
         get_without_head(index, &alternative.methods, &mut warnings);
     }
-    authentication::check(&data.filters, &mut warnings);
 
     warnings
 }

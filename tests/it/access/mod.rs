@@ -14,3 +14,4 @@ pub mod permissions;
 mod protected_writes;
 mod revocation;
 mod secrets;
+mod unsafe_rules;

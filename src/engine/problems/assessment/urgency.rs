@@ -51,6 +51,8 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
             // An operator may stop the relays of a drained region. Requests that fail as a result
             // are part of this problem, and make it urgent.
             _ if finding.is_of_stopped_relays => !finding.region.as_deref().is_some_and(is_drained),
+            // An unsafe rule has been so since it was written, so it can wait for working hours.
+            _ if finding.kind == ProblemKind::RuleUnsafe => false,
             // These are urgent only through the failed requests that belong to them.
             _ => !matches!(finding.kind, ProblemKind::NodeFails | ProblemKind::InternalRuleMissing),
         };

@@ -1,9 +1,8 @@
-//! `apply` and `validate`: rules from files.
+//! `tradewind apply`: writes rules from files.
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, Method};
 use serde_json::{Map, Value, json};
-use tradewind_control::wire::rules::readiness::check_health_checks;
 use tradewind_model::rule::Action;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
@@ -11,7 +10,7 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use super::arguments::ApplyArguments;
 use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
-use super::rule_files::{ParsedFiles, RulePaths, read, warn, warn_of_protected_auth_services};
+use super::rule_files::{ParsedFiles, warn};
 use super::site_effects::SiteEffects;
 use super::{empty_lists, forbidden_targets, never_matching, rule_folders, traffic_shares};
 use crate::console::client::ClientWrite;
@@ -19,21 +18,6 @@ use crate::console::confirm::confirm;
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
-
-pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
-    let rules = read(paths)?;
-    let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
-    check_health_checks(&written, &[], |_| None)
-        .map_err(|why| CommandFailure::configuration(why.to_string()))?;
-
-    warn(&rules);
-    warn_of_protected_auth_services(&rules);
-    match rules.len() {
-        1 => say!("1 rule is valid"),
-        count => say!("{count} rules are valid"),
-    }
-    Ok(())
-}
 
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
     let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;

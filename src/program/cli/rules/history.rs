@@ -167,7 +167,7 @@ pub(super) async fn roll_back(
     arguments: &FleetArguments,
 ) -> Result<(), CommandFailure> {
     let rule = rule_id(id)?;
-    let client = arguments.connect_to_write().await?.with_note(note.note());
+    let client = arguments.connect_to_write().await?.with_note(note.note()).restoring();
 
     let versions = client.history(id).await?;
     let was_site = versions

@@ -27,3 +27,4 @@ pub(super) mod site_effects;
 pub(super) mod sites;
 pub(super) mod staging;
 mod traffic_shares;
+pub(super) mod validate;

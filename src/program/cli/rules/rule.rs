@@ -231,7 +231,7 @@ async fn rename(
     let delete =
         ClientWrite { expected: Some(held.version), ..ClientWrite::new(old.clone(), None) };
 
-    let client = client.with_note(note.note_or(&format!("renamed from {old}")));
+    let client = client.with_note(note.note_or(&format!("renamed from {old}"))).restoring();
     let applied =
         client.apply(&Vec::from_iter([put, delete].into_iter().chain(users)), false).await?;
     print_applied(&applied, arguments.output)

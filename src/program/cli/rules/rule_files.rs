@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use tradewind_engine::protection::auth_services::auth_service_warning;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::Action;
 use tradewind_model::text::file_text;
 use tradewind_rules::schema::empty_list::EmptyList;
+use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;
@@ -105,13 +104,32 @@ pub(super) struct ParsedFiles {
     pub(super) empty_lists: Vec<EmptyList>,
     /// The directories from which the files were read.
     pub(super) folders: Vec<RuleFolder>,
-    warnings: Vec<String>,
+    tolerated: Vec<(RuleId, Problems)>,
 }
 
 /// Reads all rules from files, directories or standard input (`-`), and prints their warnings.
-pub(super) fn read(paths: &RulePaths) -> Result<Vec<ParsedRule>, CommandFailure> {
+///
+/// The rules of an export need not be valid as new rules, so that one run can list everything that
+/// is wrong with them. Their problems are returned as the second value.
+pub(super) fn read_to_validate(
+    paths: &RulePaths,
+) -> Result<(Vec<ParsedRule>, Vec<String>), CommandFailure> {
     let (sources, _) = paths.sources()?;
-    parse(&sources, None).map(ParsedFiles::warned)
+    let all_stored: IsStored = Arc::new(|_, _| true);
+    let mut parsed = parse(&sources, None).or_else(|failure| {
+        parse(&sources, Some(&all_stored)).ok().filter(|it| is_export(&it.rules)).ok_or(failure)
+    })?;
+
+    let mut errors = Vec::new();
+    for (id, problems) in parsed.tolerated.drain(..) {
+        errors.extend(problems.list().iter().map(|problem| format!("rule {id}: {problem}")));
+    }
+    Ok((parsed.warned(), errors))
+}
+
+/// Whether the rules were read from a fleet, which states their versions.
+pub(super) fn is_export(rules: &[ParsedRule]) -> bool {
+    rules.iter().all(|rule| rule.version.is_some())
 }
 
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
@@ -129,7 +147,7 @@ pub(super) async fn read_for_write(
     // need not be fetched.
     let all_stored: IsStored = Arc::new(|_, _| true);
     let is_stored = match parse(&sources, Some(&all_stored)) {
-        Ok(parsed) if parsed.warnings.is_empty() => return Ok(ParsedFiles { folders, ..parsed }),
+        Ok(parsed) if parsed.tolerated.is_empty() => return Ok(ParsedFiles { folders, ..parsed }),
         Ok(_) => stored
             .await
             .inspect_err(|failure| {
@@ -162,27 +180,11 @@ pub(crate) fn warn(rules: &[ParsedRule]) {
     }
 }
 
-/// Warns about sites that protect their own auth service.
-///
-/// Only `validate` needs this. A write gets the warning from the server, which also knows the rules
-/// that are not in these files.
-pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
-    let outline_of = |id: &RuleId| {
-        RuleVersion::oldest(&rules.iter().find(|rule| rule.id == *id)?.data).outline()
-    };
-    for site in rules.iter().filter(|rule| rule.rule.action == Action::Site) {
-        let outline = RuleVersion::oldest(&site.data).outline();
-        if let Some(warning) = outline.and_then(|it| auth_service_warning(&it, outline_of)) {
-            eprintln!("warning: {}: {warning}", site.id);
-        }
-    }
-}
-
 fn parse(
     sources: &[RuleFileText],
     is_stored: Option<&IsStored>,
 ) -> Result<ParsedFiles, CommandFailure> {
-    let mut warnings = Vec::new();
+    let mut tolerated = Vec::new();
     let mut empty_lists = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
@@ -213,11 +215,7 @@ fn parse(
         }
 
         empty_lists.append(&mut state.empty_lists);
-        for (id, problems) in &state.tolerated {
-            warnings.extend(problems.list().iter().map(|problem| {
-                format!("{id}: unchanged rule accepted, but its next update must fix {problem}")
-            }));
-        }
+        tolerated.append(&mut state.tolerated);
     }
 
     // Check for conflicts over ports, across all files.
@@ -229,7 +227,7 @@ fn parse(
     }
 
     if wrong.is_empty() {
-        return Ok(ParsedFiles { rules, empty_lists, folders: Vec::new(), warnings });
+        return Ok(ParsedFiles { rules, empty_lists, folders: Vec::new(), tolerated });
     }
 
     let count = wrong.len();
@@ -257,8 +255,12 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
 impl ParsedFiles {
     /// Prints the tolerated problems to standard error.
     fn warn(&self) {
-        for warning in &self.warnings {
-            eprintln!("warning: {}", one_line(warning));
+        for (id, problems) in &self.tolerated {
+            for problem in problems.list() {
+                let text =
+                    format!("unchanged rule accepted, but its next update must fix {problem}");
+                eprintln!("warning: {id}: {}", one_line(&text));
+            }
         }
     }
 
@@ -323,7 +325,7 @@ mod tests {
     fn ids_of_all(paths: &[&Path], recursive: bool) -> Result<Vec<String>, String> {
         let paths = paths.iter().map(|path| path.display().to_string()).collect();
         let paths = RulePaths { paths, files: Vec::new(), recursive };
-        let rules = read(&paths).map_err(|failure| failure.to_string())?;
+        let (rules, _) = read_to_validate(&paths).map_err(|failure| failure.to_string())?;
         Ok(rules.iter().map(|rule| rule.id.to_string()).collect())
     }
 

@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
-use tradewind_control::wire::commit_note::add_note;
+use tradewind_control::wire::commit_note::{add_note, mark_restoring};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::head::Position;
 use tradewind_node::subscriber::failure::{NOT_GRPC, is_not_grpc};
@@ -57,6 +57,7 @@ pub(crate) struct OrchestratorClient {
     connection: Arc<ArcSwap<OrchestratorConnection>>,
     token: Bearer,
     note: CommitNote,
+    is_restoring: bool,
     /// The URLs of all orchestrators. Empty if there is only one.
     others: Arc<[String]>,
 }
@@ -106,6 +107,7 @@ impl OrchestratorClient {
             connection: Arc::new(ArcSwap::from_pointee(connection)),
             token: Bearer::new(token),
             note: CommitNote::default(),
+            is_restoring: false,
             others: Arc::default(),
         })
     }
@@ -190,6 +192,12 @@ impl OrchestratorClient {
         OrchestratorClient { note, ..self }
     }
 
+    /// Marks each write as restoring rules that were stored before, so that it is not refused as
+    /// unsafe.
+    pub(crate) fn restoring(self) -> OrchestratorClient {
+        OrchestratorClient { is_restoring: true, ..self }
+    }
+
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         if let Some(value) = self.token.current().as_deref().and_then(authorization) {
@@ -203,6 +211,9 @@ impl OrchestratorClient {
     fn write_request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = self.request(message);
         add_note(request.metadata_mut(), &self.note);
+        if self.is_restoring {
+            mark_restoring(request.metadata_mut());
+        }
         request
     }
 

@@ -10,6 +10,7 @@ pub mod evidence;
 pub mod interpretations;
 mod lenient_regex;
 mod path_condition;
+pub mod path_set;
 
 #[cfg(test)]
 mod tests;

@@ -37,7 +37,7 @@ pub(crate) const KIND: FilterKind = FilterKind {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut ReadContext<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let keys = match settings.choice(&["keysUrl", "keysFile"], findings) {
@@ -49,7 +49,8 @@ fn read(
     // Read the requirements for the token's claims.
     let mut issuers = Vec::from_iter(settings.read("issuer", non_blank_text, findings));
     issuers.extend(settings.read_list("issuers", CONDITIONS, non_blank_text, findings));
-    if settings.flag("anyIssuer", findings) == Some(true) && !issuers.is_empty() {
+    let takes_any_issuer = settings.flag("anyIssuer", findings) == Some(true);
+    if takes_any_issuer && !issuers.is_empty() {
         let error = InvalidValue::new("cannot be combined with `issuer` or `issuers`");
         let hint = "remove anyIssuer to accept only the named issuers";
         findings
@@ -58,6 +59,15 @@ fn read(
     let audience = settings.read_list("audience", CONDITIONS, non_blank_text, findings);
     let readers = (non_blank_text as fn(&str) -> _, non_blank_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
+
+    // An identity provider may sign the tokens of all its tenants with the same keys (RFC 8725,
+    // section 3.8).
+    let names_issuer = settings.has("issuer") || !issuers.is_empty() || claims.contains_key("iss");
+    if settings.has("keysUrl") && !names_issuer && !takes_any_issuer && reading.state.is_new() {
+        let detail = "has no issuer, so it accepts tokens from every tenant that shares these keys";
+        let hint = "set `issuer` to the iss claim of your tokens, or `anyIssuer: true`";
+        findings.add(&settings.at, InvalidValue::new(detail).code(ProblemCode::Unsafe).hint(hint));
+    }
 
     // Read which claims the target receives as headers.
     let readers = (non_blank_text as fn(&str) -> _, header as fn(&str) -> _);

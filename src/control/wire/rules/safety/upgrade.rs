@@ -1,0 +1,127 @@
+//! Lists the rules that behave differently once their nodes are upgraded from 0.7.0.
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::outline::host_text;
+use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::wire::warnings::lacks_audience;
+
+use super::facts::{Purpose, SafetyFacts};
+use super::forged_headers::HeaderSetters;
+use super::hidden_settings::visit_rivals;
+
+/// The lowest rule format of the nodes that have the new behaviour.
+pub const SAFE_DEFAULTS_FORMAT: u32 = 21;
+
+/// A difference in how nodes of 0.7.0 and later nodes treat a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpgradeChange {
+    pub kind: ChangeKind,
+    pub rule: RuleId,
+    /// What the rule does after the upgrade, as a predicate without its subject.
+    pub effect: String,
+}
+
+/// The default that has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeKind {
+    Audience,
+    RemovedHeader,
+    ClaimItems,
+    DormantSetting,
+}
+
+impl ChangeKind {
+    /// What several rules with this change do after the upgrade.
+    pub fn effect(self) -> &'static str {
+        match self {
+            ChangeKind::Audience => "refuse every token that has an aud claim",
+            ChangeKind::RemovedHeader => {
+                "remove the headers that authentication sets on their hosts"
+            }
+            ChangeKind::ClaimItems => {
+                "limit more tokens, because `onlyFor` matches any item of a claim"
+            }
+            ChangeKind::DormantSetting => "apply settings that an older site used to suppress",
+        }
+    }
+
+    /// What to do before the upgrade.
+    pub fn step(self) -> &'static str {
+        match self {
+            ChangeKind::Audience => "set `audience` to the aud claim of your tokens",
+            ChangeKind::RemovedHeader => "use another header if clients send it on purpose",
+            ChangeKind::ClaimItems => "check that the limit is meant for those tokens",
+            ChangeKind::DormantSetting => "delete the settings that you do not want",
+        }
+    }
+}
+
+/// Returns the changes for these rules.
+pub fn upgrade_changes(rules: &[&SafetyFacts]) -> Vec<UpgradeChange> {
+    let setters = HeaderSetters::of(rules);
+    let mut found = Vec::new();
+    let mut add = |kind, rule: &SafetyFacts, effect| {
+        found.push(UpgradeChange { kind, rule: rule.id.clone(), effect });
+    };
+
+    for &rule in rules {
+        if !rule.protection.is_empty() {
+            let version = RuleVersion::newest(&rule.data);
+            if version.filters().iter().flat_map(|filter| &filter.jwt).any(lacks_audience) {
+                let effect = "refuses every token that has an aud claim, because its `jwt` filter \
+                              has no audience";
+                add(ChangeKind::Audience, rule, effect.to_owned());
+            }
+
+            let limits = version.filters().iter().flat_map(|filter| &filter.rate_limit);
+            for header in limits.flat_map(|limit| limit.only_for.keys()) {
+                if setters.meeting(rule, header).any(|setter| copies_claim(setter, header)) {
+                    let effect = format!(
+                        "matches `onlyFor` against each item of the claim in {header}, so the limit \
+                         also applies to tokens with a list or several scopes"
+                    );
+                    add(ChangeKind::ClaimItems, rule, effect);
+                }
+            }
+        }
+
+        if rule.purpose == Purpose::Forwards {
+            for header in setters.headers().filter(|it| !rule.headers.replaces(it)) {
+                if !setters.is_set_for(rule, header)
+                    && let Some(setter) = setters.meeting(rule, header).next()
+                {
+                    let effect = format!(
+                        "removes the client's header {header}, which the authentication of {} sets",
+                        setter.name()
+                    );
+                    add(ChangeKind::RemovedHeader, rule, effect);
+                }
+            }
+        }
+    }
+
+    visit_rivals(rules, |older, newer, host| {
+        let dormant = Vec::from_iter(newer.settings.added_to(&older.settings));
+        if dormant.is_empty() {
+            return;
+        }
+
+        let cause = match older.facts.created {
+            Some(_) => format!("which the older site {} used to suppress", older.facts.id),
+            None => format!("which site {} used to suppress if it is older", older.facts.id),
+        };
+        let effect = format!("applies {} to {}, {cause}", dormant.join(", "), host_text(host));
+        add(ChangeKind::DormantSetting, newer.facts, effect);
+    });
+
+    found.sort_by_key(|change| change.kind);
+    found.dedup();
+    found
+}
+
+fn copies_claim(rule: &SafetyFacts, header: &str) -> bool {
+    let version = RuleVersion::newest(&rule.data);
+    let tokens = version.filters().iter().flat_map(|filter| &filter.jwt);
+    tokens.flat_map(|jwt| jwt.copy_claims.values()).any(|name| is_read_as(name, header))
+}

@@ -1,0 +1,174 @@
+//! Finds the stored rules that a write would be refused for, and those that an upgrade changes.
+//!
+//! The search reads every rule, so a background task runs it and readers use its latest result.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tradewind_control::wire::rules::safety::facts::SafetyFacts;
+use tradewind_control::wire::rules::safety::hazard::hazards;
+use tradewind_control::wire::rules::safety::upgrade::{
+    SAFE_DEFAULTS_FORMAT, UpgradeChange, upgrade_changes,
+};
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::{ClauseRole, Finding, named};
+use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::record::Record;
+use tradewind_model::lock::Locked;
+use tradewind_rules::schema::problems::Problem;
+use tradewind_rules::wire::document::unsafe_settings;
+use tradewind_rules::wire::version::RuleVersion;
+
+use super::ledger_index::LedgerIndex;
+use crate::view::PublishedView;
+
+/// After a search, the task rests for this many times its duration, so that a stream of writes
+/// cannot keep a core busy.
+const REST_FACTOR: u32 = 10;
+/// The most causes that the problem of one rule spells out.
+const MAX_CAUSES: usize = 3;
+
+/// The latest result of the search.
+#[derive(Default)]
+pub(crate) struct UnsafeRules {
+    state: Mutex<State>,
+    problems: ArcSwap<Vec<Finding>>,
+    upgrade_warnings: ArcSwap<Vec<Finding>>,
+}
+
+#[derive(Default)]
+struct State {
+    at: Option<Position>,
+    /// The protecting rules and the sites, each with its own unsafe settings.
+    settings: LedgerIndex<Vec<Problem>>,
+    /// All rules. This is empty while `settings` is, because no hazard is then possible.
+    facts: LedgerIndex<SafetyFacts>,
+}
+
+/// What is unsafe about a rule, and the remedy.
+type Cause = (String, String);
+
+impl UnsafeRules {
+    /// Returns an error for each unsafe rule. While an older node remains, adds the warnings about
+    /// rules that its upgrade will change.
+    pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
+        let mut found = Vec::clone(&self.problems.load());
+        let mut running = followers.iter().filter(|node| !node.shut_down);
+        if running.any(|node| node.hello.rule_format < SAFE_DEFAULTS_FORMAT) {
+            found.extend(self.upgrade_warnings.load().iter().cloned());
+        }
+        found
+    }
+
+    /// Repeats the search after changes of the ledger, until the orchestrator stops.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        published: Arc<PublishedView>,
+        stopping: CancellationToken,
+    ) {
+        let mut changed = published.subscribe();
+        let searching = async {
+            loop {
+                let began = Instant::now();
+                let index = self.clone();
+                let view = published.load();
+                let search = tokio::task::spawn_blocking(move || index.update(&view.ledger));
+                if let Err(error) = search.await {
+                    tracing::error!(%error, "failed to check for unsafe rules");
+                    return;
+                }
+
+                sleep(began.elapsed() * REST_FACTOR).await;
+                if changed.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        stopping.run_until_cancelled(searching).await;
+    }
+
+    /// Applies the ledger's changes, and searches again unless only pools have changed.
+    pub(crate) fn update(&self, ledger: &Ledger) {
+        let State { at, settings, facts } = &mut *self.state.locked();
+        let is_relevant = |record: &Arc<Record>| {
+            facts.rules.contains_key(&record.id) || newest(record).is_some_and(|it| !it.is_pool)
+        };
+        let changed = ledger.changes_for_index(at.replace(ledger.position()));
+        if changed.is_some_and(|changed| !changed.iter().any(is_relevant)) {
+            return;
+        }
+
+        settings.follow(ledger, |record| {
+            let version = newest(record).filter(|it| it.protects || it.is_site)?;
+            Some(unsafe_settings(version.bytes()))
+        });
+        if settings.rules.is_empty() {
+            *facts = LedgerIndex::default();
+        } else {
+            facts.follow(ledger, |record| {
+                SafetyFacts::of_version(&record.id, Some(record.created), &newest(record)?)
+            });
+        }
+
+        // Collect the causes by rule, so that each rule is reported once.
+        let rules = Vec::from_iter(facts.rules.values());
+        let mut causes: BTreeMap<RuleId, Vec<Cause>> = BTreeMap::new();
+        for (id, problems) in &settings.rules {
+            for Problem { pointer, detail, hint, .. } in problems {
+                let text = format!("{pointer} of rule {id} {detail}");
+                causes
+                    .entry(id.clone())
+                    .or_default()
+                    .push((text, hint.clone().unwrap_or_default()));
+            }
+        }
+        for hazard in hazards(&rules) {
+            causes.entry(hazard.rule).or_default().push((hazard.text, hazard.remedy));
+        }
+
+        self.problems.store(Arc::new(causes.into_iter().filter_map(unsafe_rule).collect()));
+        let changes = upgrade_changes(&rules);
+        let alike = changes.chunk_by(|one, next| one.kind == next.kind);
+        let warnings = alike.flat_map(|changes| Finding::each(changes, upgrade_warning));
+        self.upgrade_warnings.store(Arc::new(warnings.collect()));
+    }
+}
+
+fn newest(record: &Record) -> Option<RuleVersion> {
+    record.body.data().filter(|_| record.is_live_rule()).map(RuleVersion::newest)
+}
+
+fn unsafe_rule((id, causes): (RuleId, Vec<Cause>)) -> Option<Finding> {
+    let more = causes.len().saturating_sub(MAX_CAUSES);
+    let mut listed = causes.into_iter().take(MAX_CAUSES);
+    let (text, remedy) = listed.next()?;
+
+    let finding = Finding::new(Severity::Error, ProblemKind::RuleUnsafe, text, remedy)
+        .with(ClauseRole::Evidence, listed.map(|(text, _)| text))
+        .with(ClauseRole::Evidence, (more > 0).then(|| format!("and {more} more")));
+    Some(finding.with_rule(id))
+}
+
+/// Describes one change, or several of the same kind.
+fn upgrade_warning(changes: &[UpgradeChange]) -> Finding {
+    let first = &changes[0];
+    let mut ids = Vec::from_iter(changes.iter().map(|change| change.rule.as_str()));
+    ids.dedup();
+
+    let text = if let [id] = ids[..] {
+        let effects = Vec::from_iter(changes.iter().map(|change| change.effect.as_str()));
+        format!("on upgraded nodes, rule {id} {}", effects.join(", and "))
+    } else {
+        format!("on upgraded nodes, {} {}", named(&ids, "rules"), first.kind.effect())
+    };
+    let step = first.kind.step().to_owned();
+    let finding = Finding::new(Severity::Warning, ProblemKind::UpgradeChangesRule, text, step);
+    finding.with_rules(changes.iter().map(|change| &change.rule))
+}
