@@ -4393,7 +4393,7 @@ components:
         by:
           allOf:
           - $ref: "#/components/schemas/RuleDispatchKey"
-          description: "The value that selects the rule: exactly one of `identity` and `header`. If it is missing or empty, the rule's own targets get the request."
+          description: "The value that selects the rule: exactly one of `identity` and `header`. If it is missing or empty, the rule's own targets get the request, and a rule without targets refuses it."
         rules:
           additionalProperties:
             type: string
@@ -4415,7 +4415,9 @@ components:
         - header
       properties:
         header:
-          description: The value that the client sends in this header.
+          description: >-
+            The value that the client sends in this header. If authentication can set the
+            header, this works like `identity`.
           type: string
         identity:
           description: >-
@@ -5125,8 +5127,15 @@ components:
       - required:
         - keysFile
       properties:
+        anyIssuer:
+          description: >-
+            Accepts tokens from every issuer that signs with these keys, such as all
+            tenants of a provider. Use instead of `issuer` and `issuers`.
+          type: boolean
         audience:
-          description: The `aud` claim must contain one of these values. Defaults to any audience.
+          description: >-
+            The `aud` claim must contain one of these values. Without this or `claims.aud`,
+            only tokens that have no `aud` are accepted.
           items:
             type: string
           type: array
@@ -5144,7 +5153,9 @@ components:
           description: Claims to forward to the target, mapped to header names.
           type: object
         issuer:
-          description: The required value of the `iss` claim. Defaults to any issuer.
+          description: >-
+            The required value of the `iss` claim. `keysUrl` requires this, `issuers` or
+            `anyIssuer`. With `keysFile`, it defaults to any issuer.
           type: string
         issuers:
           description: Accepted values of the `iss` claim, instead of or in addition to `issuer`.
@@ -5354,8 +5365,8 @@ components:
           additionalProperties:
             type: string
           description: >-
-            Applies the limit only if authentication has set each of these headers to this
-            value or to a list that contains it, or has not set it. Requires `key.identity`.
+            Applies the limit only if each of these headers, as authentication has set it,
+            has this value among its items or has no items. Requires `key.identity`.
           type: object
         rate:
           description: >-
@@ -5473,7 +5484,7 @@ components:
         status:
           description: >-
             The status of the redirect. 301 and 308 are permanent; 307 and 308 preserve the
-            method and body. Defaults to `302`.
+            method and body. Defaults to 302 for GET and HEAD, and to 307 for other methods.
           enum:
           - 301
           - 302
@@ -5738,24 +5749,50 @@ components:
       additionalProperties: false
       description: Everything about a rule except its id and its version.
       else:
-        oneOf:
-        - required:
-          - targets
-        - required:
-          - redirect
-        - required:
-          - respond
-        - required:
-          - maintenance
-        - required:
-          - site
-        - required:
-          - ready
-        - required:
-          - drain
+        else:
+          oneOf:
+          - required:
+            - targets
+          - required:
+            - redirect
+          - required:
+            - respond
+          - required:
+            - maintenance
+          - required:
+            - site
+          - required:
+            - ready
+          - required:
+            - drain
+        if:
+          not:
+            anyOf:
+            - required:
+              - targets
+            - required:
+              - redirect
+            - required:
+              - respond
+            - required:
+              - maintenance
+            - required:
+              - site
+            - required:
+              - ready
+            - required:
+              - drain
+          required:
+          - filters
         properties:
           targets:
             minItems: 1
+        then:
+          properties:
+            filters:
+              contains:
+                required:
+                - dispatch
       if:
         required:
         - pool
@@ -5860,7 +5897,9 @@ components:
           - $ref: "#/components/schemas/RuleSite"
           description: "With `site: {}`, the rule is a site. A site does not handle requests itself: its `filters`, `limits`, `timeouts` and `retry` apply to every request for its `match.hosts`, whichever rule handles it."
         targets:
-          description: The servers that requests are forwarded to.
+          description: >-
+            The servers that requests are forwarded to. A rule with `dispatch` may omit
+            them.
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTarget"
