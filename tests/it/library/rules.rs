@@ -121,7 +121,10 @@ fn released_rule_type_converts_to_internal_rule() {
 fn redirect_with_port_zero_preserves_request_port() {
     let released = rule(Action::Redirect(Redirect { port: Some(0), ..redirect() }));
 
-    assert_eq!(released.current(), parse("\nredirect: { scheme: https, keepPort: true }"));
+    assert_eq!(
+        released.current(),
+        parse("\nredirect: { scheme: https, keepPort: true, status: 302 }")
+    );
 }
 
 #[test]
