@@ -151,7 +151,7 @@ impl<'r> CacheKeyInputs<'r> {
         }
 
         if let Some(key) = filters.delegation.as_ref().and_then(|it| it.dispatch_key())
-            && let Ok(Some(value)) = key.value(filters, &self.received)
+            && let Ok(Some(value)) = filters.effective_key(key).value(&self.received)
         {
             visit(KeyPart::Field(key.header()), &value);
         }

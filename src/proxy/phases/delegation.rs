@@ -59,12 +59,12 @@ pub(super) fn cell_of<'s>(
     key: &DispatchKey,
     request: &ReceivedRequest<'_>,
 ) -> Result<Option<&'s RuleId>, RequestFailure> {
-    let filters = &entry.payload.policy.filters;
-    let is_authenticated = key.is_authenticated(filters);
+    let key = entry.payload.policy.filters.effective_key(key);
+    let is_authenticated = matches!(key, DispatchKey::Identity(_));
     // A rule whose pools are empty still has targets of its own, which are merely unavailable.
     let has_targets = !entry.payload.upstreams.is_empty() || entry.rule.pools.is_some();
 
-    match key.value(filters, request) {
+    match key.value(request) {
         Ok(Some(value)) => settings.rule_for(&value).map(Some).ok_or(
             DelegationFault::Unavailable
                 .because("no rule is listed for the request's dispatch value"),

@@ -11,6 +11,7 @@ use http::HeaderName;
 
 use super::active::{ActiveFilters, EditHead, FilterStage, FilterStep};
 use super::auth::AuthMethod;
+use super::delegation::DispatchKey;
 use super::source::FilterSource;
 
 /// The filters of one rule or site.
@@ -85,6 +86,17 @@ impl ActiveFilters {
         let mut filters = self.clone();
         filters.request.0.extend(most_specific_first(&added, |it| &it.request).0);
         filters
+    }
+
+    /// The key by which `dispatch` selects a cell. A header that the rule or one of its sites
+    /// authenticates is read as an identity, because the client's value has been removed.
+    pub fn effective_key(&self, key: &DispatchKey) -> DispatchKey {
+        match key {
+            DispatchKey::Header(name) if self.auth.reserves(name) => {
+                DispatchKey::Identity(name.clone())
+            }
+            _ => key.clone(),
+        }
     }
 
     /// Keeps only the `access` and `accessLog` filters.

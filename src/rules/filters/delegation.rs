@@ -8,7 +8,6 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::NAMED_RULES;
 use tradewind_model::rule::{FilterSettings, Rule, same};
 
-use super::active::ActiveFilters;
 use super::header_spelling::is_read_as;
 use super::received_request::ReceivedRequest;
 use crate::identity_items::NotSingle;
@@ -37,7 +36,7 @@ pub enum Trigger {
 pub enum DispatchKey {
     /// A header as authentication has set it.
     Identity(HeaderName),
-    /// A header of the client, unless authentication can set it.
+    /// A header of the client. See `ActiveFilters::effective_key` for one that authentication sets.
     Header(HeaderName),
 }
 
@@ -106,15 +105,6 @@ impl DispatchKey {
         name
     }
 
-    /// Whether the value comes from authentication, in a rule that has these filters together with
-    /// its sites.
-    pub fn is_authenticated(&self, filters: &ActiveFilters) -> bool {
-        match self {
-            DispatchKey::Identity(_) => true,
-            DispatchKey::Header(name) => filters.auth.reserves(name),
-        }
-    }
-
     /// The request's value, or `None` if it is missing or empty.
     ///
     /// # Errors
@@ -122,11 +112,10 @@ impl DispatchKey {
     /// header, even in another spelling, which an application might read instead.
     pub fn value<'r>(
         &self,
-        filters: &ActiveFilters,
         request: &ReceivedRequest<'r>,
     ) -> Result<Option<Cow<'r, [u8]>>, NotSingle> {
         let name = self.header().as_str();
-        if self.is_authenticated(filters) {
+        if let DispatchKey::Identity(_) = self {
             let item = request.items(name).into_single()?;
             return Ok(item.map(|item| item.into_bytes().into()));
         }

@@ -55,6 +55,7 @@ fn dispatch(
     trace: &mut Trace,
 ) -> Result<Option<Arc<ActiveRoute>>, Box<RequestVerdict>> {
     let step = |text: String| ExplainedStep::new("dispatch", Some(request.route), text);
+    let key = &request.filters().effective_key(key);
     let name = key.header();
     let values = request.parts.headers.get_all(name).iter();
     let assumed = AssumedIdentity(values.map(|value| (name.clone(), value.clone())).collect());
@@ -67,10 +68,10 @@ fn dispatch(
     };
 
     // `explain` verifies no credentials, so the user has to state the identity.
-    let value = key.value(request.filters(), &received).ok().flatten();
+    let value = key.value(&received).ok().flatten();
     let value = value.as_deref().map(String::from_utf8_lossy);
     let mut result = StepResult::Passes;
-    if key.is_authenticated(request.filters()) {
+    if let DispatchKey::Identity(_) = key {
         result = StepResult::Depends;
         trace.assume(match &value {
             Some(value) => format!("authentication sets {name} to `{value}`"),
