@@ -54,6 +54,12 @@ impl AdoptedMemory {
         })
     }
 
+    /// The node that wrote `known`, the ledger's version of a rule, if that version was adopted.
+    pub(super) fn node_of(&self, id: &RuleId, known: u64) -> Option<NodeId> {
+        let (version, _, node, _) = self.bases.get(id)?;
+        (version.get() == known).then(|| node.clone())
+    }
+
     pub(super) fn note_base(
         &mut self,
         RuleHistoryEntry { record, node, note, .. }: &RuleHistoryEntry,

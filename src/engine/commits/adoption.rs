@@ -6,6 +6,7 @@
 //! - An invalid override changes nothing.
 //! - An override that is handed in twice is adopted once.
 //! - A body that loses a conflict is filed in the rule's history, and never dropped silently.
+//! - An edit that loses together with its protection is a conflict that an operator must review.
 //! - An override is only adopted if the overrides that it requires are.
 
 use std::cmp::Reverse;
@@ -16,14 +17,16 @@ use tradewind_model::ledger::Change;
 use tradewind_model::ledger::commit_note::{CommitNote, EditOrigin};
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::overrides::{AuthorCertificate, Override, Void};
-use tradewind_model::ledger::record::Record;
+use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::{Settled, SettledOutcome};
+use tradewind_model::rule::outline::{OutlineReader, RuleChange};
 
 use super::history_entry::SUPERSEDED;
 use super::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
 use crate::protection::prerequisites::ready;
+use crate::protection::warnings::{FilterComparison, lost_protection};
 use crate::times::TIMES;
 
 /// The commit message in the history entry of an override.
@@ -54,7 +57,13 @@ impl Commits {
     ///
     /// An orchestrator that is fenced (refuses writes) returns no outcomes, because any outcome
     /// would let the author forget its override.
-    pub fn adopt(&mut self, handed_in: &[Override], now: WallTime) -> Adoption {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn adopt_overrides(
+        &mut self,
+        handed_in: &[Override],
+        reader: &dyn OutlineReader,
+        now: WallTime,
+    ) -> Adoption {
         let mut adoption = Adoption::default();
         if self.fence.is_some() {
             return adoption;
@@ -78,7 +87,7 @@ impl Commits {
                     outcome: SettledOutcome::Refused,
                     why: why.to_owned(),
                 },
-                None => self.settle(offered, now, &mut adoption),
+                None => self.settle(offered, reader, now, &mut adoption),
             });
         }
 
@@ -99,7 +108,13 @@ impl Commits {
 
     /// Adopts one valid override, unless the ledger already has the rule at that version or a
     /// higher one.
-    fn settle(&mut self, offered: &Override, now: WallTime, adoption: &mut Adoption) -> Settled {
+    fn settle(
+        &mut self,
+        offered: &Override,
+        reader: &dyn OutlineReader,
+        now: WallTime,
+        adoption: &mut Adoption,
+    ) -> Settled {
         let mark = offered.mark();
         let answer = |outcome, why: &str| Settled { mark, outcome, why: why.to_owned() };
         let held = self.ledger.record(&offered.id).cloned();
@@ -110,7 +125,7 @@ impl Commits {
         // edit deliberately replaces the earlier.
         let moved_on =
             known != offered.base && !self.adopted.has_same_author_and_base(offered, known);
-        let is_in_sequence = self.adopted.is_in_sequence(offered, known);
+        let is_harmless = held.as_ref().is_some_and(|held| self.is_harmless(offered, held, reader));
 
         // Raise the version of a new rule above the versions of all forgotten rules, because one of
         // those may have had the same id.
@@ -132,7 +147,7 @@ impl Commits {
 
                 self.adopted.insert(offered);
                 let mut lost = self.history_entry(offered, HistoryKind::Conflict, now);
-                if is_in_sequence {
+                if is_harmless {
                     lost.note = CommitNote::new(offered.author(), SUPERSEDED);
                 }
                 adoption.filed.push(lost);
@@ -161,6 +176,7 @@ impl Commits {
             }
         }
 
+        let displaced_node = self.adopted.node_of(&offered.id, known);
         self.adopted.insert(offered);
         let adopted = self.history_entry(offered, HistoryKind::Adopted, now);
         self.adopted.note_base(&adopted);
@@ -171,22 +187,38 @@ impl Commits {
 
         // Record the displaced version as the loser of the conflict. The override had to win,
         // because nodes already use it.
-        if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
+        if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_harmless) {
             let why = format!("replaced by {version}, which {} wrote concurrently", offered.node);
             let record = (*displaced).clone();
             let note = CommitNote::new("", &why);
-            adoption.filed.push(RuleHistoryEntry {
-                record,
-                kind: HistoryKind::Conflict,
-                node: None,
-                note,
-            });
+            let kind = HistoryKind::Conflict;
+            adoption.filed.push(RuleHistoryEntry { record, kind, node: displaced_node, note });
         }
         adoption.conflicts.push(offered.id.clone());
         answer(
             SettledOutcome::Adopted,
             "the rule was modified after the override's base version; see the rule's history",
         )
+    }
+
+    /// Whether the later of two edits at nodes wins, and has all protection of the earlier one.
+    ///
+    /// The later edit's author may never have seen the earlier edit. Settings are compared too,
+    /// because the earlier edit may have removed a user or a network.
+    fn is_harmless(&self, offered: &Override, held: &Record, reader: &dyn OutlineReader) -> bool {
+        if !self.adopted.is_in_sequence(offered, held.version.get()) {
+            return false;
+        }
+
+        let (loser, winner) = if offered.version < held.version {
+            (&offered.body, &held.body)
+        } else {
+            (&held.body, &offered.body)
+        };
+        let outline = |body: &Body| reader.outline(body.data()?);
+        let change =
+            RuleChange { id: offered.id.clone(), before: outline(loser), after: outline(winner) };
+        lost_protection(&[change], std::iter::empty(), FilterComparison::Settings).is_empty()
     }
 
     /// Returns the reason for refusing each override, or `None` for an acceptable override.

@@ -1,10 +1,14 @@
 //! Released methods of shared types that the product no longer calls.
 
 use tradewind_model::ledger::key::PublicKey;
-use tradewind_model::moment::Moment;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::sync_source::{Heartbeat, Markers, SyncReport};
+use tradewind_model::rule::outline::{Outline, OutlineReader};
 
 use super::problem::Problem;
+use crate::commits::adoption::Adoption;
+use crate::commits::sequencer::Commits;
 use crate::problems::clocks::Clocks;
 use crate::problems::groups::Group;
 use crate::problems::peer_orchestrators::PeerOrchestrators;
@@ -32,6 +36,28 @@ impl PeerOrchestrators {
     /// Returns the problems that concern the other orchestrators.
     pub fn problems(&self, now: Moment) -> Vec<Problem> {
         Problem::list(self.findings(now))
+    }
+}
+
+impl Commits {
+    /// Decides the outcome of each override that a node handed in, and commits the adopted ones to
+    /// the ledger. The data of rules is not interpreted, so protection has no effect on conflicts.
+    ///
+    /// An orchestrator that is fenced (refuses writes) returns no outcomes.
+    pub fn adopt(&mut self, handed_in: &[Override], now: WallTime) -> Adoption {
+        self.adopt_overrides(handed_in, &OpaqueRules, now)
+    }
+}
+
+struct OpaqueRules;
+
+impl OutlineReader for OpaqueRules {
+    fn protects(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn outline(&self, _: &[u8]) -> Option<Outline> {
+        None
     }
 }
 

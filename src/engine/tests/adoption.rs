@@ -1,16 +1,41 @@
 //! Claims about taking overrides in.
 
+use bytes::Bytes;
 use tradewind_model::ids::{ClusterId, NodeId, Version};
 use tradewind_model::ledger::key::{PrivateKey, Signature};
 use tradewind_model::ledger::marks::revocation_of_person;
 use tradewind_model::ledger::overrides::AuthorCertificate;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::writer::{WriterCertificate, WriterKey};
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 
 use super::*;
 use crate::commits::log_entry::LogEntry;
 use crate::commits::sequencer::tests::{NOW, commits, id, key, live, put, write};
 use crate::commits::write::{Intent, Write};
+
+/// Reads rules such as `shop password=a`, which has authentication with the settings `a`.
+struct PlainTextReader;
+
+impl OutlineReader for PlainTextReader {
+    fn protects(&self, data: &[u8]) -> bool {
+        self.outline(data).is_some_and(|outline| outline.protects())
+    }
+
+    fn outline(&self, data: &[u8]) -> Option<Outline> {
+        let password = std::str::from_utf8(data).ok()?.split_once("password=");
+        let protection = password.map(|(_, password)| Protection {
+            kind: ProtectionKind::Authentication,
+            when: Vec::new(),
+            settings: Bytes::from(password.to_owned()),
+        });
+        Some(Outline { protections: Vec::from_iter(protection), ..Outline::default() })
+    }
+}
+
+fn adopt(commits: &mut Commits, handed_in: &[Override]) -> Adoption {
+    commits.adopt_overrides(handed_in, &PlainTextReader, NOW)
+}
 
 fn author(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -51,13 +76,13 @@ fn adopted_override_keeps_its_version_and_body() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let one = offered("a", 5, 1, "by hand");
-    let adoption = commits.adopt(std::slice::from_ref(&one), NOW);
+    let adoption = adopt(&mut commits, std::slice::from_ref(&one));
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert!(adoption.conflicts.is_empty());
     let record = commits.ledger().record(&id("a")).unwrap();
     assert_eq!((record.version, &record.body), (one.version, &one.body));
     assert!(one.void_beside(Some(commits.ledger())).is_some());
-    let again = commits.adopt(&[one], NOW);
+    let again = adopt(&mut commits, &[one]);
     assert_eq!(outcomes(&again), [SettledOutcome::Void]);
 }
 
@@ -68,12 +93,12 @@ fn outdated_override_is_recorded_as_conflict_once() {
         commits.decide(&write(vec![put("a", text)]), NOW).unwrap();
     }
     let late = offered("a", 2, 1, "by hand");
-    let adoption = commits.adopt(std::slice::from_ref(&late), NOW);
+    let adoption = adopt(&mut commits, std::slice::from_ref(&late));
     assert_eq!(outcomes(&adoption), [SettledOutcome::Conflict]);
     assert_eq!(adoption.filed[0].kind, HistoryKind::Conflict);
     assert_eq!(adoption.filed[0].record.body, late.body);
     assert_eq!(commits.ledger().record(&id("a")).unwrap().body, live("2"));
-    assert_eq!(outcomes(&commits.adopt(&[late], NOW)), [SettledOutcome::Void]);
+    assert_eq!(outcomes(&adopt(&mut commits, &[late])), [SettledOutcome::Void]);
 }
 
 #[test]
@@ -82,7 +107,7 @@ fn active_override_is_adopted_despite_stale_base_version() {
     for text in ["1", "2"] {
         commits.decide(&write(vec![put("a", text)]), NOW).unwrap();
     }
-    let adoption = commits.adopt(&[offered("a", 7, 1, "by hand")], NOW);
+    let adoption = adopt(&mut commits, &[offered("a", 7, 1, "by hand")]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert_eq!(adoption.conflicts, [id("a")]);
     let filed: Vec<_> = adoption.filed.into_iter().map(|it| (it.kind, it.record.body)).collect();
@@ -95,7 +120,7 @@ fn active_override_is_adopted_despite_stale_base_version() {
 #[test]
 fn override_with_highest_version_is_adopted() {
     let mut commits = commits();
-    let adoption = commits.adopt(&[offered("a", 1, 0, "x"), offered("a", 3, 0, "z")], NOW);
+    let adoption = adopt(&mut commits, &[offered("a", 1, 0, "x"), offered("a", 3, 0, "z")]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Void, SettledOutcome::Adopted]);
     assert_eq!(commits.ledger().record(&id("a")).unwrap().version.get(), 3);
 }
@@ -109,7 +134,7 @@ fn successive_offline_edits_on_one_node_do_not_conflict() {
             edits.reverse();
         }
         for edit in edits {
-            let adoption = commits.adopt(&[edit], NOW);
+            let adoption = adopt(&mut commits, &[edit]);
             assert_eq!(adoption.conflicts, [], "backwards: {backwards}");
         }
         assert_eq!(commits.ledger().record(&id("a")).unwrap().version.get(), 3);
@@ -127,13 +152,43 @@ fn edits_on_two_nodes_conflict_unless_clearly_ordered() {
         let edits = [edit(3, 2, 5), edit(4, version, ms)];
         for order in [[0, 1], [1, 0]] {
             let mut commits = commits();
-            let filed = order.map(|at| commits.adopt(&edits[at..=at], NOW).filed).concat();
+            let filed = order.map(|at| adopt(&mut commits, &edits[at..=at]).filed).concat();
             assert_eq!(
                 filed.iter().any(RuleHistoryEntry::needs_decision),
                 needs_decision,
                 "{filed:?}"
             );
             assert!(edits.iter().all(|edit| filed.iter().any(|it| it.record.body == edit.body)));
+        }
+    }
+}
+
+#[test]
+fn edit_that_loses_its_protection_is_always_a_conflict() {
+    let edit = |seed: u8, body: &Body| {
+        let version = Version::new(seed.into()).unwrap();
+        let written = WallTime(NOW.0 + u64::from(seed));
+        Override { version, written, body: body.clone(), ..open_mode("a", seed) }
+            .sign(&author(seed))
+    };
+
+    for (earlier, later, is_conflict) in [
+        (live("old password=a"), live("new"), true),
+        (live("old password=a"), live("new password=b"), true),
+        (live("old password=a"), Body::Retired, true),
+        (live("old password=a"), live("new password=a"), false),
+        (live("old"), live("new password=a"), false),
+    ] {
+        let edits = [edit(2, &earlier), edit(3, &later)];
+        for hand_ins in [[0..1, 1..2], [1..2, 0..1], [0..2, 0..0]] {
+            let mut commits = commits();
+
+            let filed = hand_ins.map(|some| adopt(&mut commits, &edits[some]).filed).concat();
+
+            let lost = filed.iter().find(|entry| entry.needs_decision());
+            let lost = lost.map(|entry| (&entry.record.body, entry.node.as_ref()));
+            assert_eq!(lost, is_conflict.then_some((&earlier, Some(&edits[0].node))), "{filed:?}");
+            assert_eq!(commits.ledger().record(&id("a")).unwrap().body, later);
         }
     }
 }
@@ -151,16 +206,16 @@ fn orchestrators_agree_on_conflicts_between_offline_edits() {
         let edits = [edit("fra2", 2, 5), edit(node, 3, ms)];
         for (first, second) in [(0, 1), (1, 0)] {
             let (mut one, mut other) = (commits(), commits());
-            let filed = one.adopt(&edits[first..=first], NOW).filed;
+            let filed = adopt(&mut one, &edits[first..=first]).filed;
             one.seal(&key());
             other.take_entry(&LogEntry { filed, ..LogEntry::between(&other, &one) }).unwrap();
-            let filed = other.adopt(&edits[second..=second], NOW).filed;
+            let filed = adopt(&mut other, &edits[second..=second]).filed;
             assert_eq!(
                 filed.iter().any(RuleHistoryEntry::needs_decision),
                 needs_decision,
                 "{filed:?}"
             );
-            assert_eq!(filed, one.adopt(&edits[second..=second], NOW).filed);
+            assert_eq!(filed, adopt(&mut one, &edits[second..=second]).filed);
         }
     }
 }
@@ -168,7 +223,7 @@ fn orchestrators_agree_on_conflicts_between_offline_edits() {
 #[test]
 fn uncertified_node_key_is_pinned_on_first_use() {
     let mut commits = commits();
-    let adoption = commits.adopt(&[open_mode("a", 3), open_mode("b", 4)], NOW);
+    let adoption = adopt(&mut commits, &[open_mode("a", 3), open_mode("b", 4)]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted; 2]);
     assert!(adoption.pinned);
 
@@ -177,7 +232,7 @@ fn uncertified_node_key_is_pinned_on_first_use() {
     let pinned = open_mode("d", 3);
     let stolen = Override { id: id("e"), ..open_mode("e", 4) }.sign(&author(6));
     let foreign = Override { cluster: ClusterId([7; 32]), ..open_mode("f", 7) }.sign(&author(7));
-    let adoption = commits.adopt(&[late, pinned, stolen, foreign], NOW);
+    let adoption = adopt(&mut commits, &[late, pinned, stolen, foreign]);
     let (refused, adopted) = (SettledOutcome::Refused, SettledOutcome::Adopted);
     assert_eq!(outcomes(&adoption), [adopted, adopted, refused, refused]);
 }
@@ -188,7 +243,7 @@ fn existing_fleet_rejects_uncertified_override_from_unknown_node() {
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let (member, stranger) = (open_mode("b", 3), open_mode("c", 4));
     commits.admit(member.node.clone(), member.key);
-    let adoption = commits.adopt(&[member, stranger], NOW);
+    let adoption = adopt(&mut commits, &[member, stranger]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted, SettledOutcome::Refused]);
     assert!(commits.ledger().record(&id("c")).is_none());
 }
@@ -207,11 +262,11 @@ fn new_rule_is_adopted_after_tombstones_are_pruned() {
     }
     assert_eq!(commits.ledger().head().top, 2, "the floor has moved");
     let late = offered("mine", 1, 0, "by hand");
-    let adoption = commits.adopt(std::slice::from_ref(&late), NOW);
+    let adoption = adopt(&mut commits, std::slice::from_ref(&late));
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     let record = commits.ledger().record(&late.id).unwrap();
     assert_eq!((record.version.get(), &record.body), (3, &late.body));
-    assert_eq!(outcomes(&commits.adopt(&[late], NOW)), [SettledOutcome::Void]);
+    assert_eq!(outcomes(&adopt(&mut commits, &[late])), [SettledOutcome::Void]);
 }
 
 #[test]
@@ -219,10 +274,10 @@ fn overrides_from_cloned_nodes_are_both_kept_in_history() {
     let mut commits = commits();
     commits.decide(&write(vec![put("a", "1")]), NOW).unwrap();
     let twins = [offered("a", 2, 1, "one"), offered("a", 2, 1, "other")];
-    let adoption = commits.adopt(&twins, NOW);
+    let adoption = adopt(&mut commits, &twins);
     assert_eq!(adoption.filed.len(), 2, "{:?}", outcomes(&adoption));
     assert_eq!(adoption.conflicts, [id("a")]);
-    assert_eq!(outcomes(&commits.adopt(&twins, NOW)), [SettledOutcome::Void; 2]);
+    assert_eq!(outcomes(&adopt(&mut commits, &twins)), [SettledOutcome::Void; 2]);
 }
 
 #[test]
@@ -234,7 +289,7 @@ fn invalid_overrides_leave_ledger_unchanged() {
     let mut foreign = good.clone();
     foreign.certificate =
         Some(AuthorCertificate::sign(good.cluster, good.node.clone(), good.key, &author(7)));
-    let adoption = commits.adopt(&[altered, too_far, foreign], NOW);
+    let adoption = adopt(&mut commits, &[altered, too_far, foreign]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Refused; 3]);
     assert_eq!(commits.ledger().head().revision.0, 0);
 }
@@ -243,7 +298,7 @@ fn invalid_overrides_leave_ledger_unchanged() {
 fn fenced_orchestrator_adopts_no_overrides() {
     let mut commits = commits();
     commits.raise_fence(crate::commits::fence::Fence::LostStore);
-    assert!(commits.adopt(&[offered("a", 1, 0, "x")], NOW).settled.is_empty());
+    assert!(adopt(&mut commits, &[offered("a", 1, 0, "x")]).settled.is_empty());
 }
 
 /// A rule in the name of Anna, who may write `shop-` rules.
@@ -268,7 +323,7 @@ fn override_requires_valid_writer_permissions() {
     let mut commits = commits();
     let written = by_anna("shop-a", &key());
 
-    let adoption = commits.adopt(std::slice::from_ref(&written), NOW);
+    let adoption = adopt(&mut commits, std::slice::from_ref(&written));
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert_eq!(adoption.filed[0].note.author(), "anna");
     assert_eq!(adoption.filed[0].node, Some(written.node.clone()));
@@ -285,13 +340,13 @@ fn override_requires_valid_writer_permissions() {
             .sign(late.sign(&author(9))),
     ];
 
-    let adoption = commits.adopt(&wrong, NOW);
+    let adoption = adopt(&mut commits, &wrong);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Refused; 4], "{:?}", adoption.settled);
 
     let revocation = revocation_of_person("anna").unwrap();
     let revoke = Write { marks: vec![revocation], ..Write::default() };
     commits.decide(&revoke, NOW).unwrap();
-    let adoption = commits.adopt(&[other], NOW);
+    let adoption = adopt(&mut commits, &[other]);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Refused]);
 }
 
@@ -303,8 +358,8 @@ fn override_is_rejected_when_its_dependency_is_rejected() {
     let altered = Override { body: live("other"), ..site.clone() };
     let mut commits = commits();
     let handed_in = [rule.clone(), altered, offered("blog", 1, 0, "x")];
-    assert_eq!(outcomes(&commits.adopt(&handed_in, NOW)), [Refused, Refused, Adopted]);
-    assert_eq!(outcomes(&commits.adopt(std::slice::from_ref(&rule), NOW)), [Refused]);
+    assert_eq!(outcomes(&adopt(&mut commits, &handed_in)), [Refused, Refused, Adopted]);
+    assert_eq!(outcomes(&adopt(&mut commits, std::slice::from_ref(&rule))), [Refused]);
     let site = Override { requires: vec![rule.mark()], ..site };
-    assert_eq!(outcomes(&commits.adopt(&[rule, site], NOW)), [Adopted, Adopted]);
+    assert_eq!(outcomes(&adopt(&mut commits, &[rule, site])), [Adopted, Adopted]);
 }

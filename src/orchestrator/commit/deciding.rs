@@ -24,6 +24,7 @@ use tradewind_model::ledger::overrides::Override;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::Settled;
+use tradewind_rules::wire::protection::StoredRules;
 
 use crate::command::{CommandReply, DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};
 use crate::expressions::ExpressionSizes;
@@ -225,7 +226,7 @@ impl DecisionState {
         let (allowed, refused) = check_overrides(overrides, &self.hosts);
 
         let before = self.commits.ledger().clone();
-        let adoption = self.commits.adopt(&allowed, shared.clock.wall());
+        let adoption = self.commits.adopt_overrides(&allowed, &StoredRules, shared.clock.wall());
         self.note_change(&before, adopted_note(&adoption), turn);
         turn.take_adoption(&adoption);
 

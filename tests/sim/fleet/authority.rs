@@ -22,6 +22,8 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::{Hello, Settled, Welcome};
 
+use super::protection::PlainTextReader;
+
 pub struct Authority {
     pub key: PrivateKey,
     pub commits: Commits,
@@ -160,7 +162,7 @@ impl Authority {
 
     /// Adopts overrides that were written while no orchestrator was ordering writes.
     pub fn adopt(&mut self, handed: &[Override], now: WallTime) -> Vec<Settled> {
-        let adoption = self.commits.adopt(handed, now);
+        let adoption = self.commits.adopt_overrides(handed, &PlainTextReader, now);
         self.commits.seal(&self.key);
         self.conflicts.extend(adoption.conflicts);
         adoption.settled

@@ -20,7 +20,7 @@ use super::seed;
 use super::simulation::{MS, Options, SECOND, SimulatedFleet, override_write};
 
 /// Reads rules such as `site h1 7`: what it is, its host, and a number that makes it new.
-struct PlainTextReader;
+pub struct PlainTextReader;
 
 impl OutlineReader for PlainTextReader {
     fn protects(&self, data: &[u8]) -> bool {
