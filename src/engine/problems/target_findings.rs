@@ -154,7 +154,7 @@ fn finding(
 ) -> Finding {
     let (address, fault) = same[0];
     let users = &all_users[address];
-    let (severity, kind, mut next) = fault.kind.problem(address);
+    let (severity, kind, mut next) = fault.problem(address);
     if let Some(advice) = &fault.hot_key {
         next = format!("{next}; {advice}");
     }

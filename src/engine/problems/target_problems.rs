@@ -37,6 +37,8 @@ pub struct TargetFault<'a> {
     pub(super) fails_requests: bool,
     /// Whether nothing listens at the target's address, which no setting of a rule can cause.
     pub(super) is_stopped: bool,
+    /// Whether the target's name no longer resolves.
+    is_name_gone: bool,
     /// The affected requests per second.
     pub(super) affected: f64,
     /// Advice for the operator if hash balancing sends the target far more than its share.
@@ -48,7 +50,7 @@ pub(super) enum TargetFaultKind<'a> {
     Unreachable,
     /// The target rejects the requests of the given rule.
     Rejects(&'a RuleId),
-    /// The target's name no longer resolves, but its last addresses still serve.
+    /// The target's name no longer resolves, but no requests fail because of that.
     NameGone,
     Ejected,
     /// Some of the target's replicas are out of use.
@@ -62,7 +64,7 @@ pub(super) enum TargetFaultKind<'a> {
 
 impl TargetFaultKind<'_> {
     /// Returns the severity, the problem kind and the next step for this fault.
-    pub(super) fn problem(self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
+    fn problem(self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
         let (kind, next) = match self {
             TargetFaultKind::Unreachable => (
                 ProblemKind::TargetUnreachable,
@@ -104,6 +106,16 @@ impl TargetFaultKind<'_> {
 }
 
 impl TargetFault<'_> {
+    /// Returns the severity, the problem kind and the next step. A target that is unreachable and
+    /// has lost its name is reported for the name.
+    pub(super) fn problem(&self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
+        if self.kind == TargetFaultKind::Unreachable && self.is_name_gone {
+            let (_, kind, next) = TargetFaultKind::NameGone.problem(address);
+            return (Severity::Error, kind, next);
+        }
+        self.kind.problem(address)
+    }
+
     /// Whether the fault affects only some nodes or replicas, so that the target as a whole is not
     /// to blame.
     pub(super) fn is_partial(&self) -> bool {
@@ -211,6 +223,7 @@ pub fn faults<'a>(
                     since: target.since,
                     fails_requests,
                     is_stopped,
+                    is_name_gone: signs.error == Some(TargetError::NameGone),
                     affected: 0.0,
                     hot_key,
                 },
@@ -257,9 +270,7 @@ fn with_reason(
     error: Option<&str>,
 ) -> String {
     match (kind, check, error) {
-        (TargetFaultKind::NameGone, _, Some(error)) => {
-            format!("{error}; nodes still use its last known addresses")
-        }
+        (TargetFaultKind::NameGone, _, Some(error)) => error.to_owned(),
         (TargetFaultKind::Unreachable, Some(reason), _) => {
             format!("fails its health check ({reason})")
         }
@@ -402,6 +413,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                     since: Some(incident.began()),
                     fails_requests: true,
                     is_stopped: false,
+                    is_name_gone: false,
                     affected: incident.rate,
                     hot_key: None,
                 };

@@ -292,11 +292,7 @@ fn target_problem_includes_last_error() {
     for (failed, error, expected) in [
         (10, TargetError::Certificate, "8080 has a certificate that is expired"),
         (10, TargetError::ConnectTimeout, "8080 does not accept connections in time"),
-        (
-            0,
-            TargetError::NameGone,
-            "no longer resolves in DNS; nodes still use its last known addresses",
-        ),
+        (0, TargetError::NameGone, "8080 has a name that no longer resolves in DNS"),
         (0, TargetError::Stalled, "8080: has answered no request for much longer than usual"),
     ] {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
@@ -315,6 +311,28 @@ fn target_problem_includes_last_error() {
             "{text}"
         );
         assert_eq!(texts(&traffic, &rules, 20), [""; 0], "nodes no longer report it");
+    }
+}
+
+#[test]
+fn vanished_name_is_error_only_while_requests_fail() {
+    for (failed, state, severity) in [
+        (0, TargetCondition::Used, Severity::Warning),
+        (10, TargetCondition::Ejected, Severity::Error),
+    ] {
+        let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+        let node = NodeId::parse("a").unwrap();
+        let target_errors = vec![(address(8_080).to_string(), TargetError::NameGone)];
+        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        for now in 0..5 {
+            traffic.add_summary(&node, "", &second(0, failed, state), Some(&outcomes), at(now));
+        }
+
+        let overview = Overview::for_problems(&traffic, &rules, at(5));
+        let problems = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(5));
+
+        let found = problems.iter().find(|it| it.kind == ProblemKind::TargetNameGone);
+        assert_eq!(found.map(|it| it.severity), Some(severity), "{problems:?}");
     }
 }
 

@@ -5,4 +5,6 @@
 mod lookups;
 pub mod system;
 #[cfg(test)]
+mod system_tests;
+#[cfg(test)]
 mod tests;

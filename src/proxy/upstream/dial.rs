@@ -301,6 +301,7 @@ impl TargetDialer {
         let watch = Rc::new(ConnectionWatch::of(&connected.stream));
         let mut remote = Remote {
             stands_in,
+            unverified_name: endpoint.unverified_name().cloned(),
             is_relay: endpoint.is_relay,
             is_distant: false,
             is_end_to_end: endpoint.learned.transit_region.is_none()

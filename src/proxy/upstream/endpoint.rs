@@ -13,7 +13,7 @@ use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 
 use crate::transport::failure::RequestFailure;
 use crate::upstream::idle_limit::IdleLimit;
-use crate::upstream::names::Replica;
+use crate::upstream::names::{Replica, TargetName};
 use crate::upstream::path::PathState;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
@@ -165,7 +165,7 @@ impl Endpoint {
     #[cfg(test)]
     pub(crate) fn for_test(scheme: Scheme, host: &str, port: u16) -> Endpoint {
         let address = Arc::new(TargetAddress { scheme, host: host.to_owned(), port, via: None });
-        let name = crate::upstream::names::TargetName::new((host.into(), port), Arc::default());
+        let name = TargetName::new((host.into(), port), Arc::default());
         let replica = address.literal().is_none().then(|| Replica::new(name, None));
         Endpoint::new(address, None, false).at(replica)
     }
@@ -247,6 +247,13 @@ impl Endpoint {
     /// Returns false if the host name no longer resolves to this replica.
     pub(crate) fn is_current(&self) -> bool {
         self.replica.as_deref().is_none_or(Replica::is_current)
+    }
+
+    /// The target's host name, if nothing but DNS shows that an address belongs to the target.
+    pub(super) fn unverified_name(&self) -> Option<&Arc<TargetName>> {
+        let is_verified =
+            self.address.scheme == Scheme::Https && self.trust != Some(TargetTrust::Any);
+        if is_verified { None } else { self.replica.as_ref().map(|replica| &replica.name) }
     }
 
     /// The current number of replicas of the target, which is at least one.

@@ -4,12 +4,15 @@
 //! IPv4 ones, so that all nodes agree on them. DNS does not reveal which IPv4 and IPv6 addresses
 //! belong to the same host. A replica therefore falls back to IPv6 only while no other replica
 //! proves that IPv4 works. A failed query leaves the addresses unchanged.
+//!
+//! Once a name no longer exists, its addresses may belong to another service. Only a target whose
+//! certificate is verified may still use them.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,8 +32,9 @@ pub(crate) type NameKey = (Arc<str>, u16);
 pub(crate) struct TargetName {
     pub(crate) key: NameKey,
     state: watch::Sender<State>,
-    /// Whether the resolver reports that the name no longer has an address.
-    is_gone: AtomicBool,
+    /// How often the resolver has answered that the name does not exist, since it last had an
+    /// address. Stops at `UNKNOWN_ANSWERS_UNTIL_REMOVED`.
+    unknown_answers: AtomicU8,
     changes: Arc<NameChanges>,
     /// A random start for the name's refresh schedule, which repeats every `REFRESH_INTERVAL`. It spreads
     /// the queries of many names over time.
@@ -89,7 +93,7 @@ impl TargetName {
         Arc::new(TargetName {
             key,
             state: watch::Sender::default(),
-            is_gone: false.into(),
+            unknown_answers: 0.into(),
             changes,
             phase: Instant::now() + REFRESH_INTERVAL.mul_f64(rand::random()),
             is_scheduled: false.into(),
@@ -102,10 +106,15 @@ impl TargetName {
         self.state.borrow().replicas.clone()
     }
 
-    /// Whether the name no longer has an address. Its last known replicas are then used only as a
-    /// last resort.
+    /// Whether the name no longer has an address. Its last known replicas are then at most a last
+    /// resort.
     pub(crate) fn is_gone(&self) -> bool {
-        self.is_gone.load(Relaxed)
+        self.unknown_answers.load(Relaxed) > 0
+    }
+
+    /// Whether a further answer has confirmed that the name is gone.
+    pub(super) fn is_removed(&self) -> bool {
+        self.unknown_answers.load(Relaxed) >= UNKNOWN_ANSWERS_UNTIL_REMOVED
     }
 
     /// Whether the name once resolved, but is now unknown to the resolver or has failed repeatedly.
@@ -192,20 +201,14 @@ impl TargetName {
                     state.due = Some(now + MIN_PAUSE.max((now - begun) * 4));
                     state.failures += u32::from(state.answered.is_some());
 
-                    let is_gone = dns::system::is_unknown_name(&error) && state.answered.is_some();
-                    if is_gone && !self.is_gone.swap(true, Relaxed) {
-                        let name = &*self.key.0;
-                        tracing::warn!(
-                            name,
-                            "target host name no longer resolves; using its last known addresses \
-                             only as a last resort"
-                        );
+                    if dns::system::is_unknown_name(&error) && state.answered.is_some() {
+                        self.count_unknown_answer();
                     }
                     return;
                 }
             };
 
-            self.is_gone.store(false, Relaxed);
+            self.unknown_answers.store(0, Relaxed);
             state.failures = 0;
 
             // Split the allowed addresses into replicas and fallbacks, preferring IPv4.
@@ -226,6 +229,21 @@ impl TargetName {
                 self.changes.notify.notify_one();
             }
         });
+    }
+
+    fn count_unknown_answer(&self) {
+        if self.is_removed() {
+            return;
+        }
+
+        self.unknown_answers.fetch_add(1, Relaxed);
+        if self.is_removed() {
+            tracing::warn!(
+                name = &*self.key.0,
+                "target host name no longer resolves; only targets with verified TLS still use its \
+                 last known addresses"
+            );
+        }
     }
 }
 
@@ -297,6 +315,9 @@ impl Replica {
 
 /// The time between the queries for a name that is in use.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// A name is removed after this many answers that it does not exist, so that one wrong answer fails
+/// no request.
+const UNKNOWN_ANSWERS_UNTIL_REMOVED: u8 = 2;
 /// The minimum time between any query for a name and its next periodic refresh.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// How long an address is tried last after connecting to it has failed.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::transport::node_identity::OwnCertificate;
-use crate::upstream::names::Replica;
+use crate::upstream::names::{Replica, TargetName};
 use crate::upstream::path::NetworkPath;
 use crate::upstream::silence::ConnectionWatch;
 
@@ -15,6 +15,8 @@ pub(crate) struct Remote {
     /// The intended replica and the address actually connected to, if that is not the replica's own
     /// address.
     pub(crate) stands_in: Option<(Arc<Replica>, IpAddr)>,
+    /// The target's host name, if no certificate has confirmed the address.
+    pub(crate) unverified_name: Option<Arc<TargetName>>,
     /// Whether the peer is a relay, which distinguishes its own failures from its targets'
     /// failures.
     pub(crate) is_relay: bool,
@@ -32,6 +34,7 @@ impl Remote {
     /// Whether the connection should get no new requests.
     pub(crate) fn is_outdated(&self) -> bool {
         self.stands_in.as_ref().is_some_and(|(replica, ip)| !replica.falls_back_to(*ip))
+            || self.unverified_name.as_ref().is_some_and(|name| name.is_removed())
             || self.own_certificate.as_ref().is_some_and(OwnCertificate::is_renewed)
     }
 }

@@ -154,6 +154,9 @@ impl Resolver {
             Some(replica) => {
                 self.look_up(&replica.name, MAX_FRESH_AGE).await?;
                 self.refresh([&replica.name]);
+                if let Some(name) = to.unverified_name() {
+                    self.require_existing(name).await?;
+                }
                 replica.addresses()
             }
         };
@@ -224,6 +227,19 @@ impl Resolver {
         if name.is_younger(MAX_STALE_AGE) { Ok(()) } else { Err(RequestFailure::NameUnknown) }
     }
 
+    /// Fails if a name has been removed from DNS.
+    ///
+    /// The second answer is not left to the next refresh if the addresses are old. Otherwise the
+    /// first request after a quiet period would reach whichever service has them now.
+    async fn require_existing(&self, name: &Arc<TargetName>) -> Result<(), RequestFailure> {
+        if name.is_gone() && !name.is_removed() && !name.is_younger(MAX_FRESH_AGE) {
+            let begun = self.start_query(name);
+            let _ = timeout_at(begun + STALE_WAIT, name.settled()).await;
+        }
+
+        if name.is_removed() { Err(RequestFailure::NameUnknown) } else { Ok(()) }
+    }
+
     /// Starts a query unless one is in progress, and returns the query's start time.
     fn start_query(&self, name: &Arc<TargetName>) -> Instant {
         let now = Instant::now();
@@ -232,12 +248,18 @@ impl Resolver {
         }
 
         let name = name.clone();
-        let policy = self.policy.clone();
+        let resolver = self.clone();
         let response = (self.query)(name.key.0.to_string());
         let port = name.key.1;
         // A separate task completes the query for later requests, even if this one times out.
         tokio::task::spawn_local(async move {
-            name.finish_query(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
+            let is_allowed = |ip| resolver.policy.allows(SocketAddr::new(ip, port));
+            name.finish_query(response.await, is_allowed);
+
+            // A name that is gone may get no request or connection that would notice its return.
+            if name.is_gone() {
+                resolver.refresh([&name]);
+            }
         });
         now
     }
@@ -274,6 +296,7 @@ mod tests {
     use std::cell::RefCell;
 
     use tradewind_model::rule::Scheme;
+    use tradewind_model::rule::target_trust::TargetTrust;
 
     use super::*;
 
@@ -361,6 +384,84 @@ mod tests {
             assert_eq!(*name.replicas(), [IpAddr::from([192, 0, 2, 2])]);
             assert_eq!(begun.elapsed(), Duration::from_secs(4));
             assert_eq!(ASKED.take(), ["4"]);
+        })
+        .await;
+    }
+
+    #[derive(Clone, Copy)]
+    enum Answer {
+        Found,
+        Unknown,
+        Failure,
+    }
+
+    thread_local! {
+        static ANSWERS: RefCell<Vec<Answer>> = const { RefCell::new(Vec::new()) };
+    }
+
+    /// A resolver that gives these answers, and then repeats the last one.
+    fn answering(answers: &[Answer]) -> Resolver {
+        ANSWERS.set(answers.to_vec());
+        Resolver::new(Arc::default()).asking(|_| {
+            let next =
+                ANSWERS.with_borrow_mut(|all| if all.len() > 1 { all.remove(0) } else { all[0] });
+            Box::pin(std::future::ready(match next {
+                Answer::Found => Ok(vec![IpAddr::from([192, 0, 2, 1])]),
+                Answer::Unknown => Err(io::Error::other("Name or service not known")),
+                Answer::Failure => Err(io::Error::other("Temporary failure in name resolution")),
+            }))
+        })
+    }
+
+    /// Whether a target still gets an address a minute after its name was first resolved.
+    async fn is_used_after(answers: &[Answer], to: Endpoint) -> bool {
+        let resolver = answering(answers);
+        on_one_thread(async {
+            resolver.look_up(&to.replica.as_ref().unwrap().name, MAX_FRESH_AGE).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            resolver.resolve(&to).await.is_ok()
+        })
+        .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn address_of_removed_name_needs_verified_certificate() {
+        let removed = [Answer::Found, Answer::Unknown];
+        let verified = || Endpoint::for_test(Scheme::Https, "shop.test", 443);
+        let mut unverified = verified();
+        unverified.trust = Some(TargetTrust::Any);
+
+        assert!(!is_used_after(&removed, target("shop.test", 80)).await);
+        assert!(!is_used_after(&removed, unverified).await);
+        assert!(!is_used_after(&removed, *verified().for_bytes()).await);
+        assert!(is_used_after(&removed, verified()).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn address_survives_outage_and_one_wrong_answer() {
+        use Answer::{Failure, Found, Unknown};
+        for answers in
+            [[Found, Failure, Failure], [Found, Unknown, Found], [Found, Unknown, Failure]]
+        {
+            assert!(is_used_after(&answers, target("shop.test", 80)).await);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn removed_name_returns_without_requests() {
+        use Answer::{Failure, Found, Unknown};
+        let resolver = answering(&[Found, Unknown, Unknown, Failure, Found]);
+        let name = name("shop.test");
+
+        on_one_thread(async {
+            for _ in 0..4 {
+                resolver.start_query(&name);
+                name.settled().await;
+            }
+            assert!(name.is_removed(), "a failure does not bring the name back");
+
+            tokio::time::sleep(Duration::from_secs(6)).await;
+            assert!(!name.is_gone());
         })
         .await;
     }

@@ -12,11 +12,11 @@ use crate::fleet::problem_kind::ProblemKind::{self, *};
 /// first.
 const CAUSES: [(&[ProblemKind], &[ProblemKind]); 6] = [
     (&[RelayMissing, RelayUnreachable, RelayRefuses, RelayNeedsCertificate], &[RuleFails]),
-    (&[AuthUnavailable], &[RuleFails, RuleHangs, TargetUnreachable, NoTargets]),
+    (&[AuthUnavailable], &[RuleFails, RuleHangs, TargetUnreachable, TargetNameGone, NoTargets]),
     (&[NoTargets, RoleVacant, RoleConflict, InternalRuleMissing], &[RuleFails, NotReady]),
     (&[ClientCaExpires], &[CredentialsRefused]),
     (&[CertificateExpires, CertificateNotRenewed], &[CertificateRejected]),
-    (&[RuleFails, TargetUnreachable], &[NotReady]),
+    (&[RuleFails, TargetUnreachable, TargetNameGone], &[NotReady]),
 ];
 /// The maximum number of effects that the text of a cause names.
 const NAMED_EFFECTS: usize = 2;

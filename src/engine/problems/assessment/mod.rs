@@ -52,6 +52,7 @@ fn is_under_maintenance(finding: &Finding, context: &UrgencyContext<'_>) -> bool
         || !matches!(
             finding.kind,
             ProblemKind::TargetUnreachable
+                | ProblemKind::TargetNameGone
                 | ProblemKind::NoTargets
                 | ProblemKind::RoleVacant
                 | ProblemKind::RuleHangs

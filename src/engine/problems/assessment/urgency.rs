@@ -24,6 +24,9 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rules, now: Moment) {
     let is_dead = |it: &Finding| matches!(it.kind, ProblemKind::NodeGone | ProblemKind::NodeSilent);
+    let is_of_dead_target = |it: &Finding| {
+        matches!(it.kind, ProblemKind::TargetUnreachable | ProblemKind::TargetNameGone)
+    };
     let drains = found.iter().filter(|it| it.kind == ProblemKind::RegionDrained);
     let drained = Vec::from_iter(drains.filter_map(|it| it.region.clone()));
     let is_drained = |region: &str| drained.iter().any(|it| it.eq_ignore_ascii_case(region));
@@ -35,8 +38,7 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
             _ if finding.severity != Severity::Error => false,
             (Some(harm), ..) => {
                 finding.has_lasted = true;
-                is_harmful(harm, now)
-                    && (finding.kind != ProblemKind::TargetUnreachable || finding.is_of_last_target)
+                is_harmful(harm, now) && (!is_of_dead_target(finding) || finding.is_of_last_target)
             }
             (None, Some(node), Some(since)) if is_dead(finding) => {
                 // Treat even a short silence as urgent, so that the problem journal can add up the
@@ -47,7 +49,7 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
             }
             // A dead target is only urgent if it is the rule's last. Any requests that it costs are
             // reported in the rule's own problem.
-            _ if finding.kind == ProblemKind::TargetUnreachable => finding.is_of_last_target,
+            _ if is_of_dead_target(finding) => finding.is_of_last_target,
             // An operator may stop the relays of a drained region. Requests that fail as a result
             // are part of this problem, and make it urgent.
             _ if finding.is_of_stopped_relays => !finding.region.as_deref().is_some_and(is_drained),

@@ -180,6 +180,22 @@ fn target_is_demoted_on_nxdomain_but_not_temporary_failure() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn removed_name_gets_no_request_on_kept_connection() {
+    let (port, _servers) = servers(&[named]);
+    let mut proxy = start(rule(port, json!({}), json!({})), &[2]);
+    assert_eq!(at(&proxy.get()), 2);
+
+    for _ in 0..2 {
+        answer(&mut proxy, Err(std::io::Error::other("Name or service not known")));
+    }
+    assert_eq!(status(&proxy.get()), 502);
+
+    resolve(&mut proxy, &[2]);
+    assert_eq!(at(&proxy.get()), 2);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn refused_replica_connection_does_not_consume_retry() {
     let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
     let data =
