@@ -94,7 +94,7 @@ impl NodeView {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
     use tradewind_model::ids::PeerAddr;
     use tradewind_model::samples;
@@ -104,7 +104,7 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     /// A node that has just started, with a beacon of this day on its disk.
-    fn restarted(day: Option<u64>) -> NodeView {
+    pub(crate) fn restarted(day: Option<u64>) -> NodeView {
         let key = samples::key(1);
         let config = EngineConfig {
             node: samples::node(),

@@ -19,7 +19,7 @@ use tradewind_control::wire::certificate_proto::decode;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
-    CertificateRecord, FleetCertificate, SealingKeyId, Upload,
+    CertificateRecord, FleetCertificate, NameOrigin, SealingKeyId, Upload, name_id,
 };
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
@@ -50,11 +50,18 @@ pub(crate) struct FleetCertificateLoader {
     seen: Option<Vec<(RuleId, Version)>>,
     records: BTreeMap<RuleId, (Version, CertificateRecord)>,
     /// The certificates whose private key was decrypted, by the id of their record.
-    opened: BTreeMap<RuleId, (Version, Arc<Certificate>)>,
+    opened: BTreeMap<RuleId, (CertificateState, Arc<Certificate>)>,
     /// The records whose certificate cannot be used, although the node has their sealing key.
     unusable: BTreeSet<(RuleId, Version)>,
     /// The sealing keys that the records need and that this node lacks.
     missing: BTreeSet<SealingKeyId>,
+}
+
+/// What a decrypted certificate was built from. It is built again when this changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct CertificateState {
+    version: Version,
+    is_on_demand: bool,
 }
 
 /// The clients through which missing sealing keys are fetched.
@@ -250,14 +257,16 @@ impl FleetCertificateLoader {
                 _ => continue,
             };
 
-            let held = self.opened.get(id).filter(|(held, _)| held == version);
+            let state =
+                CertificateState { version: *version, is_on_demand: self.is_on_demand(record) };
+            let held = self.opened.get(id).filter(|(held, _)| *held == state);
             let mut ready = held.map(|(_, certificate)| certificate.clone());
             let is_unusable = self.unusable.contains(&(id.clone(), *version));
             if ready.is_none()
                 && !is_unusable
                 && let Some(key) = keys.key(certificate.key.key)
             {
-                match open(certificate, upload, key) {
+                match open(certificate, upload, state, key) {
                     Ok(decrypted) => ready = Some(decrypted),
                     Err(why) => {
                         let name = &certificate.name;
@@ -268,22 +277,14 @@ impl FleetCertificateLoader {
             }
 
             // The previous version of a certificate is served until the new version is usable.
-            let ready =
-                ready.map(|ready| (*version, ready)).or_else(|| self.opened.get(id).cloned());
+            let ready = ready.map(|ready| (state, ready)).or_else(|| self.opened.get(id).cloned());
             opened.extend(ready.map(|ready| (id.clone(), ready)));
         }
         drop(keys);
 
-        let is_certificate = |(_, record): &(Version, CertificateRecord)| {
-            matches!(record, CertificateRecord::Certificate(_) | CertificateRecord::Upload(_))
-        };
-        // Check the records, not the decrypted certificates. A node that is only waiting for a
-        // sealing key must fail the handshake, so that clients try another node.
-        certificates.set_fleet_has_none(!self.records.values().any(is_certificate));
-
         // Pass the certificates to the ports if any has changed.
-        let versions = opened.iter().map(|(id, (version, _))| (id, version));
-        if !versions.eq(self.opened.iter().map(|(id, (version, _))| (id, version))) {
+        let states = opened.iter().map(|(id, (state, _))| (id, state));
+        if !states.eq(self.opened.iter().map(|(id, (state, _))| (id, state))) {
             // Sort the oldest first. The first certificate is the default, and a new one must not
             // take its place.
             let mut by_age: Vec<_> = opened.iter().collect();
@@ -294,6 +295,26 @@ impl FleetCertificateLoader {
             certificates.set_fleet(&all);
             self.opened = opened;
         }
+
+        // Check the records, not only the decrypted certificates. A node that is waiting for a
+        // sealing key must fail the handshake, so that clients try another node.
+        let has_no_default = self.records.iter().all(|(id, (_, record))| match record {
+            CertificateRecord::Certificate(_) | CertificateRecord::Upload(_) => {
+                self.is_on_demand(record) && self.opened.contains_key(id)
+            }
+            _ => true,
+        });
+        certificates.set_fleet_has_none(has_no_default);
+    }
+
+    /// Whether a record is a certificate that was ordered on demand. Its name belongs to a customer,
+    /// so other clients must not see it.
+    fn is_on_demand(&self, record: &CertificateRecord) -> bool {
+        let CertificateRecord::Certificate(certificate) = record else { return false };
+        matches!(
+            self.records.get(&name_id(&certificate.name)),
+            Some((_, CertificateRecord::Name(name))) if name.origin == NameOrigin::Demand
+        )
     }
 
     /// Returns the ids of the sealing keys for all certificates, and for the next ACME orders.
@@ -312,6 +333,7 @@ impl FleetCertificateLoader {
 fn open(
     certificate: &FleetCertificate,
     upload: Option<&Upload>,
+    state: CertificateState,
     key: &SealingKey,
 ) -> Result<Arc<Certificate>, String> {
     let FleetCertificate { name, chain, key: sealed, .. } = certificate;
@@ -322,6 +344,7 @@ fn open(
     let opened = Certificate::of_fleet(name, chain, secret).map_err(|error| error.to_string())?;
     Ok(Arc::new(match upload {
         Some(upload) => opened.limited_to(upload),
+        None if state.is_on_demand => opened.never_default(),
         None => opened,
     }))
 }
@@ -343,3 +366,58 @@ impl KeySources {
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The most neighbours that one attempt asks for keys.
 const MAX_NEIGHBOURS_ASKED: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ledger::certificate::ManagedName;
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::samples;
+
+    use super::*;
+
+    fn loader(data: &Path, certificates: Arc<Certificates>) -> FleetCertificateLoader {
+        let view = Arc::new(ArcSwap::from_pointee(crate::view::tests::restarted(None)));
+        let served = (Some(certificates), Arc::new(Demand::new().0));
+        FleetCertificateLoader::new(view, SealingKeys::open(data), Arc::default(), served)
+    }
+
+    /// Adds the records of a name and its certificate.
+    fn order(loader: &mut FleetCertificateLoader, name: &str, origin: NameOrigin) {
+        let key = SealingKey::for_certificates(&samples::key(1), 0);
+        let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let certificate = CertificateRecord::Certificate(FleetCertificate {
+            name: name.to_owned(),
+            chain: vec![issued.cert.der().to_vec().into()],
+            key: key.seal(&issued.signing_key.serialize_der(), name).unwrap(),
+            begins: WallTime(0),
+            ends: WallTime(u64::MAX),
+        });
+
+        for record in [CertificateRecord::Name(ManagedName::new(name, origin)), certificate] {
+            loader.records.insert(record.id(), (Version::FIRST, record));
+        }
+        loader.keys.replace(vec![key]);
+        loader.open_all(&Ledger::genesis(samples::cluster(), |_| samples::signed_head()));
+    }
+
+    #[test]
+    fn on_demand_certificate_is_never_the_default() {
+        let data = tempfile::tempdir().unwrap();
+        let certificates = Arc::new(Certificates::of_fleet());
+        let mut loader = loader(data.path(), certificates.clone());
+        let served = |name| certificates.choose(name).unwrap().file().display().to_string();
+        let strangers = [None, Some("stranger.example")];
+
+        order(&mut loader, "customer.example", NameOrigin::Demand);
+        assert_eq!(served(Some("customer.example")), "customer.example");
+        for name in strangers {
+            assert!(certificates.choose(name).unwrap().is_fallback(), "{name:?}");
+        }
+
+        order(&mut loader, "shop.example", NameOrigin::Operator);
+        assert_eq!(strangers.map(served), ["shop.example"; 2]);
+
+        order(&mut loader, "shop.example", NameOrigin::Demand);
+        assert!(certificates.choose(None).unwrap().is_fallback(), "only the origin has changed");
+    }
+}

@@ -48,8 +48,8 @@ pub struct Certificates {
     unusable: ArcSwap<Vec<String>>,
     /// Requests missing certificates on demand.
     demand: OnceLock<Arc<Demand>>,
-    /// The self-signed certificate that is served while the fleet is known to have no certificate.
-    /// It is not part of `current`, so look-ups by name and reports ignore it.
+    /// The self-signed certificate that is served while the fleet is known to have no default
+    /// certificate. It is not part of `current`, so look-ups by name and reports ignore it.
     fallback: ArcSwapOption<Certificate>,
 }
 
@@ -159,8 +159,9 @@ impl Certificates {
         }
     }
 
-    /// Records whether the fleet has no certificate at all. Clients then get a self-signed one, so
-    /// that the first ACME challenge works even if a redirect or a CDN sends it over HTTPS.
+    /// Records whether the fleet has no default certificate. Clients with an unknown name then get
+    /// a self-signed one, so that an ACME challenge works even if a redirect or a CDN sends it over
+    /// HTTPS.
     pub fn set_fleet_has_none(&self, has_none: bool) {
         if !has_none || !self.are_of_fleet() {
             self.fallback.store(None);
@@ -247,14 +248,14 @@ impl Certificates {
         let now = seconds(SystemTime::now());
         let found = name.as_deref().and_then(|name| set.find(name, now));
 
-        let certificate = match found.or_else(|| set.default(now)) {
+        let index = found.or_else(|| set.default(now));
+        let certificate = match index {
             Some(index) => set.all.get(index)?.clone(),
-            None if set.all.is_empty() => self.fallback.load_full()?,
-            None => return None,
+            None => self.fallback.load_full()?,
         };
 
         let current = self.current.clone();
-        let is_fallback = set.all.is_empty();
+        let is_fallback = index.is_none();
         Some(SelectedCertificate {
             current,
             certificate,
@@ -327,7 +328,7 @@ impl SelectedCertificate {
         self.name.as_deref()
     }
 
-    /// Whether this is the self-signed fallback, which is served while the fleet has no
+    /// Whether this is the self-signed fallback, which is served while the fleet has no default
     /// certificate.
     pub fn is_fallback(&self) -> bool {
         self.is_fallback
@@ -501,6 +502,11 @@ impl Certificate {
         let parsed = certified_key::from_der(chain, key).map_err(CertificateError::Tls);
         let parsed = parsed.and_then(|certified| parse(name, content, certified));
         parsed.map_err(|why| Unusable(vec![why.at(name).to_string()]))
+    }
+
+    /// Serves the certificate only to clients that request one of its names.
+    pub fn never_default(self) -> Certificate {
+        Certificate { may_be_default: false, ..self }
     }
 
     /// Restricts the certificate to the name for which it was uploaded.
