@@ -36,8 +36,6 @@ x-node: &node
     TRADEWIND_LISTEN: 0.0.0.0:8080
     TRADEWIND_PEER_LISTEN: 0.0.0.0:7500
     TRADEWIND_SIMULATE: /etc/tradewind/distances.toml
-    # With `signed`, you could not send digests with curl.
-    TRADEWIND_PEER_AUTH: compatible
     # Three hundred lines a second would hide everything else.
     TRADEWIND_ACCESS_LOG: "off"
   healthcheck: &node-health

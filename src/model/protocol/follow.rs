@@ -57,8 +57,8 @@ pub struct Hello {
     pub rule_format: u32,
     /// How the node proves to peers that it has the cluster token:
     ///
-    /// - `compatible` or `signed`, as in `--peer-auth`
-    /// - `compatible-by-choice` if that flag explicitly states the default
+    /// - `signed` or `compatible-by-choice` if `--peer-auth` is set
+    /// - `signed-outbound` without that flag, or `compatible` in releases up to 0.7.0
     /// - `none` if the node has no token
     /// - empty from earlier releases
     pub peer_auth: String,

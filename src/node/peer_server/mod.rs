@@ -48,7 +48,7 @@ use tradewind_control::port::bodies::{BodyReadError, HeldBody};
 use tradewind_control::port::caller::{Caller, ControlPort};
 use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::port::signature::ContentDigest;
+use tradewind_control::port::signature::{ContentDigest, NODE_HEADER};
 use tradewind_control::port::{connections, openapi, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_platform::identity::stream::ControlPortTls;
@@ -59,7 +59,7 @@ use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 pub(crate) use self::state::{PeerState, RequestResources};
 pub(crate) use self::status::{event_json, not_ready_cause};
 use super::peers::bytes::TransferDirection;
-use super::peers::client::{NODE_HEADER, REGION_HEADER};
+use super::peers::client::REGION_HEADER;
 
 fn router(server: ErasedArc<PeerState>) -> Router {
     let shown = server.clone();

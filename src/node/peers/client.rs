@@ -16,7 +16,7 @@ use http_body_util::BodyExt;
 use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tradewind_control::port::own_address::OwnAddress;
-use tradewind_control::port::signature::{PeerCredentials, Signer};
+use tradewind_control::port::signature::{NODE_HEADER, PeerCredentials, Signer};
 use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::pull::PullDecoder;
 use tradewind_control::wire::purges::batch_proto::{
@@ -47,8 +47,6 @@ use crate::net::connect::Connector;
 
 /// Media type of pulled bodies.
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";
-/// The response header with the responding node's name, since a peer may know only its address.
-pub(crate) const NODE_HEADER: &str = "x-tradewind-node";
 /// The response header with the responding node's region.
 pub(crate) const REGION_HEADER: &str = "x-tradewind-region";
 
@@ -76,7 +74,7 @@ const MAX_ATTEMPTS: usize = 3;
 #[derive(Clone)]
 pub(crate) struct PeerClient {
     client: HttpClient<Connector>,
-    signer: Signer,
+    pub(crate) signer: Signer,
     own: OwnAddress,
     bytes: PeerBytes,
 }

@@ -22,7 +22,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use tradewind_model::words;
 
-pub use self::signer::{PeerCredentials, Signer};
+pub use self::signer::{NODE_HEADER, PeerCredentials, RefusingPeer, Signer};
 pub use self::verifier::ContentDigest;
 pub(crate) use self::verifier::{SignatureVerifier, names_own};
 
@@ -30,11 +30,14 @@ words! {
     /// How nodes prove to each other that they have the cluster's token.
     #[derive(Default)]
     pub enum PeerAuth {
-        /// Uses signatures, but sends the token itself to older peers that do not support them. An
-        /// attacker can pose as such a peer and obtain the token.
+        /// Sends only signatures, but also accepts a digest with the token, as from `curl` or an
+        /// older node. It applies without `--peer-auth`, and is not a value of that flag.
         #[default]
+        SignedOutbound = "signed-outbound",
+        /// Uses signatures, but sends the token itself to peers that do not accept them. An
+        /// attacker can pose as such a peer and obtain the token.
         Compatible = "compatible",
-        /// Uses only signatures, and never sends the token to a peer.
+        /// Sends only signatures, and requires them for digests.
         Signed = "signed",
     }
 }
@@ -43,7 +46,8 @@ impl FromStr for PeerAuth {
     type Err = String;
 
     fn from_str(text: &str) -> Result<PeerAuth, String> {
-        PeerAuth::parse(text).ok_or_else(|| String::from("expected `compatible` or `signed`"))
+        let mode = PeerAuth::parse(text).filter(|mode| *mode != PeerAuth::SignedOutbound);
+        mode.ok_or_else(|| String::from("expected `compatible` or `signed`"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Signs outgoing requests, and remembers which credentials each peer requires.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
-use tradewind_model::ids::PeerAddr;
+use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::lock::Locked;
 
 use super::{
     ACCEPT_SIGNATURE, CONTENT_DIGEST, Covered, LABEL, PeerAuth, SIGNATURE, SIGNATURE_INPUT,
     content_digest, derive_key, parameters, parse_parameters, random_word,
 };
+
+/// The response header with the responding node's name, since a peer may know only its address.
+pub const NODE_HEADER: &str = "x-tradewind-node";
 
 /// Authenticates requests to peers.
 #[derive(Clone)]
@@ -25,6 +28,15 @@ pub struct Signer {
     secret: Option<Arc<SigningSecret>>,
     mode: PeerAuth,
     peers: Arc<Mutex<HashMap<PeerAddr, (PeerCredentials, Instant)>>>,
+    /// The nodes that have refused a request without offering a challenge, and when they last did.
+    refusing: Arc<Mutex<BTreeMap<PeerAddr, (NodeId, Instant)>>>,
+}
+
+/// A node that accepts no signature at `address`, because it does not know that address as its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusingPeer {
+    pub node: NodeId,
+    pub address: PeerAddr,
 }
 
 struct SigningSecret {
@@ -55,7 +67,7 @@ impl Signer {
             let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
             Arc::new(SigningSecret { key: hmac::Key::new(hmac::HMAC_SHA256, token), bearer })
         });
-        Signer { secret, mode, peers: Arc::default() }
+        Signer { secret, mode, peers: Arc::default(), refusing: Arc::default() }
     }
 
     /// Returns the credentials to use for the next request to `peer`.
@@ -142,18 +154,19 @@ impl Signer {
             Some(PeerCredentials::Signature(challenge.to_owned()))
         });
         let refused = status == StatusCode::UNAUTHORIZED;
+        self.note_refusal(peer, refused && challenge.is_none(), headers);
         let next = match (challenge, self.mode) {
             (Some(challenge), _) => challenge,
             (None, _) if !refused && *used == PeerCredentials::Unknown => PeerCredentials::Nothing,
             (None, _) if !refused => return false,
             (None, PeerAuth::Compatible) => PeerCredentials::Token,
-            (None, PeerAuth::Signed) => {
+            (None, PeerAuth::Signed | PeerAuth::SignedOutbound) => {
                 let is_new = self.remember(peer, PeerCredentials::Unknown);
                 if is_new {
                     tracing::warn!(
                         %peer,
-                        "peer does not accept signed requests; it runs an older release, or this \
-                         address does not match its advertised address (see --peer-advertise)"
+                        "peer does not accept signed requests; it is not a node of this fleet, or \
+                         this address is not its advertised address (see --peer-advertise)"
                     );
                 }
                 return false;
@@ -177,6 +190,30 @@ impl Signer {
 
         // Send again if the request was refused, or was only a probe without its body.
         refused || *used == PeerCredentials::Unknown
+    }
+
+    /// Returns the nodes to which this node has recently been unable to authenticate.
+    pub fn refusing_peers(&self) -> Vec<RefusingPeer> {
+        let mut refusing = self.refusing.locked();
+        refusing.retain(|_, (_, last)| last.elapsed() <= REFUSAL_TTL);
+
+        let peers = refusing.iter();
+        peers
+            .map(|(address, (node, _))| RefusingPeer { node: node.clone(), address: *address })
+            .collect()
+    }
+
+    /// Records whether a response shows that a node needs `--peer-advertise`. The response of any
+    /// other server has no node's name.
+    fn note_refusal(&self, peer: PeerAddr, lacks_challenge: bool, headers: &HeaderMap) {
+        let mut refusing = self.refusing.locked();
+        refusing.remove(&peer);
+        if !lacks_challenge || self.mode == PeerAuth::Compatible || refusing.len() >= MAX_PEERS {
+            return;
+        }
+
+        let node = headers.get(NODE_HEADER).and_then(|name| NodeId::parse(name.to_str().ok()?));
+        refusing.extend(node.map(|node| (peer, (node, Instant::now()))));
     }
 
     /// Stores the credentials that `peer` requires. Returns whether they have changed, or the old
@@ -208,5 +245,7 @@ fn authority(peer: PeerAddr) -> String {
 
 /// The time after which a peer that required the plain token, or no credentials, is probed again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// How long a refusal is reported. A node asks a seed that has refused it at least once a minute.
+const REFUSAL_TTL: Duration = Duration::from_secs(180);
 /// The maximum number of remembered peers. At this limit, all peers are forgotten and probed again.
 const MAX_PEERS: usize = 1_024;

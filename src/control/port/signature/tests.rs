@@ -107,9 +107,29 @@ fn only_compatible_mode_sends_bearer_token() {
     assert!(compatible.learn(peer(), &PeerCredentials::Token, refused, &challenge(&verifier)));
     assert!(matches!(compatible.credentials(peer()), PeerCredentials::Signature(_)));
 
-    let strict = signer(PeerAuth::Signed);
-    assert!(!strict.learn(peer(), &PeerCredentials::Unknown, refused, &old));
-    assert_eq!(strict.credentials(peer()), PeerCredentials::Unknown);
+    for mode in [PeerAuth::Signed, PeerAuth::default()] {
+        let strict = signer(mode);
+        assert!(!strict.learn(peer(), &PeerCredentials::Unknown, refused, &old));
+        assert_eq!(strict.credentials(peer()), PeerCredentials::Unknown);
+    }
+}
+
+#[test]
+fn reports_refusing_node_until_it_offers_challenge() {
+    let signer = signer(PeerAuth::default());
+    let refuse = |headers: &HeaderMap| {
+        signer.learn(peer(), &PeerCredentials::Unknown, StatusCode::UNAUTHORIZED, headers);
+        signer.refusing_peers()
+    };
+    let with_name = |mut headers: HeaderMap| {
+        headers.insert(NODE_HEADER, "fra1".parse().unwrap());
+        headers
+    };
+    let node = tradewind_model::ids::NodeId::parse("fra1").unwrap();
+
+    assert_eq!(refuse(&HeaderMap::new()), [], "another server is not a node");
+    assert_eq!(refuse(&with_name(HeaderMap::new())), [RefusingPeer { node, address: peer() }]);
+    assert_eq!(refuse(&with_name(challenge(&SignatureVerifier::new(TOKEN)))), []);
 }
 
 #[test]
