@@ -21,8 +21,8 @@ use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_proxy::upstream::distance::Delayed;
 
 use super::any_address;
+use super::connection::ControlConnection;
 use super::observed::{ConnectionFacts, ObservedConnection};
-use super::revocable::Revocable;
 
 /// Returns the simulated one-way delay to a `host:port`, for demonstrations.
 pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
@@ -46,9 +46,6 @@ pub struct Connector {
     /// The source of certificate revocations, if connections are checked against them.
     revocations: Option<PortAuthenticator>,
 }
-
-/// A control connection.
-type Line = Box<dyn IoStream>;
 
 impl Connector {
     pub fn new(distance: Option<ControlDistance>) -> Connector {
@@ -92,34 +89,32 @@ impl Connector {
         Connector { seen: Some(seen), ..self }
     }
 
-    async fn open(self, uri: Uri) -> io::Result<TokioIo<Line>> {
-        let line = self.open_line(&uri).await?;
-        Ok(TokioIo::new(match self.seen {
+    async fn open(self, uri: Uri) -> io::Result<TokioIo<ControlConnection>> {
+        let (line, server) = self.open_line(&uri).await?;
+        let stream = match self.seen {
             Some(seen) => Box::new(ObservedConnection { line, seen }),
             None => line,
-        }))
+        };
+        Ok(TokioIo::new(ControlConnection { stream, server, revocations: self.revocations }))
     }
 
-    async fn open_line(&self, uri: &Uri) -> io::Result<Line> {
+    async fn open_line(&self, uri: &Uri) -> io::Result<(Box<dyn IoStream>, Option<CertifiedPeer>)> {
         let line = self.open_plain(uri).await?;
-        let Some(tls) = &self.tls else { return Ok(line) };
+        let Some(tls) = &self.tls else { return Ok((line, None)) };
 
         match stream::connect(line, tls).await {
             Ok((stream, server)) => {
                 (self.check)(&server).map_err(io::Error::other)?;
-                match self.revocations.clone() {
-                    Some(token) => Ok(Box::new(Revocable { stream, server, token })),
-                    None => Ok(Box::new(stream)),
-                }
+                Ok((Box::new(stream), Some(server)))
             }
             // Retry without TLS. The failed handshake has leaked nothing, because it sent only a
             // ClientHello.
-            Err(_) if self.takes_plain => self.open_plain(uri).await,
+            Err(_) if self.takes_plain => Ok((self.open_plain(uri).await?, None)),
             Err(error) => Err(error),
         }
     }
 
-    async fn open_plain(&self, uri: &Uri) -> io::Result<Line> {
+    async fn open_plain(&self, uri: &Uri) -> io::Result<Box<dyn IoStream>> {
         let (addresses, delay) = self.look_up(uri).await?;
         let stream = reach(addresses, delay).await?;
         stream.set_nodelay(true)?;
@@ -189,9 +184,9 @@ fn is_plausible(ip: IpAddr, on_loopback: bool) -> bool {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Line>;
+    type Response = TokioIo<ControlConnection>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Line>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))

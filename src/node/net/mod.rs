@@ -4,5 +4,5 @@ pub(super) mod address_policy;
 pub(super) mod announced_address;
 mod any_address;
 pub mod connect;
+pub mod connection;
 pub(super) mod observed;
-mod revocable;

@@ -20,6 +20,7 @@ use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::peer::PeerCard;
 use tradewind_proxy::phases::explain::localities;
 
 use super::super::message::DriverMessage;
@@ -50,6 +51,9 @@ pub(super) async fn update(
         let reply = comparison(&server.view.load().status.rule_set, &digest);
         return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
     }
+    if let Some(detail) = false_name(&caller, &digest.from) {
+        return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
+    }
     if !server.policy.allows(digest.from.address) {
         let detail = "the address in `from` is not an allowed peer address for this node";
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
@@ -68,6 +72,14 @@ pub(super) async fn update(
         Ok(Ok((reply, details))) => json_bytes(json::reply_to_json(reply, &details, &digest)),
         _ => busy(),
     }
+}
+
+/// Returns the reason for a refusal if a node with a certificate introduces itself under another
+/// name.
+fn false_name(caller: &Caller, sender: &PeerCard) -> Option<String> {
+    let Caller::Known(identity) = caller else { return None };
+    let stated = sender.node.as_ref().filter(|stated| stated.as_str() != identity.name)?;
+    Some(format!("the digest is from node {stated}, but the certificate is for {caller}"))
 }
 
 /// Answers a digest from a caller that is not a node. The engine never receives this digest, so it

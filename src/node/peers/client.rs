@@ -39,6 +39,7 @@ use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
 use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_platform::identity::tls::CertifiedPeer;
 use tradewind_proto::error::WireError;
 use tradewind_rules::wire::document::rule_data_from_json;
 
@@ -204,7 +205,10 @@ impl PeerClient {
 
             let headers = response.headers();
             let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-            let node = header(NODE_HEADER).and_then(NodeId::parse);
+            // Take the name from the peer's certificate, because a header can state any name.
+            let certified = response.extensions().get::<CertifiedPeer>();
+            let name = certified.map(|peer| &*peer.identity.name).or_else(|| header(NODE_HEADER));
+            let node = name.and_then(NodeId::parse);
             let region = header(REGION_HEADER).unwrap_or_default().to_string();
             let card = node.map(|node| PeerCard { address: from, node: Some(node), region });
 

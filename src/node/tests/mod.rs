@@ -1,3 +1,4 @@
 //! Tests of whole nodes in this process.
 
+mod introductions;
 mod several_orchestrators;

@@ -136,7 +136,7 @@ impl FollowService for MockOrchestrator {
     }
 }
 
-fn options(data: &Path, first: SocketAddr) -> NodeOptions {
+pub(super) fn options(data: &Path, first: SocketAddr) -> NodeOptions {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     NodeOptions {
         control_certificates: None,
@@ -171,7 +171,7 @@ fn options(data: &Path, first: SocketAddr) -> NodeOptions {
     }
 }
 
-async fn end(node: Node) {
+pub(super) async fn end(node: Node) {
     node.shutdown(Duration::ZERO, Duration::ZERO, CancellationToken::new()).await;
 }
 
