@@ -8,8 +8,8 @@ use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
     BalancerSettings, DetourLink, IndirectReport, MAX_LINKS, MAX_SIGHTED_REJECTIONS,
-    MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, NeighbourLink, NodeLinks, ProcessFigures, ReportDetails,
-    SignedSummary, TargetLink,
+    MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, NeighbourLink, NodeLinks, NodeWarning, ProcessFigures,
+    ReportDetails, SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
 use tradewind_model::reports::latency::LatencySource;
@@ -78,7 +78,9 @@ message!(NodeLinks {
     has_more_targets: more_targets,
     detours = ReadFirst(MAX_LINKS),
     process,
+    warnings = ReadFirst(MAX_LINKS),
 }, read = |_, message| field::at_most(message.encoded_len(), MAX_LINK_BYTES, "links"));
+message!(NodeWarning { kind = Reason, text = Reason, next = Reason });
 message!(NeighbourLink { name = AsIs, kind = AsIs, rtt: rtt_us = Optional(Micros) });
 message!(TargetLink {
     url = AsIs,

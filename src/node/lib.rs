@@ -30,6 +30,7 @@ pub(crate) mod traffic;
 
 mod blocking;
 mod error;
+mod file_edits;
 mod fleet_addresses;
 pub mod join_token;
 pub mod joined;

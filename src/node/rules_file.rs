@@ -2,7 +2,8 @@
 //!
 //! A changed file is reloaded once it has stayed the same for two seconds, because a half-written
 //! file can end between two rules and still be valid. If the file is invalid, the last valid rules
-//! stay active, and the log and the status report the error.
+//! stay active, and the log and the status report the error. `file_edits` tracks the edits of rules
+//! that an override or the ledger hides.
 //!
 //! An unchanged file is rarely read. 100,000 rules are 10 MB, and reading them twice a second would
 //! take 3 % of a core and evict other data from the CPU's caches.
@@ -11,103 +12,181 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
-use tradewind_engine::port::Input;
+use tokio::time::timeout;
+use tradewind_engine::port::{Input, WriteRefused};
+use tradewind_engine::protection::order::order_overrides;
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::text::file_text;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::read_file;
+use tradewind_rules::wire::protection::StoredRules;
 
 use super::blocking::run_blocking;
+use super::file_edits::FileEdits;
 use super::message::DriverMessage;
+use super::view::NodeView;
+
+/// Loads the rules file into a running node.
+pub(crate) struct RulesFileLoader {
+    pub(crate) path: PathBuf,
+    pub(crate) edits: FileEdits,
+    pub(crate) clock: Clock,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
+    pub(crate) messages: mpsc::Sender<DriverMessage>,
+    /// Receives `ok`, or why the file cannot be loaded.
+    pub(crate) state: Arc<ArcSwap<String>>,
+    /// Receives the rules whose edits in the file have no effect.
+    pub(crate) hidden_edits: Arc<ArcSwap<Vec<RuleId>>>,
+}
+
+/// The rules of a file, by id.
+pub(crate) type FileRules = BTreeMap<RuleId, Bytes>;
+
+impl RulesFileLoader {
+    /// Watches the file until the node ends; sends to `first` after the first attempt to load it.
+    pub(crate) async fn run(self, first: oneshot::Sender<()>, mut ended: watch::Receiver<bool>) {
+        tokio::select! {
+            () = self.watch(first) => {}
+            _ = ended.wait_for(|ended| *ended) => {}
+        }
+    }
+
+    async fn watch(mut self, first: oneshot::Sender<()>) {
+        let mut file = WatchedFile::new(self.path.clone());
+        let mut first = Some(first);
+        let mut loaded = None;
+
+        loop {
+            // Wait for the next content. Meanwhile, a write may resolve a hidden edit.
+            let mut next = pin!(file.next_content());
+            let content = loop {
+                tokio::select! {
+                    content = &mut next => break content,
+                    () = ticks::sleep(HIDDEN_EDITS_INTERVAL), if self.edits.has_hidden() => {}
+                }
+                self.apply_hidden_edits().await;
+            };
+
+            let message = match run_blocking(|| load(content, &self.path, loaded.clone())) {
+                Ok(rules) => {
+                    loaded = Some(Arc::new(rules.clone()));
+                    self.accept(rules)
+                }
+                Err(why) => self.refuse(why),
+            };
+            if self.messages.send(message).await.is_err() {
+                return;
+            }
+            self.apply_hidden_edits().await;
+
+            if let Some(first) = first.take() {
+                // The receiver may have given up waiting.
+                let _ = first.send(());
+            }
+        }
+    }
+
+    fn accept(&mut self, rules: FileRules) -> DriverMessage {
+        tracing::info!(rules = rules.len(), "loaded the rules file");
+        self.state.store(Arc::new("ok".to_string()));
+
+        let view = self.view.load_full();
+        run_blocking(|| self.edits.compare(&rules, &view.status.rule_set));
+        DriverMessage::input(Input::FileRead { rules, wall: self.clock.wall() })
+    }
+
+    fn refuse(&self, why: String) -> DriverMessage {
+        tracing::error!(%why, "failed to load the rules file; keeping the last valid rules");
+        let failed = DriverMessage::RulesFileFailed(why.as_str().into());
+        self.state.store(Arc::new(why));
+        failed
+    }
+
+    /// Writes the hidden edits as overrides if the node has no orchestrator, and publishes those
+    /// that remain hidden.
+    async fn apply_hidden_edits(&mut self) {
+        let view = self.view.load_full();
+        let set = &view.status.rule_set;
+        run_blocking(|| self.edits.resolve(set));
+
+        let has_orchestrator = !view.status.orchestrators.is_empty() || set.has_ledger();
+        if self.edits.has_hidden() && !has_orchestrator {
+            let outcome = timeout(WRITE_TIMEOUT, self.write_overrides(set)).await;
+            tracing::debug!(?outcome, "wrote hidden edits of the rules file as overrides");
+
+            let view = self.view.load_full();
+            run_blocking(|| self.edits.resolve(&view.status.rule_set));
+        }
+
+        let hidden = self.edits.hidden();
+        if **self.hidden_edits.load() != hidden {
+            if !hidden.is_empty() {
+                tracing::warn!(
+                    rules = hidden.len(), first = %hidden[0],
+                    "changes in the rules file have no effect, because the fleet's versions of \
+                     these rules take precedence"
+                );
+            }
+            self.hidden_edits.store(Arc::new(hidden));
+        }
+    }
+
+    async fn write_overrides(&self, set: &RuleSet) -> Result<(), WriteRefused> {
+        let mut writes = self.edits.writes(set);
+        run_blocking(|| order_overrides(&mut writes, set, &StoredRules))?;
+
+        let (reply, waiting) = oneshot::channel();
+        let message = DriverMessage::Write { writes, writer: None, reply };
+        self.messages.send(message).await.map_err(|_| WriteRefused::NotStored)?;
+        waiting.await.map_err(|_| WriteRefused::NotStored)?.map(drop)
+    }
+}
 
 /// Parses the text of a rules file; returns the rules by id, or all problems.
 ///
-/// A file that an earlier release accepted must stay valid after an upgrade. Problems that are
-/// errors only in new rules, such as conditions that can never match, are therefore warnings here.
-fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
+/// A rule that differs from its version in `loaded` is checked like a write. Until a file has been
+/// loaded, all rules are treated as stored, so that an upgrade cannot stop the node.
+fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<FileRules, String> {
     let files = |path: &str| {
         let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
         bytes.and_then(file_text::decode)
     };
 
-    let mut state = ReadState::of_new_rules();
-    let parsed = read_file(text, &files, &mut state).or_else(|problems| {
-        state = ReadState::of_accepted_file();
-        let accepted =
-            read_file(text, &files, &mut state).map_err(|problems| problems.to_string())?;
-        tracing::warn!(
-            %problems,
-            "the rules file contains rules that fail current validation; accepting them for \
-             backward compatibility"
-        );
-        Ok::<_, String>(accepted)
-    })?;
+    let is_start = loaded.is_none();
+    let mut state = match loaded {
+        Some(loaded) => ReadState::of_write(Arc::new(move |id, data| loaded.get(id) == Some(data))),
+        None => ReadState::of_new_rules(),
+    };
+    let parsed = match read_file(text, &files, &mut state) {
+        Err(problems) if is_start => {
+            state = ReadState::of_accepted_file();
+            read_file(text, &files, &mut state).inspect(|_| {
+                tracing::warn!(
+                    %problems,
+                    "the rules file contains rules that fail current validation; their next \
+                     change will be refused"
+                );
+            })
+        }
+        read => read,
+    };
+    let parsed = parsed.map_err(|problems| problems.to_string())?;
+
     for problem in &state.empty_lists {
         tracing::warn!(%problem, "the rules file contains a setting that has no effect");
     }
 
-    let mut rules = BTreeMap::new();
-    for rule in parsed {
-        let id = rule.id;
-        let previous = rules.insert(id.clone(), rule.data);
-        if previous.is_some() {
-            return Err(format!("duplicate rule {id} in the file"));
-        }
-    }
-    Ok(rules)
-}
-
-/// Watches the file until the node ends; sends to `first` after the first attempt to load it.
-pub(crate) async fn watch_file(
-    path: PathBuf,
-    first: oneshot::Sender<()>,
-    clock: Clock,
-    messages: mpsc::Sender<DriverMessage>,
-    state: Arc<ArcSwap<String>>,
-    mut ended: watch::Receiver<bool>,
-) {
-    let mut file = WatchedFile::new(path.clone());
-    let mut first = Some(first);
-
-    loop {
-        let content = tokio::select! {
-            content = file.next_content() => content,
-            _ = ended.wait_for(|ended| *ended) => return,
-        };
-
-        let message = match run_blocking(|| load(content, &path)) {
-            Ok(rules) => {
-                tracing::info!(rules = rules.len(), "loaded the rules file");
-                state.store(Arc::new("ok".to_string()));
-                DriverMessage::input(Input::FileRead { rules, wall: clock.wall() })
-            }
-            Err(why) => {
-                tracing::error!(
-                    %why,
-                    "failed to load the rules file; keeping the last valid rules"
-                );
-                let failed = DriverMessage::RulesFileFailed(why.as_str().into());
-                state.store(Arc::new(why));
-                failed
-            }
-        };
-
-        if messages.send(message).await.is_err() {
-            return;
-        }
-        if let Some(first) = first.take() {
-            // The receiver may have given up waiting.
-            let _ = first.send(());
-        }
-    }
+    Ok(parsed.into_iter().map(|rule| (rule.id, rule.data)).collect())
 }
 
 /// A file that is read again when it has changed.
@@ -150,15 +229,19 @@ impl WatchedFile {
     }
 }
 
-/// Checks that a rules file can be loaded.
+/// Checks that a starting node can load a rules file.
 pub fn check(path: &Path) -> Result<(), String> {
-    load(std::fs::read(path), path).map(|_| ())
+    load(std::fs::read(path), path, None).map(|_| ())
 }
 
-fn load(content: std::io::Result<Vec<u8>>, path: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
+fn load(
+    content: std::io::Result<Vec<u8>>,
+    path: &Path,
+    loaded: Option<Arc<FileRules>>,
+) -> Result<FileRules, String> {
     let text = content.map_err(|error| error.to_string()).and_then(file_text::decode);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    parse(&text, path.parent().unwrap_or(Path::new("")))
+    parse(&text, path.parent().unwrap_or(Path::new("")), loaded)
 }
 
 /// Detects from metadata when a changed file is to be read.
@@ -207,6 +290,11 @@ impl From<Metadata> for FileStamp {
     }
 }
 
+/// Interval between checks whether an edit is still hidden, and between attempts to write it.
+const HIDDEN_EDITS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the node waits for its disk to store edits as overrides. It serves no client until then
+/// if it is starting.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between checks of the metadata.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of polls with unchanged metadata after which a write is complete (two seconds).
@@ -222,13 +310,38 @@ mod tests {
 
     use super::*;
 
+    /// A rule that is refused if it is new, because it can never match.
+    const OUTDATED: &str =
+        "{ id: a, data: { match: { any: [{ path: { regex: '^/img' } }] }, respond: {} } }";
+
+    fn start(text: &str) -> Result<FileRules, String> {
+        parse(text, Path::new(""), None)
+    }
+
+    fn reload(before: &str, text: &str) -> Result<FileRules, String> {
+        parse(text, Path::new(""), Some(Arc::new(start(before).unwrap())))
+    }
+
     #[test]
-    fn rules_file_with_unmatchable_condition_stays_valid() {
-        let never =
-            "{ id: a, data: { match: { any: [{ path: { regex: '^/img' } }] }, respond: {} } }";
-        assert_eq!(parse(never, Path::new("")).unwrap().len(), 1);
-        let invalid = never.replace("respond: {}", "respond: { status: 1 }");
-        assert!(parse(&invalid, Path::new("")).unwrap_err().contains("/data/respond/status"));
+    fn start_treats_rules_as_stored() {
+        let invalid = OUTDATED.replace("respond: {}", "respond: { status: 1 }");
+
+        assert_eq!(start(OUTDATED).unwrap().len(), 1);
+        assert!(start(&invalid).unwrap_err().contains("/data/respond/status"));
+        assert!(
+            start(&format!("[{OUTDATED}, {OUTDATED}]")).unwrap_err().contains("more than once")
+        );
+    }
+
+    #[test]
+    fn reload_refuses_only_changed_rules() {
+        let with_other_rule = format!("[{OUTDATED}, {{ id: b, data: {{ respond: {{}} }} }}]");
+        let changed = OUTDATED.replace("respond: {}", "respond: { status: 204 }");
+        let renamed = OUTDATED.replace("id: a", "id: b");
+
+        assert_eq!(reload(OUTDATED, &with_other_rule).unwrap().len(), 2);
+        assert!(reload(OUTDATED, &changed).unwrap_err().contains("/path/regex"));
+        assert!(reload(OUTDATED, &renamed).unwrap_err().contains("/path/regex"));
     }
 
     #[test]

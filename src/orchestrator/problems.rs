@@ -44,7 +44,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_node;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::report_details::NodeLinks;
+use tradewind_model::protocol::report_details::{NodeLinks, NodeWarning};
 use tradewind_platform::identity::token_record::TokenState;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::pools::Pools;
@@ -238,6 +238,11 @@ fn current_links(node: &Follower) -> Option<(&str, &NodeLinks)> {
     }
 }
 
+/// The name and the warnings of a node that is connected.
+fn warnings(node: &Follower) -> Option<(&NodeId, &[NodeWarning])> {
+    current_links(node).map(|(_, links)| (&node.hello.node, &links.warnings[..]))
+}
+
 /// Whether a node was revoked, and has not been let in again since.
 fn is_revoked(shared: &OrchestratorContext, follower: &Follower) -> bool {
     let view = shared.records.view();
@@ -283,6 +288,7 @@ fn setup_findings(
 
     found.extend(ports.problems(ledger, &shared.fleet.followers()));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
+    found.extend(Finding::of_warnings(shared.fleet.followers().iter().filter_map(warnings)));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
 
     found.extend(auth_problems(traffic, now));

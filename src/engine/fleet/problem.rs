@@ -1,10 +1,11 @@
 //! Findings, the common form of all problems that are reported for a fleet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::report_details::NodeWarning;
 use tradewind_model::reports::fault_locations::Dimension;
 use tradewind_model::words;
 
@@ -152,6 +153,31 @@ impl Finding {
     pub fn each<T>(alike: &[T], word: impl Fn(&[T]) -> Finding) -> Vec<Finding> {
         let group = (alike.len() > 1).then(|| Arc::new(word(alike)));
         alike.chunks(1).map(|one| Finding { group: group.clone(), ..word(one) }).collect()
+    }
+
+    /// Creates the findings for the warnings that nodes report about themselves. A warning that
+    /// several nodes share is shown once.
+    pub fn of_warnings<'a>(
+        nodes: impl IntoIterator<Item = (&'a NodeId, &'a [NodeWarning])>,
+    ) -> Vec<Finding> {
+        let mut alike: BTreeMap<&NodeWarning, Vec<&NodeId>> = BTreeMap::new();
+        for (node, warnings) in nodes {
+            for warning in warnings {
+                alike.entry(warning).or_default().push(node);
+            }
+        }
+
+        let mut findings = Vec::new();
+        for (warning, nodes) in alike {
+            let Some(kind) = ProblemKind::parse(&warning.kind) else { continue };
+            findings.extend(Finding::each(&nodes, |nodes| {
+                let names = Vec::from_iter(nodes.iter().map(|node| node.as_str()));
+                let text = format!("{}: {}", named(&names, "nodes"), warning.text);
+                Finding::new(Severity::Warning, kind, text, &*warning.next)
+                    .with_nodes(nodes.iter().copied())
+            }));
+        }
+        findings
     }
 
     /// Joins `what` and all clauses into one sentence.

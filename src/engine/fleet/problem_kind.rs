@@ -67,6 +67,7 @@ words! {
         Alarm = "alarm",
         RuleRejected = "rule_rejected",
         RulesFileInvalid = "rules_file_invalid",
+        RulesFileHidden = "rules_file_hidden",
         NoNeighbours = "no_neighbours",
         NodeFedByNeighbour = "node_fed_by_neighbour",
         Provisional = "provisional",

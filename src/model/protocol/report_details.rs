@@ -49,8 +49,8 @@ impl BalancerSettings {
     }
 }
 
-/// The neighbours, targets, detours and process of a node. They are only displayed, and affect no
-/// decision.
+/// The neighbours, targets, detours, process and warnings of a node. They are only displayed, and
+/// affect no decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
     /// Up to `MAX_LINKS` of the node's neighbours.
@@ -63,6 +63,19 @@ pub struct NodeLinks {
     pub detours: Vec<DetourLink>,
     /// The node's resource usage. `None` from releases up to 0.3.0.
     pub process: Option<ProcessFigures>,
+    /// The node's warnings about itself, with at most one of each kind.
+    pub warnings: Vec<NodeWarning>,
+}
+
+/// A warning that only the node itself can find.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NodeWarning {
+    /// The `ProblemKind`, as a string.
+    pub kind: String,
+    /// What is wrong, without the node's name.
+    pub text: String,
+    /// What the operator should do.
+    pub next: String,
 }
 
 /// The uptime and resource usage of a node's process.

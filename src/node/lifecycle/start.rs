@@ -111,7 +111,8 @@ impl Node {
         // Gather the state that the peer port and the background tasks share.
         let routes = serving.published.clone();
         let relays = clients.relays.clone();
-        let page = FleetPage::new(&options, view.clone(), routes, relays, process, clock);
+        let signer = clients.peers.signer.clone();
+        let page = FleetPage::new(&options, view.clone(), routes, relays, signer, process, clock);
         let server = ErasedArc::new(peer_server::PeerState {
             release: options.release,
             node: options.id.clone(),

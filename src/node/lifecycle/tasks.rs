@@ -18,6 +18,7 @@ use crate::certificates::demanded_names;
 use crate::certificates::fleet::{FleetCertificateLoader, KeySources};
 use crate::driver::control_clients::ControlClients;
 use crate::error::NodeError;
+use crate::file_edits::FileEdits;
 use crate::fleet_addresses::FleetAddresses;
 use crate::joining::provisional::Provisional;
 use crate::joining::renewal::Renewal;
@@ -162,9 +163,16 @@ pub(super) fn start_tasks(
     let messages = server.notes.clone();
 
     if let Some(path) = options.rules.clone() {
-        let messages = messages.clone();
-        let state = server.rules_file.clone();
-        background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
+        let loader = rules_file::RulesFileLoader {
+            path,
+            edits: FileEdits::read(&options.data),
+            clock,
+            view: server.view.clone(),
+            messages: messages.clone(),
+            state: server.rules_file.clone(),
+            hidden_edits: server.page.hidden_edits.clone(),
+        };
+        background::spawn(loader.run(read, over.clone()));
     }
 
     // Resolve the names of configured peers, and track the fleet's control addresses.

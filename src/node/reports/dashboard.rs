@@ -20,15 +20,16 @@ use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
+use tradewind_control::port::signature::Signer;
 use tradewind_control::wire::fleet::document::{ForwardedDocument, Source};
 use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::ids::{NodeId, PeerAddr, RuleId};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::FeedState;
-use tradewind_model::protocol::report_details::NodeLinks;
+use tradewind_model::protocol::report_details::{NodeLinks, NodeWarning};
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
@@ -41,6 +42,7 @@ use crate::reports::links::links;
 use crate::reports::process::OwnProcess;
 use crate::reports::readers::Readers;
 use crate::reports::site_summary::LastSiteSummary;
+use crate::reports::warnings;
 use crate::subscriber::writes::OrchestratorClients;
 use crate::traffic::relays::KnownRelays;
 use crate::view::NodeView;
@@ -54,6 +56,9 @@ pub(crate) struct FleetPage {
     /// The status of the rules file: `none`, `ok`, or why it cannot be loaded. `/v1/status` shows
     /// it as `rulesFile`.
     pub(crate) rules_file: Arc<ArcSwap<String>>,
+    /// The rules whose edits in the rules file have no effect.
+    pub(crate) hidden_edits: Arc<ArcSwap<Vec<RuleId>>>,
+    signer: Signer,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
     relays: KnownRelays,
@@ -104,6 +109,7 @@ impl FleetPage {
         view: Arc<ArcSwap<NodeView>>,
         routes: Arc<ArcSwap<Routes>>,
         relays: KnownRelays,
+        signer: Signer,
         process: OwnProcess,
         clock: Clock,
     ) -> Arc<FleetPage> {
@@ -118,6 +124,8 @@ impl FleetPage {
             region,
             expects_orchestrator: !options.orchestrators.is_empty(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_owned())),
+            hidden_edits: Arc::default(),
+            signer,
             relay_address,
             relays,
             process,
@@ -221,7 +229,17 @@ impl FleetPage {
         let detours = self.relays.detours();
         let now = self.clock.now();
         let process = self.process.figures(now);
-        Arc::new(links(&self.view.load(), &self.routes.load(), summary, detours, process, now))
+        let links = links(&self.view.load(), &self.routes.load(), summary, detours, process, now);
+        Arc::new(NodeLinks { warnings: self.warnings(), ..links })
+    }
+
+    fn warnings(&self) -> Vec<NodeWarning> {
+        let found = [
+            warnings::invalid_file(&self.rules_file.load()),
+            warnings::hidden_edits(&self.hidden_edits.load()),
+            warnings::refusing_peers(&self.signer.refusing_peers()),
+        ];
+        found.into_iter().flatten().collect()
     }
 
     /// Periodically sends the node's neighbours and target latencies to the driver for its reports,

@@ -67,6 +67,7 @@ pub(super) fn links(
     NodeLinks {
         detours,
         process: Some(process),
+        warnings: Vec::new(),
         neighbours: neighbours.collect(),
         targets: targets.by_ref().take(MAX_LINKS).collect(),
         has_more_targets: targets.next().is_some(),

@@ -20,3 +20,4 @@ mod site_summary;
 mod target_summary;
 mod thread_load;
 pub(super) mod traffic_summary;
+mod warnings;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 
 use crate::harness::{
-    DEADLINE, Process, eventually, free_ports, http_with, respond_rule, with_rules,
+    DEADLINE, Process, eventually, free_ports, http_with, respond_rule, run, with_rules,
 };
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -18,7 +18,7 @@ struct Node {
 impl Node {
     fn start(
         directory: &std::path::Path,
-        (id, mode): (&str, &str),
+        (id, flags): (&str, &[&str]),
         seed: SocketAddr,
         peer: SocketAddr,
     ) -> Node {
@@ -27,24 +27,20 @@ impl Node {
         let rules = directory.join("rules.yaml");
         std::fs::write(&rules, "id: first\ndata: { respond: {} }\n").unwrap();
         let (token, seed) = (token.display().to_string(), format!("http://{seed}"));
-        let more = [
-            "--token-file",
-            &token,
-            "--seed",
-            &seed,
-            "--traffic-threads",
-            "1",
-            "--peer-auth",
-            mode,
-        ];
+        let more = ["--token-file", &token, "--seed", &seed, "--traffic-threads", "1"];
+        let more = [&more, flags].concat();
         let data = directory.join(id);
         let arguments = with_rules(id, (free_ports(1)[0], peer), &data, &rules, &more);
         Node { peer, _process: Process::start(&arguments) }
     }
 }
 
-/// Accepts connections as a peer that wants signatures, and keeps every head that it reads.
-fn record(listener: TcpListener) -> Arc<Mutex<Vec<String>>> {
+const CHALLENGE: &str = "accept-signature: peer=(\"@method\" \"@authority\" \"@request-target\" \
+                         \"content-digest\");keyid=\"challenge\";alg=\"hmac-sha256\";\
+                         tag=\"tradewind-peer\"";
+
+/// Responds to each request with a 401 that has `header`, and keeps every head that it reads.
+fn record(listener: TcpListener, header: &'static str) -> Arc<Mutex<Vec<String>>> {
     let heads = Arc::new(Mutex::new(Vec::new()));
     let kept = heads.clone();
     std::thread::spawn(move || {
@@ -55,11 +51,10 @@ fn record(listener: TcpListener) -> Arc<Mutex<Vec<String>>> {
                 let mut head = String::new();
                 while reader.read_line(&mut head).is_ok_and(|read| read > 2) {}
                 kept.lock().unwrap().push(head);
-                let answer = "HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n\
-                              accept-signature: peer=(\"@method\" \"@authority\" \
-                              \"@request-target\" \"content-digest\");keyid=\"challenge\";\
-                              alg=\"hmac-sha256\";tag=\"tradewind-peer\"\r\n\
-                              content-length: 0\r\n\r\n";
+                let answer = format!(
+                    "HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n{header}\r\n\
+                     content-length: 0\r\n\r\n"
+                );
                 let _ = reader.into_inner().write_all(answer.as_bytes());
             });
         }
@@ -72,8 +67,13 @@ fn peer_requests_are_signed_without_revealing_token() {
     let directory = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = listener.local_addr().unwrap();
-    let heads = record(listener);
-    let _node = Node::start(directory.path(), ("n1", "compatible"), seed, free_ports(1)[0]);
+    let heads = record(listener, CHALLENGE);
+    let _node = Node::start(
+        directory.path(),
+        ("n1", &["--peer-auth", "compatible"]),
+        seed,
+        free_ports(1)[0],
+    );
 
     eventually(DEADLINE, "the seed receives a signature", || {
         let heads = heads.lock().unwrap();
@@ -84,12 +84,33 @@ fn peer_requests_are_signed_without_revealing_token() {
 }
 
 #[test]
+fn check_names_peer_that_needs_advertised_address() {
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let seed = listener.local_addr().unwrap();
+    let heads = record(listener, "x-tradewind-node: behind-nat");
+    let node = Node::start(directory.path(), ("n1", &[]), seed, free_ports(1)[0]);
+    let url = format!("http://{}", node.peer);
+    let token = directory.path().join("token").display().to_string();
+
+    let advice = format!("start behind-nat with --peer-advertise http://{seed}");
+    eventually(DEADLINE, "check names the peer", || {
+        let output = run(&["check", "--node", &url, "--token-file", &token]);
+        String::from_utf8_lossy(&output.stdout).contains(&advice).then_some(())
+    });
+
+    eventually(DEADLINE, "the node asks again", || (heads.lock().unwrap().len() > 1).then_some(()));
+    let heads = heads.lock().unwrap();
+    assert!(heads.iter().all(|head| !head.contains(TOKEN)), "{heads:?}");
+}
+
+#[test]
 fn nodes_with_shared_token_exchange_rules() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let nodes = [
-        Node::start(directory.path(), ("n1", "signed"), ports[1], ports[0]),
-        Node::start(directory.path(), ("n2", "compatible"), ports[0], ports[1]),
+        Node::start(directory.path(), ("n1", &["--peer-auth", "signed"]), ports[1], ports[0]),
+        Node::start(directory.path(), ("n2", &[]), ports[0], ports[1]),
     ];
 
     let bearer = format!("Bearer {TOKEN}");
@@ -111,7 +132,7 @@ fn nodes_with_shared_token_exchange_rules() {
         http_with(nodes[to].peer, "POST", path, &headers, Some(&digest)).unwrap().status
     };
     assert_eq!(post(0), 401, "signed mode rejects a digest with a bearer token");
-    assert_eq!(post(1), 200, "compatible mode accepts it");
+    assert_eq!(post(1), 200, "a node accepts it by default");
 
     let refused = http_with(nodes[1].peer, "GET", path, &[], None).unwrap();
     assert_eq!(refused.status, 401);

@@ -11,5 +11,6 @@ mod pools;
 mod priors;
 mod purges;
 mod rollouts;
+mod rules_files;
 mod shared_limits;
 mod uploads;

@@ -78,7 +78,8 @@ impl FleetPage {
         problems.extend(traffic_problems(&overview, &state.traffic, &rules, &Versions::new(), now));
         problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
         problems.extend(refused_clients(&state.traffic, now));
-        problems.extend(own_problems(&view, &self.rules_file.load()));
+        problems.extend(own_problems(&view));
+        problems.extend(Finding::of_warnings([(&self.node, &self.warnings()[..])]));
 
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
@@ -250,7 +251,7 @@ fn own_state(view: &NodeView) -> &'static str {
 }
 
 /// Returns the problems in this node's own status.
-fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
+fn own_problems(view: &NodeView) -> Vec<Finding> {
     let status = &view.status;
     let mut problems = Vec::new();
 
@@ -265,13 +266,6 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
             text.to_owned(),
             next.to_owned(),
         ));
-    }
-
-    if !matches!(rules_file, "none" | "ok") {
-        let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
-        let text = format!("failed to load the rules file: {why}");
-        let next = "fix the rules file; the last valid rules remain active".to_owned();
-        problems.push(Finding::new(Severity::Warning, ProblemKind::RulesFileInvalid, text, next));
     }
 
     if !status.alarm.is_empty() {
