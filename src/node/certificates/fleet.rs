@@ -307,8 +307,8 @@ impl FleetCertificateLoader {
         certificates.set_fleet_has_none(has_no_default);
     }
 
-    /// Whether a record is a certificate that was ordered on demand. Its name belongs to a customer,
-    /// so other clients must not see it.
+    /// Whether a record is a certificate that was ordered on demand. Its name belongs to a
+    /// customer, so other clients must not see it.
     fn is_on_demand(&self, record: &CertificateRecord) -> bool {
         let CertificateRecord::Certificate(certificate) = record else { return false };
         matches!(

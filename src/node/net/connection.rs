@@ -2,7 +2,8 @@
 //!
 //! A connection to another node fails once that node's certificate is revoked. The peer port
 //! already refuses requests from a revoked node. Without this check, its neighbours would still
-//! send requests to it, and it would occupy their neighbour slots although it receives no new rules.
+//! send requests to it, and it would occupy their neighbour slots although it receives no new
+//! rules.
 
 use std::io;
 use std::pin::Pin;
@@ -20,8 +21,8 @@ pub struct ControlConnection {
     pub(super) stream: Box<dyn IoStream>,
     /// The server's certificate, or `None` without TLS.
     pub(super) server: Option<CertifiedPeer>,
-    /// Looks up revocations in this node's ledger. Writes fail once `server` is revoked, which stops
-    /// further requests.
+    /// Looks up revocations in this node's ledger. Writes fail once `server` is revoked, which
+    /// stops further requests.
     pub(super) revocations: Option<PortAuthenticator>,
 }
 
