@@ -9,6 +9,7 @@ pub(crate) mod local_data;
 pub(crate) mod output;
 pub(crate) mod runtime;
 pub(crate) mod token;
+pub(crate) mod yaml_diff;
 
 pub(crate) mod client;
 pub(crate) mod clusters;

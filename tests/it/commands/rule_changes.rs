@@ -268,3 +268,35 @@ fn rollback_reverts_commit_or_restores_revision() {
     assert_eq!(rollback(&["--to", &first, "--yes"]).0, Some(0));
     assert_eq!(bodies(), "one=1 two=1");
 }
+
+#[test]
+fn swapped_networks_appear_in_every_preview() {
+    let fleet = Fleet::start(0);
+    let commands = Commands::of(&fleet);
+    let file = |name: &str, allowed: &str, denied: &str| {
+        let access = format!(
+            "{{ allow: [{{ clientAddress: [{allowed}] }}], deny: [{{ clientAddress: [{denied}] }}] }}"
+        );
+        let data =
+            format!("match: {{ hosts: [a] }}, respond: {{}}, filters: [{{ access: {access} }}]");
+        fleet.rules_file(name, &format!("id: admin\ndata: {{ {data} }}\n"))
+    };
+    let first = file("first.yaml", "10.1.0.0/16", "10.2.0.0/16");
+    let swapped = file("swapped.yaml", "10.2.0.0/16", "10.1.0.0/16");
+    commands.ok(&["apply", &first]);
+
+    let diff = run(&["diff", &swapped, "--orchestrator", &fleet.url()]).stdout;
+    let dry_run = commands.ok(&["apply", &swapped, "--dry-run"]);
+    let revision = commands.json(&["apply", &swapped])["revision"].to_string();
+    let rollback = commands.ok(&["rollback", &revision, "--dry-run"]);
+
+    for preview in [String::from_utf8(diff).unwrap(), dry_run, rollback] {
+        let has_network = |mark: &str| {
+            let mut changed = preview.lines().filter(|line| line.starts_with(mark));
+            changed.any(|line| line.contains("/16"))
+        };
+        assert!(has_network("  - "), "{preview}");
+        assert!(has_network("  + "), "{preview}");
+        assert!(preview.contains("allow:") && preview.contains("deny:"), "{preview}");
+    }
+}

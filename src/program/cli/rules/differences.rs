@@ -28,6 +28,7 @@ use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
+use crate::console::yaml_diff::changed_lines;
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArguments {
@@ -218,7 +219,7 @@ impl HeldRules {
     pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
         let changed = rules.iter().filter_map(|rule| match self.0.get(&rule.id) {
             Some(held) if held.data == rule.data => None,
-            Some(held) if is_hidden(&held.data) => self.difference_without_passwords(rule),
+            Some(held) if is_hidden(&held.data) => self.visible_difference(rule),
             _ => Some(self.difference(&rule.id, Some(&rule.data))),
         });
         changed.collect()
@@ -234,12 +235,12 @@ impl HeldRules {
         gone.iter().map(|write| self.difference(&write.id, None)).collect()
     }
 
-    /// Compares a rule without its password hashes, which this token may not see. Returns `None` if
-    /// nothing else differs.
-    fn difference_without_passwords(&self, rule: &ParsedRule) -> Option<Value> {
+    /// Compares a rule without the values that are hidden from this token. Returns `None` if nothing
+    /// else differs.
+    fn visible_difference(&self, rule: &ParsedRule) -> Option<Value> {
         eprintln!(
-            "note: the passwords of {} were not compared, because this token is not allowed to read \
-             them",
+            "note: {}: cannot compare hidden values, such as passwords and header values, because \
+             this token is not allowed to read them",
             rule.id
         );
 
@@ -292,13 +293,11 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
 
 fn print_lines(difference: &Value, gone: &str) {
     let id = difference["id"].as_str().unwrap_or_default();
-    let lines = |value: &Value| -> Vec<String> {
-        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
-    };
+    let yaml = |value: &Value| to_yaml(value).unwrap_or_else(|_| format!("{value:#}"));
 
     let Some(version) = difference["version"].as_u64() else {
         say!("+ {id} (new)");
-        for line in lines(&difference["after"]) {
+        for line in yaml(&difference["after"]).lines() {
             say!("  + {line}");
         }
         return;
@@ -309,13 +308,8 @@ fn print_lines(difference: &Value, gone: &str) {
     }
 
     say!("~ {id} (v{version})");
-    let old = lines(&difference["before"]);
-    let new = lines(&difference["after"]);
-    for line in old.iter().filter(|line| !new.contains(line)) {
-        say!("  - {line}");
-    }
-    for line in new.iter().filter(|line| !old.contains(line)) {
-        say!("  + {line}");
+    for line in changed_lines(&yaml(&difference["before"]), &yaml(&difference["after"])) {
+        say!("  {line}");
     }
 }
 

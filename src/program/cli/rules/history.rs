@@ -307,6 +307,11 @@ pub(super) fn settled(version: &FetchedRule) -> Option<&Bytes> {
     version.data.as_ref().filter(|data| !is_new(data))
 }
 
+/// Returns the data that was written last, which during a rollout is the new version.
+pub(super) fn newest_data(rule: &FetchedRule) -> Option<&Bytes> {
+    rule.rollout.as_ref().map(|rollout| &rollout.next).or(rule.data.as_ref())
+}
+
 /// Whether a version was ever active. This excludes overrides that lost a conflict, and versions
 /// that a recovery discarded.
 fn was_active(version: &FetchedRule) -> bool {

@@ -14,7 +14,7 @@ use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::{difference, print_difference};
-use super::history::settled;
+use super::history::{newest_data, settled};
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
@@ -93,7 +93,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
     let writes = writes(&changed, &held, before)?;
     let differences = writes.iter().map(|write| {
         let held = held.get(write.id.as_str());
-        let held = held.and_then(|held| Some((held.version, held.data.as_ref()?)));
+        let held = held.and_then(|held| Some((held.version, newest_data(held)?)));
         difference(&write.id, held, write.data.as_ref())
     });
     let differences: Vec<Value> = differences.collect();

@@ -13,7 +13,10 @@ const LEADING_KEYS = new Set(["match", "hosts", "url", "name"]);
 export function difference(before, after) {
   const lines = compare(yaml(before), yaml(after));
   if (lines.every(([kind]) => kind === " ")) {
-    return h("p", { class: "note" }, "Both versions have the same contents.");
+    const hasHidden = lines.some(([, text]) => text.endsWith('…"'));
+    return h("p", { class: "note" }, hasHidden
+      ? "The visible contents are the same. Values that are hidden from you cannot be compared."
+      : "Both versions have the same contents.");
   }
   const isNear = (at) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1)
     .some(([kind]) => kind !== " ");
