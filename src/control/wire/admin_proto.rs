@@ -25,6 +25,7 @@ use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::schema::text::rule_id;
 use tradewind_rules::wire::document::{ParsedRule, next_rule_from_proto, rule_to_proto};
 use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::wire::unknown_fields::is_later_rule;
 use tradewind_rules::wire::warnings::warnings;
 
 /// Parses a `PutRule` request into a write of one rule.
@@ -199,9 +200,11 @@ struct PrintField {
     print: Vec<u8>,
 }
 
-/// Converts a record to its API form. Data that this release cannot decode is left out.
+/// Converts a record to its API form. Data that this release cannot decode completely is omitted,
+/// because a client could write the incomplete rule back.
 pub fn stored_rule(record: &Record) -> proto::StoredRule {
-    let shown = record.body.data().and_then(|data| rule_to_proto(&record.id, data).ok());
+    let known = record.body.data().filter(|data| !is_later_rule(data));
+    let shown = known.and_then(|data| rule_to_proto(&record.id, data).ok());
     let bare = || proto::Rule { id: record.id.to_string(), data: None };
     proto::StoredRule {
         rule: Some(shown.unwrap_or_else(bare)),
@@ -344,8 +347,28 @@ fn read_result(message: &proto::RuleResult) -> Result<IntentResult, WireError> {
 mod tests {
     use tradewind_model::ids::{Epoch, Revision};
     use tradewind_model::ledger::head::Position;
+    use tradewind_model::moment::WallTime;
 
     use super::*;
+
+    #[test]
+    fn rule_with_later_field_is_shown_without_data() {
+        let shown = |data: &'static [u8]| {
+            let record = Record {
+                id: RuleId::parse("shop").unwrap(),
+                version: Version::FIRST,
+                revision: Revision(1),
+                created: WallTime(0),
+                changed: WallTime(0),
+                body: Body::Live(data.into()),
+            };
+            stored_rule(&record).rule.unwrap().data
+        };
+
+        // One empty target, and then the same with the unknown field 900.
+        assert!(shown(b"\x1a\x00").is_some());
+        assert!(shown(b"\x1a\x00\xa0\x38\x01").is_none());
+    }
 
     #[test]
     fn stored_write_result_round_trips() {

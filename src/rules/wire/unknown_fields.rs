@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use tradewind_model::limits::{DOCUMENT_DEPTH, PROBLEMS};
 
+use super::rollout_proto::shown;
 use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType, WireValue, rule_data};
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, Problems};
 use crate::schema::section::pointer_to;
@@ -37,6 +38,18 @@ pub(crate) fn refuse_later_fields(rule_data: &[u8], findings: &mut Findings) {
 /// Whether an encoded message has fields that its schema does not have.
 pub(crate) fn has_later_fields(message: &str, bytes: &[u8]) -> bool {
     !unknown_fields(message, "", bytes).is_empty()
+}
+
+/// Whether the rule inside an encoded API message, such as a `StoredRule`, has unknown fields.
+/// Unknown fields beside the rule's `data` are ignored.
+pub fn contains_later_rule(message: &str, bytes: &[u8]) -> bool {
+    unknown_fields(message, "", bytes).iter().any(|(at, _)| at.contains("/data"))
+}
+
+/// Whether decoding a stored rule would drop fields. During a rollout, this checks the version that
+/// the API shows.
+pub fn is_later_rule(stored: &[u8]) -> bool {
+    has_later_fields("RuleData", &shown(stored))
 }
 
 /// Returns every unknown field of a rule, as the pointer to its message and its field number.
@@ -132,6 +145,17 @@ mod tests {
             "/data/match/any/0/path",
         ];
         assert_eq!(pointers, wanted);
+    }
+
+    #[test]
+    fn only_unknown_fields_inside_data_make_later_rule() {
+        let inside = nested(1, &nested(2, &nested(3, &LATER)));
+        let beside = [&LATER[..], &nested(1, &nested(2, &nested(3, b"")))].concat();
+
+        assert!(contains_later_rule("StoredRule", &inside));
+        assert!(contains_later_rule("HistoricRule", &nested(1, &inside)));
+        assert!(contains_later_rule("EarlierRule", &nested(4, &inside)));
+        assert!(!contains_later_rule("StoredRule", &beside));
     }
 
     #[test]

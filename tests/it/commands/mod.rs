@@ -5,6 +5,7 @@ mod cli;
 pub mod clusters;
 mod documents;
 mod explain;
+mod later_fields;
 mod maintenance;
 mod pipelines;
 mod rule_changes;

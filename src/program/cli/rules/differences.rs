@@ -24,7 +24,7 @@ use super::{
     empty_lists, lost_protection, never_matching, rule_files, rule_folders, traffic_shares,
 };
 use crate::cli::connection::ClientArguments;
-use crate::console::client::{ClientWrite, OrchestratorClient};
+use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
@@ -59,7 +59,13 @@ pub(crate) struct PruneArguments {
 }
 
 /// The rules of an orchestrator or a node.
-pub(crate) struct HeldRules(BTreeMap<RuleId, HeldRule>);
+#[derive(Default)]
+pub(crate) struct HeldRules {
+    rules: BTreeMap<RuleId, HeldRule>,
+    /// The versions of the rules that have fields of a later release. `rules` has the part that this
+    /// program can read, if there is one.
+    later: BTreeMap<RuleId, u64>,
+}
 
 struct HeldRule {
     version: u64,
@@ -77,7 +83,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     empty_lists::check(&empty_lists, &rules, &held, &gone)?;
 
     // Warn about rules that would never match.
-    let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
+    let left = held.rules.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
     let left = left.map(|(id, held)| (id, &held.data, held.created));
     never_matching::warn_before(&rules, left);
 
@@ -142,7 +148,7 @@ impl FileArguments {
     /// Reads and parses the rule files, for a write to the orchestrator or the node.
     pub(super) async fn rules(&self) -> Result<ParsedFiles, CommandFailure> {
         let stored = async {
-            let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
+            let held = HeldRules::read(&self.client, &PruneArguments::default()).await?.rules;
             let is_stored: IsStored =
                 Arc::new(move |id, data| held.get(id).is_some_and(|held| held.data == *data));
             Ok(is_stored)
@@ -167,31 +173,43 @@ impl HeldRules {
     pub(crate) async fn of_orchestrator(
         client: &OrchestratorClient,
     ) -> Result<HeldRules, CommandFailure> {
-        let listed = client.list("").await?;
-        let rules = listed.into_iter().filter_map(|rule| {
-            let id = RuleId::parse(&rule.id)?;
-            let created = Some(WallTime(rule.created_ms));
-            Some((id, HeldRule { version: rule.version, data: rule.data?, created }))
-        });
-        Ok(HeldRules(rules.collect()))
+        Ok(HeldRules::of_listed(client.list("").await?))
+    }
+
+    pub(super) fn of_listed(listed: Vec<FetchedRule>) -> HeldRules {
+        let mut held = HeldRules::default();
+        for rule in listed {
+            let Some(id) = RuleId::parse(&rule.id) else { continue };
+            if rule.is_of_later_release() {
+                held.later.insert(id.clone(), rule.version);
+            }
+            if let Some(data) = rule.data {
+                let created = Some(WallTime(rule.created_ms));
+                held.rules.insert(id, HeldRule { version: rule.version, data, created });
+            }
+        }
+        held
     }
 
     pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, CommandFailure> {
         let response = node.get("/v1/configuration").await?;
 
-        let mut held = BTreeMap::new();
+        let mut held = HeldRules::default();
         for (id, entry) in response.as_object().into_iter().flatten() {
-            let parsed = rule_data_from_json(id, &entry["data"]);
-            if let Ok(parsed) = parsed {
-                let version = entry["version"].as_u64().unwrap_or(0);
-                held.insert(parsed.id, HeldRule { version, data: parsed.data, created: None });
+            // A rule that exists only as an overlay has no version.
+            let Some(version) = entry["version"].as_u64() else { continue };
+            match rule_data_from_json(id, &entry["data"]) {
+                Ok(ParsedRule { id, data, .. }) => {
+                    held.rules.insert(id, HeldRule { version, data, created: None });
+                }
+                Err(_) => held.later.extend(RuleId::parse(id).map(|id| (id, version))),
             }
         }
-        Ok(HeldRules(held))
+        Ok(held)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&RuleId, &Bytes)> {
-        self.0.iter().map(|(id, held)| (id, &held.data))
+        self.rules.iter().map(|(id, held)| (id, &held.data))
     }
 
     /// Returns the deletions of `--prune`: one for each rule that is not in the files, conditional
@@ -205,7 +223,7 @@ impl HeldRules {
         }
 
         let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
-        let held = self.0.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
+        let held = self.rules.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
         held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
             .filter(|(id, held)| !maintenance::is_of_command(id.as_str(), &held.data))
             .map(|(id, held)| ClientWrite {
@@ -217,7 +235,8 @@ impl HeldRules {
 
     /// Returns a JSON difference for each rule that is new or changed.
     pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
-        let changed = rules.iter().filter_map(|rule| match self.0.get(&rule.id) {
+        let changed = rules.iter().filter_map(|rule| match self.rules.get(&rule.id) {
+            _ if self.later.contains_key(&rule.id) => Some(self.difference_from_later(rule)),
             Some(held) if held.data == rule.data => None,
             Some(held) if is_hidden(&held.data) => self.visible_difference(rule),
             _ => Some(self.difference(&rule.id, Some(&rule.data))),
@@ -235,6 +254,14 @@ impl HeldRules {
         gone.iter().map(|write| self.difference(&write.id, None)).collect()
     }
 
+    /// Compares a rule with one of a later release, whose unknown fields a write would remove.
+    fn difference_from_later(&self, rule: &ParsedRule) -> Value {
+        let mut difference = self.difference(&rule.id, Some(&rule.data));
+        difference["version"] = self.later[&rule.id].into();
+        difference["before"]["(unknown)"] = "fields of a later release".into();
+        difference
+    }
+
     /// Compares a rule without the values that are hidden from this token. Returns `None` if nothing
     /// else differs.
     fn visible_difference(&self, rule: &ParsedRule) -> Option<Value> {
@@ -250,7 +277,7 @@ impl HeldRules {
     }
 
     pub(super) fn difference(&self, id: &RuleId, after: Option<&Bytes>) -> Value {
-        difference(id, self.0.get(id).map(|held| (held.version, &held.data)), after)
+        difference(id, self.rules.get(id).map(|held| (held.version, &held.data)), after)
     }
 }
 

@@ -241,7 +241,9 @@ fn rollback(
     let data = match to {
         Some(version) => {
             let is_wanted = |one: &FetchedRule| one.version == version && one.data.is_some();
-            find(versions, id.as_str(), is_wanted)?.data
+            let wanted = find(versions, id.as_str(), is_wanted)?;
+            wanted.check_complete()?;
+            wanted.data
         }
         None => before_current(versions, id.as_str())?,
     };
@@ -263,6 +265,7 @@ fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite,
         let cause = format!("rule {id} has had no conflicts since its last update");
         return Err(CommandFailure::failed(cause).next(format!("tradewind rule history {id}")));
     };
+    lost.check_complete()?;
 
     Ok(ClientWrite {
         expected: Some(expected_version(versions)),
@@ -288,15 +291,14 @@ fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>,
     };
 
     let before = find(versions, id, |one| was_active(one) && settled(one) != data.as_ref())?;
-    match settled(&before).cloned() {
-        None if !before.retired && before.rollout.is_none() => {
-            let what =
-                format!("version {} of rule {id} was written by a newer release", before.version);
-            Err(CommandFailure::failed(what)
-                .next(format!("tradewind rule rollback {id} --to VERSION")))
-        }
-        data => Ok(data),
+    if before.is_of_later_release() {
+        let what =
+            format!("version {} of rule {id} was written by a newer release", before.version);
+        return Err(
+            CommandFailure::failed(what).next(format!("tradewind rule rollback {id} --to VERSION"))
+        );
     }
+    Ok(settled(&before).cloned())
 }
 
 /// Returns the data of a history entry, ignoring any rollout. For an entry that was being rolled
@@ -334,8 +336,10 @@ fn find(
     })
 }
 
+/// Returns a rule with its metadata. Incomplete data is omitted, so that it cannot be applied.
 pub(super) fn stored_rule_json(rule: &FetchedRule) -> Value {
-    let data = rule.data.as_ref().and_then(|data| rule_data_to_json(data).ok());
+    let complete = if rule.has_later_fields { None } else { rule.data.as_ref() };
+    let data = complete.and_then(|data| rule_data_to_json(data).ok());
     let mut value = json!({
         "id": rule.id,
         "version": rule.version,
@@ -392,6 +396,7 @@ mod tests {
             author: String::new(),
             message: String::new(),
             rollout: None,
+            has_later_fields: false,
         }
     }
 

@@ -23,6 +23,7 @@ pub(super) fn renamed(
             continue;
         }
 
+        rule.check_complete()?;
         let parsed = rule_data_from_json(&rule.id, &data).map_err(|problems| {
             CommandFailure::failed(format!("cannot update rule {}, which refers to {old}", rule.id))
                 .evidence(problems.to_string())

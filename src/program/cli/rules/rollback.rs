@@ -176,7 +176,9 @@ fn writes(
 ) -> Result<Vec<ClientWrite>, CommandFailure> {
     // Fail if an earlier version has left the history, or is unreadable for this release.
     let unknown = |one: &&RuleChangedSince| {
-        let is_later = |then: &FetchedRule| then.data.is_none() && then.rollout.is_none();
+        let is_later = |then: &FetchedRule| {
+            then.has_later_fields || then.data.is_none() && then.rollout.is_none()
+        };
         one.is_forgotten || one.then.as_ref().is_some_and(is_later)
     };
     let unknown: Vec<String> =
@@ -194,7 +196,9 @@ fn writes(
         let data: Option<Bytes> = one.then.as_ref().and_then(settled).cloned();
         let current = held.get(&one.id);
         let is_same = match current {
-            Some(current) => current.data == data && current.rollout.is_none(),
+            Some(current) => {
+                current.data == data && current.rollout.is_none() && !current.is_of_later_release()
+            }
             None => data.is_none(),
         };
         if !is_same {

@@ -20,7 +20,7 @@ use crate::cli::author::WriteArguments;
 use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::cli::json::list;
 use crate::cli::values::rule_id;
-use crate::console::client::{ClientWrite, FetchedRule};
+use crate::console::client::{ClientWrite, FetchedRule, of_later_release};
 use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 
@@ -72,6 +72,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
 
         let entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await;
         let mut entry = entry.map_err(suggest_list)?;
+        check_complete_at_node(&arguments.id, &entry)?;
         entry["id"] = Value::from(arguments.id.clone());
         return output::print(format, &entry, || {
             to_yaml(&entry).unwrap_or_else(|_| entry.to_string())
@@ -88,6 +89,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
         Some(version) => history::version(&client, &arguments.id, version).await?,
         None => client.get(&arguments.id).await.map_err(suggest_list)?,
     };
+    rule.check_complete()?;
 
     output::print(format, &stored_rule_json(&rule), || {
         // The output is a rule document, so that it can be saved, edited and applied.
@@ -98,6 +100,11 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
         let rollout = rollout.unwrap_or_default();
         format!("# v{}, revision {}\n{rollout}{text}", rule.version, rule.revision)
     })
+}
+
+/// Fails if a node has omitted the data of a rule, because it cannot read all of it.
+fn check_complete_at_node(id: &str, entry: &Value) -> Result<(), CommandFailure> {
+    if entry.get("data") == Some(&Value::Null) { Err(of_later_release(id)) } else { Ok(()) }
 }
 
 fn suggest_list(failure: CommandFailure) -> CommandFailure {
@@ -127,6 +134,10 @@ async fn list_rules(prefix: &str, client: &ClientArguments) -> Result<(), Comman
     }
 
     let rules = client.connect().await?.list(prefix).await?;
+    if client.fleet.output != Format::Table {
+        rules.iter().try_for_each(FetchedRule::check_complete)?;
+    }
+
     let value: Vec<Value> = rules.iter().map(stored_rule_json).collect();
     output::print(client.fleet.output, &json!(value), || {
         let rows = rules.iter().zip(&value).map(|(rule, shown)| {
@@ -142,8 +153,12 @@ async fn list_rules(prefix: &str, client: &ClientArguments) -> Result<(), Comman
 fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), CommandFailure> {
     let entries = held.as_object().into_iter().flatten();
     let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
+    if format != Format::Table {
+        entries.iter().try_for_each(|(id, entry)| check_complete_at_node(id, entry))?;
+    }
 
-    output::print(format, held, || {
+    let listed = Value::from_iter(entries.iter().map(|(id, entry)| (*id, (*entry).clone())));
+    output::print(format, &listed, || {
         let rows = entries.iter().map(|(id, entry)| {
             let origin = entry["origin"].as_str().unwrap_or("overlay").to_string();
             let (hosts, action) = summary(&entry["data"]);
@@ -220,6 +235,7 @@ async fn rename(
 
     let client = arguments.connect_to_write().await?;
     let held = client.get(old.as_str()).await?;
+    held.check_complete()?;
 
     let users = super::references::renamed(&client.list("").await?, &old, &new)?;
 

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod control;
+mod encoded_page;
 mod fleet;
 mod groups;
 mod heartbeats;
@@ -43,7 +44,7 @@ pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
 pub(crate) use self::rollouts::{Staging, Started};
 pub(crate) use self::rules::{
-    AppliedCommit, ClientWrite, FetchedRule, ListedCommit, RuleChangedSince,
+    AppliedCommit, ClientWrite, FetchedRule, ListedCommit, RuleChangedSince, of_later_release,
 };
 use crate::console::bearer::Bearer;
 use crate::console::credential::{after_refusal, connector};

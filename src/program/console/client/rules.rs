@@ -16,8 +16,17 @@ use tradewind_rules::wire::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
 
+use super::encoded_page::{PageEntry, RuleQuery};
 use super::{OrchestratorClient, all_pages, position};
 use crate::console::failure::CommandFailure;
+
+const GET: RuleQuery = RuleQuery { path: "/tradewind.v1.RuleService/GetRule", entry: "StoredRule" };
+const LIST: RuleQuery =
+    RuleQuery { path: "/tradewind.v1.RuleService/ListRules", entry: "StoredRule" };
+const HISTORY: RuleQuery =
+    RuleQuery { path: "/tradewind.v1.RuleService/GetRuleHistory", entry: "HistoricRule" };
+const CHANGED_SINCE: RuleQuery =
+    RuleQuery { path: "/tradewind.v1.RuleService/ListRulesChangedSince", entry: "EarlierRule" };
 
 /// A request to create, change or delete one rule.
 pub(crate) struct ClientWrite {
@@ -85,6 +94,26 @@ pub(crate) struct FetchedRule {
     pub(crate) message: String,
     /// The ongoing rollout of a new version, during which `data` holds the old version.
     pub(crate) rollout: Option<Rollout>,
+    /// Whether the rule has fields of a later release, which are missing from `data`.
+    pub(crate) has_later_fields: bool,
+}
+
+impl FetchedRule {
+    /// Whether this program or the orchestrator is too old to read all of the rule.
+    pub(crate) fn is_of_later_release(&self) -> bool {
+        self.has_later_fields || self.data.is_none() && !self.retired
+    }
+
+    /// Fails for a rule that would lose settings if it were exported or written again.
+    pub(crate) fn check_complete(&self) -> Result<(), CommandFailure> {
+        if self.is_of_later_release() { Err(of_later_release(&self.id)) } else { Ok(()) }
+    }
+}
+
+/// The failure for a rule that this program or its server cannot read completely.
+pub(crate) fn of_later_release(id: &str) -> CommandFailure {
+    CommandFailure::failed(format!("rule {id} has fields of a later release, which would be lost"))
+        .next("upgrade this program, and the orchestrator or node that it queries")
 }
 
 /// A rule that has changed since a revision.
@@ -164,38 +193,36 @@ impl OrchestratorClient {
     }
 
     pub(crate) async fn get(&self, id: &str) -> Result<FetchedRule, CommandFailure> {
-        let request = self.request(proto::GetRuleRequest { id: id.to_string() });
-        let answer = self.ask("failed to fetch the rule", self.rules().get_rule(request)).await?;
-        answer
-            .rule
-            .map(stored)
+        let request = proto::GetRuleRequest { id: id.to_string() };
+        let (mut entries, _) = self.rule_entries("failed to fetch the rule", &GET, request).await?;
+        entries
+            .pop()
+            .map(FetchedRule::from)
             .ok_or_else(|| CommandFailure::failed("the response does not contain a rule"))
     }
 
     /// Lists the live rules whose ids start with `prefix`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
+        self.list_selected(prefix_request(prefix)).await
+    }
+
+    async fn list_selected(
+        &self,
+        selection: proto::ListRulesRequest,
+    ) -> Result<Vec<FetchedRule>, CommandFailure> {
         all_pages(async |page_token| {
-            let page = self.rule_page(prefix, page_token).await?;
-            Ok((page.rules.into_iter().map(stored).collect(), page.next_page_token))
+            let request = proto::ListRulesRequest { page_token, ..selection.clone() };
+            let (entries, next) = self.rule_entries(NOT_LISTED, &LIST, request).await?;
+            Ok((entries.into_iter().map(FetchedRule::from).collect(), next))
         })
         .await
     }
 
-    async fn rule_page(
-        &self,
-        prefix: &str,
-        page_token: String,
-    ) -> Result<proto::ListRulesResponse, CommandFailure> {
-        let prefix = prefix.to_string();
-        let request =
-            self.request(proto::ListRulesRequest { page_token, prefix, ..Default::default() });
-        self.ask("failed to list rules", self.rules().list_rules(request)).await
-    }
-
     /// Lists the first page of the rule ids that start with `prefix`.
     pub(crate) async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, CommandFailure> {
-        let rules = self.rule_page(prefix, String::new()).await?.rules.into_iter();
-        Ok(rules.filter_map(|stored| Some(stored.rule?.id)).collect())
+        let request = self.request(prefix_request(prefix));
+        let page = self.ask(NOT_LISTED, self.rules().list_rules(request)).await?;
+        Ok(page.rules.into_iter().filter_map(|stored| Some(stored.rule?.id)).collect())
     }
 
     /// Returns those of `rules` that can never match, each with a rule that takes all its requests.
@@ -227,11 +254,12 @@ impl OrchestratorClient {
                 page_size: HISTORY_PAGE,
                 page_token,
             };
-            let mut client = self.rules();
-            let request = self.request(request);
             let what = format!("failed to fetch the history of rule {id}");
-            let page = self.ask(&what, client.get_rule_history(request)).await?;
-            Ok((page.versions.into_iter().filter_map(historic).collect(), page.next_page_token))
+            let (entries, next) = self.rule_entries(&what, &HISTORY, request).await?;
+            let version = |PageEntry { message, has_later_fields }| {
+                Some(FetchedRule { has_later_fields, ..historic(message)? })
+            };
+            Ok((entries.into_iter().filter_map(version).collect(), next))
         })
         .await
     }
@@ -248,11 +276,9 @@ impl OrchestratorClient {
             let prefix = prefix.to_string();
             let request =
                 proto::ListRulesChangedSinceRequest { revision, prefix, next_only, page_token };
-            let mut client = self.rules();
-            let request = self.request(request);
-            let answer = client.list_rules_changed_since(request);
-            let page = self.ask("failed to list earlier rule versions", answer).await?;
-            Ok((page.rules.into_iter().map(RuleChangedSince::from).collect(), page.next_page_token))
+            let what = "failed to list earlier rule versions";
+            let (entries, next) = self.rule_entries(what, &CHANGED_SINCE, request).await?;
+            Ok((entries.into_iter().map(RuleChangedSince::from).collect(), next))
         })
         .await
     }
@@ -286,13 +312,24 @@ impl OrchestratorClient {
     }
 }
 
-impl From<proto::EarlierRule> for RuleChangedSince {
-    fn from(one: proto::EarlierRule) -> RuleChangedSince {
+fn prefix_request(prefix: &str) -> proto::ListRulesRequest {
+    proto::ListRulesRequest { prefix: prefix.to_owned(), ..Default::default() }
+}
+
+impl From<PageEntry<proto::StoredRule>> for FetchedRule {
+    fn from(entry: PageEntry<proto::StoredRule>) -> FetchedRule {
+        FetchedRule { has_later_fields: entry.has_later_fields, ..stored(entry.message) }
+    }
+}
+
+impl From<PageEntry<proto::EarlierRule>> for RuleChangedSince {
+    fn from(entry: PageEntry<proto::EarlierRule>) -> RuleChangedSince {
+        let PageEntry { message: one, has_later_fields } = entry;
         RuleChangedSince {
             id: one.id,
             version: one.version,
             revision: one.revision,
-            then: one.earlier.map(stored),
+            then: one.earlier.map(|earlier| FetchedRule { has_later_fields, ..stored(earlier) }),
             is_forgotten: one.is_forgotten,
         }
     }
@@ -448,9 +485,11 @@ fn stored(rule: proto::StoredRule) -> FetchedRule {
         author: String::new(),
         message: String::new(),
         rollout: rule.rollout.and_then(|rollout| Rollout::from_wire(&rollout, "rollout").ok()),
+        has_later_fields: false,
     }
 }
 
+const NOT_LISTED: &str = "failed to list rules";
 /// The page size for the history of a rule. It is the largest that the orchestrator allows.
 const HISTORY_PAGE: u32 = 1_000;
 /// The message size limit, which is large enough for a whole configuration.

@@ -47,6 +47,7 @@ fn stored((id, data): (&RuleId, &Bytes)) -> FetchedRule {
         author: String::new(),
         message: String::new(),
         rollout: None,
+        has_later_fields: false,
     }
 }
 
