@@ -2,7 +2,7 @@
 //!
 //! A command is recognised at the start of the text, after a colon, or between backticks.
 
-use crate::fleet::next_step::quoted;
+use tradewind_model::text::suggested_command::quoted;
 
 /// Extracts the command from the text of a next step, quoted for a shell. Returns `None` if the
 /// text has several commands, or if the command has a placeholder such as `NAME`.
@@ -39,7 +39,10 @@ fn shell_word(word: &str) -> Option<String> {
     if has_capitals && word.chars().all(|c| c.is_ascii_uppercase() || "_:/".contains(c)) {
         return None;
     }
-    Some(quoted(word))
+
+    let inner = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    let is_quoted = inner.is_some_and(|inner| !inner.contains('\''));
+    Some(if is_quoted { word.to_owned() } else { quoted(word) })
 }
 
 #[cfg(test)]

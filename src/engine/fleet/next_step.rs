@@ -1,5 +1,7 @@
 //! The suggested next step for a problem.
 
+use tradewind_model::text::suggested_command::{PROGRAM, SuggestedCommand};
+
 /// Advice for an operator. Any command in the text is also kept separately, for scripts and for
 /// copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,14 +11,19 @@ pub struct NextStep {
 }
 
 impl NextStep {
-    /// A command that needs no explanation.
-    pub fn run(command: impl AsRef<str>) -> NextStep {
-        let words: Vec<String> = command.as_ref().split_whitespace().map(quoted).collect();
-        NextStep { text: command.as_ref().to_owned(), command: Some(words.join(" ")) }
+    /// A command that needs no explanation. If one of its values may contain a space or a quote, or
+    /// begin with a dash, pass a `SuggestedCommand`.
+    pub fn run(command: impl Into<String>) -> NextStep {
+        let written = command.into();
+        let command = match SuggestedCommand::read(&written) {
+            Some((command, "")) => command,
+            _ => SuggestedCommand::new(written.trim_start_matches(PROGRAM)),
+        };
+        NextStep { text: command.to_string(), command: Some(command.to_string()) }
     }
 
     /// Advice that ends with a command.
-    pub fn advise(advice: &str, command: impl AsRef<str>) -> NextStep {
+    pub fn advise(advice: &str, command: impl Into<String>) -> NextStep {
         NextStep::run(command).within(&format!("{advice}: "), "")
     }
 
@@ -32,12 +39,19 @@ impl<T: Into<String>> From<T> for NextStep {
     }
 }
 
-/// Quotes a word for a shell if necessary.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
-    let inner = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    if is_plain || inner.is_some_and(|inner| !inner.contains('\'')) {
-        return word.to_owned();
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_and_command_are_both_quoted() {
+        let region = SuggestedCommand::new("undrain").option("--region", "east coast");
+        for (step, expected) in [
+            (NextStep::run("tradewind certificate renew *.a"), "tradewind certificate renew '*.a'"),
+            (NextStep::run(region), "tradewind undrain --region 'east coast'"),
+        ] {
+            assert_eq!(step.text, expected);
+            assert_eq!(step.command.as_deref(), Some(expected));
+        }
     }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

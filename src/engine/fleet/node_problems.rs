@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::followers::{Follower, Followers};
 use super::node_state::{
@@ -124,7 +125,7 @@ fn revoked(follower: &Follower) -> Finding {
         "the node was revoked; if it is still running, it continues to serve traffic with its last \
          known rules"
             .to_owned();
-    let forget = format!("tradewind forget {}", follower.hello.node);
+    let forget = SuggestedCommand::new("forget").operand(&follower.hello.node);
     let next = NextStep::advise("rejoin the node with a new token, or stop it and run", forget);
     of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }

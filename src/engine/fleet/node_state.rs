@@ -11,6 +11,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::group::LOST_RETENTION;
 use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_model::words;
 
 use super::followers::{Fed, Follower, Followers};
@@ -173,7 +174,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 /// What to do about a node in this state.
 pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observation) -> NextStep {
     let hello = &follower.hello;
-    let command = |words: &str| format!("tradewind {words} {}", hello.node);
+    let command = |words: &str| SuggestedCommand::new(words).operand(&hello.node);
 
     match state {
         _ if seen.fed(follower, state).is_some() => {
@@ -194,7 +195,9 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
             "use a different --id for one of the two nodes".into()
         }
         NodeState::Alarm if follower.fed(seen.now).is_none() => NextStep::default(),
-        NodeState::Alarm | NodeState::Behind => NextStep::run(command("status --node")),
+        NodeState::Alarm | NodeState::Behind => {
+            NextStep::run(SuggestedCommand::new("status").option("--node", &hello.node))
+        }
         NodeState::Rejecting => {
             follower.rejected().first().map(|it| correct(it, hello.rule_format)).unwrap_or_default()
         }

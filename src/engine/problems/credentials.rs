@@ -1,5 +1,7 @@
 //! Reports credentials that still work but should be replaced.
 
+use tradewind_model::text::suggested_command::SuggestedCommand;
+
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, named};
@@ -26,7 +28,8 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
             "the token of {name} was issued by an earlier release: it has no host restrictions, \
              and its writes during an orchestrator outage are attributed to the receiving node"
         );
-        let next = NextStep::run(format!("tradewind token {name} --role {role}"));
+        let next =
+            NextStep::run(SuggestedCommand::new("token").operand(name).option("--role", role));
         Finding::new(Severity::Notice, ProblemKind::OldToken, text, next).about(name)
     };
     holders.iter().map(problem).collect()

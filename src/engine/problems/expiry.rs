@@ -7,6 +7,7 @@ use std::time::Duration;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::{Expiry, OWN_CERTIFICATE};
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, NextStep, named};
@@ -47,7 +48,8 @@ pub fn certificate_problems<'a>(
 pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
     let problem = |(holder, at): &Expiry| {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
-        let next = NextStep::run(format!("tradewind token {name} --role {role}"));
+        let next =
+            NextStep::run(SuggestedCommand::new("token").operand(name).option("--role", role));
         let text = format!("the token of {name} {}", expires(*at, now));
         expiry_problem(ProblemKind::TokenExpires, text, next, *at <= now).about(holder)
     };

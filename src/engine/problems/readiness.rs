@@ -12,6 +12,7 @@ use tradewind_model::protocol::follow::Hello;
 use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::NodeSelector;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::detector::{RECENT_BAD, second};
 use crate::fleet::followers::Followers;
@@ -96,7 +97,7 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
             format!("rule {concerned} has no usable target on the affected nodes"),
             NextStep::advise(
                 &format!("check the targets of {concerned}"),
-                format!("tradewind latency --node {first}"),
+                SuggestedCommand::new("latency").option("--node", first),
             ),
         ),
         NotReadyCause::Stalled => (
@@ -107,7 +108,7 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         NotReadyCause::Starting => (
             Severity::Warning,
             "the initial rules have not finished loading".to_owned(),
-            NextStep::run(format!("tradewind status --node {first}")),
+            NextStep::run(SuggestedCommand::new("status").option("--node", first)),
         ),
         NotReadyCause::Draining => {
             (Severity::Notice, "draining or shutting down".to_owned(), NextStep::default())
@@ -165,7 +166,7 @@ pub fn drain_notices(
 
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
-        let next = NextStep::run(format!("tradewind undrain --region {region}"));
+        let next = NextStep::run(SuggestedCommand::new("undrain").option("--region", region));
         Finding::new(Severity::Notice, ProblemKind::RegionDrained, text, next)
             .with_region(region.clone())
             .with_since(Some(now - age).filter(|since| *since > Moment::START))
@@ -231,7 +232,7 @@ pub fn drain_problems(
         && running(followers).all(is_drained)
     {
         let text = "all regions are drained, so no node is ready to accept traffic".to_owned();
-        let next = NextStep::run(format!("tradewind undrain --region {}", node.region));
+        let next = NextStep::run(SuggestedCommand::new("undrain").option("--region", &node.region));
         problems.push(Finding::new(Severity::Warning, ProblemKind::AllRegionsDrained, text, next));
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tradewind_model::ledger::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::{is_ending, is_imminent};
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
@@ -105,7 +106,7 @@ pub fn expiry_problems(
         } else {
             let next = NextStep::advise(
                 "renew the certificate in the Secret; if `sync --secrets` no longer watches the Secret",
-                format!("tradewind certificate remove --from {source}"),
+                SuggestedCommand::new("certificate remove").option("--from", source),
             );
             (source, next)
         };

@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::conditions::{RouterConditions, conditions};
 use super::configuration::{Configuration, Definition, FILE_PROVIDER, conflict};
@@ -399,8 +400,9 @@ impl Router {
             }
 
             if tls.has_resolver {
-                let hosts = self.hosts().collect::<Vec<_>>().join(" ");
-                let instead = format!("run `tradewind certificate add {hosts}`");
+                let add = SuggestedCommand::new("certificate add");
+                let instead =
+                    format!("run `{}`", self.hosts().fold(add, SuggestedCommand::operand));
                 let what =
                     "tls.certResolver: certificates are obtained by the orchestrator through ACME";
                 notes.push(Note::advice(what, instead));

@@ -4,3 +4,4 @@ pub mod file_text;
 pub mod hex;
 pub mod invisible;
 pub mod plural;
+pub mod suggested_command;

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::Command;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::console::failure::CommandFailure;
 
@@ -66,7 +67,9 @@ pub(super) fn rewrite(
         ("list", Some("nodes")) => "tradewind status".to_owned(),
         ("list", Some("targets")) => "tradewind targets".to_owned(),
         ("list", Some("tokens")) => "tradewind tokens".to_owned(),
-        _ => rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}")),
+        _ => {
+            SuggestedCommand::of_words(["rule".into(), meant.into()].into_iter().chain(rest)).into()
+        }
     };
     Err(CommandFailure::usage(format!("unknown command `{typed}`")).next(next))
 }
@@ -86,7 +89,7 @@ fn command_hint(words: &[OsString]) -> Option<(String, String)> {
             "revoke" | "delete" | "rm" => "revoke",
             _ => return None,
         };
-        let next = format!("tradewind {command} {}", words[2..].join(" "));
+        let next = SuggestedCommand::of_words([&[command], &words[2..]].concat()).into();
         return Some((format!("token {verb}"), next));
     }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use rand::Rng;
 use tradewind_model::text::file_text;
 use tradewind_model::text::hex::hex;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::failure::CommandFailure;
 use super::output::say;
@@ -21,7 +22,8 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, CommandFailure
 
 /// Reads a token without a warning about the permissions of its file.
 pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
-    let next = format!("create a token file with `tradewind token --out {}`", path.display());
+    let create = SuggestedCommand::new("token").option("--out", path.display());
+    let next = format!("create a token file with `{create}`");
     let text = read_file("the token file", path).map_err(|failure| failure.next(next))?;
 
     let token = text.trim();

@@ -5,6 +5,7 @@
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::{COMPARED_STEPS, MISSING_SHARE, rate_change};
 use crate::detector::harm::{MIN_DURATION, MISSED_GAPS};
@@ -61,7 +62,7 @@ pub fn stranded_by_shutdown(
     let text = format!("{node}: the node was shut down while it still had clients");
     let next = NextStep::advise(
         "start the node again, or remove it from DNS and the load balancer and then run",
-        format!("tradewind forget {node}"),
+        SuggestedCommand::new("forget").operand(node),
     );
     let found = Finding::new(Severity::Error, ProblemKind::VisitorsLost, text, next)
         .with(ClauseRole::Evidence, ["they have not appeared at other nodes"]);

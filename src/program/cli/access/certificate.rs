@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tradewind_model::ledger::certificate::Challenge;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::uploads::{self, PutArguments, RemoveArguments};
@@ -148,27 +149,27 @@ async fn wait(
 /// challenge.
 fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), CommandFailure> {
     let name = &row.name;
+    let add = |challenge: &str| {
+        SuggestedCommand::new("certificate add").operand(name).flag(&format!("--{challenge}"))
+    };
+
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
         let why =
             "the certificate entry was modified by an older orchestrator or by another command";
         return Err(CommandFailure::failed(format!("--{flag} no longer applies to {name}"))
             .evidence(why)
-            .next(format!(
-                "upgrade all orchestrators, then run: tradewind certificate add {name} --{flag}"
-            )));
+            .next(format!("upgrade all orchestrators, then run: {}", add(flag))));
     }
 
     if row.failure.is_empty() {
         return Ok(());
     }
 
-    let mut next = format!("fix the problem, then run: tradewind certificate renew {name}");
+    let renew = SuggestedCommand::new("certificate renew").operand(name);
+    let mut next = format!("fix the problem, then run: {renew}");
     if challenge_of(row) == Challenge::Http && row.expires_ms == 0 {
-        next = format!(
-            "{next}; if the name does not point to the fleet yet, run: tradewind \
-         certificate add {name} --dns"
-        );
+        next = format!("{next}; if the name does not point to the fleet yet, run: {}", add("dns"));
     }
     let cause = format!("failed to obtain a certificate for {name}");
     Err(CommandFailure::failed(cause).evidence(row.failure.clone()).next(next))

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::identity::grant;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
@@ -165,7 +166,8 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), CommandFailure> {
             saved
                 .clusters
                 .insert(name.clone(), SavedCluster { orchestrator, token: None, token_file });
-            say!("added {name}; to switch to it, run: tradewind fleet use {name}");
+            let switch = SuggestedCommand::new("fleet use").operand(&name);
+            say!("added {name}; to switch to it, run: {switch}");
         }
     }
 

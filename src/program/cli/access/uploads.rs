@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tradewind_model::ledger::certificate::MANUAL_SOURCE;
 use tradewind_model::text::plural::plural;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
 use tradewind_platform::tls::files::certificate_files;
@@ -295,8 +296,8 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailu
         [first, ..] => {
             let cause = format!("{} contains {} certificate files", path.display(), found.len());
             let next = format!(
-                "upload the certificates one at a time: tradewind certificate put {}",
-                first.display()
+                "upload the certificates one at a time: {}",
+                SuggestedCommand::new("certificate put").operand(first.display())
             );
             return Err(CommandFailure::usage(cause).next(next));
         }

@@ -11,6 +11,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::text::plural::plural;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
@@ -124,15 +125,29 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
         effects.print(format);
     }
 
-    let prune = match arguments.prune.prefix.as_str() {
-        _ if gone.is_empty() => String::new(),
-        "" => " --prune".to_owned(),
-        prefix => format!(" --prune --prefix {prefix}"),
-    };
-    let recursive = if arguments.what.paths.recursive { " --recursive" } else { "" };
     let all = plural(rules.len() + gone.len(), "rule");
-    Err(CommandFailure::not_met(format!("differences in {} of {all}", differences.len()))
-        .next(format!("tradewind apply -f {}{recursive}{prune}", paths.join(" -f "))))
+    let failure = CommandFailure::not_met(format!("differences in {} of {all}", differences.len()));
+    Err(failure.next(arguments.apply_command(&paths, !gone.is_empty())))
+}
+
+impl DiffArguments {
+    /// The command that writes the differences.
+    fn apply_command(&self, paths: &[String], has_deletions: bool) -> SuggestedCommand {
+        let mut command = SuggestedCommand::new("apply");
+        for path in paths {
+            command = command.option("-f", path);
+        }
+        if self.what.paths.recursive {
+            command = command.flag("--recursive");
+        }
+        if has_deletions {
+            command = command.flag("--prune");
+        }
+        if has_deletions && !self.prune.prefix.is_empty() {
+            command = command.option("--prefix", &self.prune.prefix);
+        }
+        command
+    }
 }
 
 /// Maps the id of each written rule to its new data, or to `None` if the rule is deleted.

@@ -27,8 +27,7 @@ export function firstSteps(fleet) {
         block(join)),
       hasRules ? null : h("li", {},
         h("p", {}, "Write a rule. It is in force at all nodes when the command returns."),
-        block(`cat > hello.yaml <<'RULE'\n${FIRST_RULE}RULE\n`
-          + `tradewind apply -f hello.yaml --wait=all ${at}`)),
+        block(`tradewind apply -f - --wait=all ${at} <<'RULE'\n${FIRST_RULE}RULE`)),
       hasNodes ? null : h("li", {},
         h("p", {}, "Send a request."), block("curl http://127.0.0.1:8080/hello"))),
     hasNodes ? h("p", { class: "note" }, `${plural(fleet.nodesTotal, "node answers",
