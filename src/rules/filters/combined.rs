@@ -88,11 +88,11 @@ impl ActiveFilters {
         filters
     }
 
-    /// The key by which `dispatch` selects a cell. A header that the rule or one of its sites
-    /// authenticates is read as an identity, because the client's value has been removed.
+    /// The key by which `dispatch` selects a cell. A header that authentication sets on the host
+    /// is read as an identity, because the client's value has been removed.
     pub fn effective_key(&self, key: &DispatchKey) -> DispatchKey {
         match key {
-            DispatchKey::Header(name) if self.auth.reserves(name) => {
+            DispatchKey::Header(name) if self.reserves(name) => {
                 DispatchKey::Identity(name.clone())
             }
             _ => key.clone(),
