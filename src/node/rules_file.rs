@@ -20,16 +20,21 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
+use tradewind_control::wire::rules::safety::facts::SafetyFacts;
+use tradewind_control::wire::rules::safety::hazard::{Hazard, hazards, of_settings};
+use tradewind_control::wire::rules::safety::write_check::check_write;
 use tradewind_engine::port::{Input, WriteRefused};
 use tradewind_engine::protection::order::order_overrides;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::moment::WallTime;
 use tradewind_model::text::file_text;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::read_file;
 use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::blocking::run_blocking;
 use super::file_edits::FileEdits;
@@ -47,6 +52,8 @@ pub(crate) struct RulesFileLoader {
     pub(crate) state: Arc<ArcSwap<String>>,
     /// Receives the rules whose edits in the file have no effect.
     pub(crate) hidden_edits: Arc<ArcSwap<Vec<RuleId>>>,
+    /// Receives what is unsafe about the loaded rules.
+    pub(crate) hazards: Arc<ArcSwap<Vec<Hazard>>>,
 }
 
 /// The rules of a file, by id.
@@ -99,6 +106,12 @@ impl RulesFileLoader {
     fn accept(&mut self, rules: FileRules) -> DriverMessage {
         tracing::info!(rules = rules.len(), "loaded the rules file");
         self.state.store(Arc::new("ok".to_string()));
+
+        let hazards = run_blocking(|| hazards_of(&rules));
+        if let Some(first) = hazards.first() {
+            tracing::warn!(count = hazards.len(), %first, "the rules file contains unsafe rules");
+        }
+        self.hazards.store(Arc::new(hazards));
 
         let view = self.view.load_full();
         run_blocking(|| self.edits.compare(&rules, &view.status.rule_set));
@@ -163,7 +176,7 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
     };
 
     let is_start = loaded.is_none();
-    let mut state = match loaded {
+    let mut state = match loaded.clone() {
         Some(loaded) => ReadState::of_write(Arc::new(move |id, data| loaded.get(id) == Some(data))),
         None => ReadState::of_new_rules(),
     };
@@ -186,7 +199,26 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
         tracing::warn!(%problem, "the rules file contains a setting that has no effect");
     }
 
-    Ok(parsed.into_iter().map(|rule| (rule.id, rule.data)).collect())
+    let rules: FileRules = parsed.into_iter().map(|rule| (rule.id, rule.data)).collect();
+    if let Some(loaded) = loaded {
+        let written = loaded.keys().chain(rules.keys()).map(|id| (id, rules.get(id))).collect();
+        check_write(&written, &*loaded).map_err(|why| why.to_string())?;
+    }
+    Ok(rules)
+}
+
+/// What is unsafe about the rules of a file, all of which are equally old.
+fn hazards_of(rules: &FileRules) -> Vec<Hazard> {
+    let mut found = Vec::new();
+    let mut facts = Vec::new();
+    for (id, data) in rules {
+        let version = RuleVersion::newest(data);
+        found.extend(of_settings(id, &version));
+        facts.extend(SafetyFacts::of_version(id, Some(WallTime(0)), &version));
+    }
+
+    found.extend(hazards(&Vec::from_iter(&facts)));
+    found
 }
 
 /// A file that is read again when it has changed.
@@ -342,6 +374,18 @@ mod tests {
         assert_eq!(reload(OUTDATED, &with_other_rule).unwrap().len(), 2);
         assert!(reload(OUTDATED, &changed).unwrap_err().contains("/path/regex"));
         assert!(reload(OUTDATED, &renamed).unwrap_err().contains("/path/regex"));
+    }
+
+    #[test]
+    fn unsafe_combination_is_accepted_at_start_but_refused_by_reload() {
+        let admin = "- { id: admin, data: { match: { any: [{ path: { prefix: /admin } }] }, \
+                     filters: [{ basicAuth: { usersFile: a } }], respond: {} } }\n";
+        let shop = "- { id: shop, data: { match: { hosts: [shop] }, targets: ['http://app'] } }\n";
+        let both = [admin, shop].concat();
+
+        assert_eq!(hazards_of(&start(&both).unwrap()).len(), 1);
+        assert!(reload(admin, &both).unwrap_err().contains("rule shop serves /admin"));
+        assert!(reload(&both, &both.replace("http://app", "http://new")).is_ok());
     }
 
     #[test]

@@ -170,10 +170,12 @@ impl Finding {
         let mut findings = Vec::new();
         for (warning, nodes) in alike {
             let Some(kind) = ProblemKind::parse(&warning.kind) else { continue };
+            let severity =
+                if kind == ProblemKind::RuleUnsafe { Severity::Error } else { Severity::Warning };
             findings.extend(Finding::each(&nodes, |nodes| {
                 let names = Vec::from_iter(nodes.iter().map(|node| node.as_str()));
                 let text = format!("{}: {}", named(&names, "nodes"), warning.text);
-                Finding::new(Severity::Warning, kind, text, &*warning.next)
+                Finding::new(severity, kind, text, &*warning.next)
                     .with_nodes(nodes.iter().copied())
             }));
         }

@@ -171,6 +171,7 @@ pub(super) fn start_tasks(
             messages: messages.clone(),
             state: server.rules_file.clone(),
             hidden_edits: server.page.hidden_edits.clone(),
+            hazards: server.page.file_hazards.clone(),
         };
         background::spawn(loader.run(read, over.clone()));
     }

@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 use tradewind_control::port::signature::Signer;
+use tradewind_control::wire::rules::safety::hazard::Hazard;
 use tradewind_control::wire::fleet::document::{ForwardedDocument, Source};
 use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
@@ -58,6 +59,8 @@ pub(crate) struct FleetPage {
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     /// The rules whose edits in the rules file have no effect.
     pub(crate) hidden_edits: Arc<ArcSwap<Vec<RuleId>>>,
+    /// What is unsafe about the rules in the rules file.
+    pub(crate) file_hazards: Arc<ArcSwap<Vec<Hazard>>>,
     signer: Signer,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
@@ -125,6 +128,7 @@ impl FleetPage {
             expects_orchestrator: !options.orchestrators.is_empty(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_owned())),
             hidden_edits: Arc::default(),
+            file_hazards: Arc::default(),
             signer,
             relay_address,
             relays,
@@ -237,6 +241,7 @@ impl FleetPage {
         let found = [
             warnings::invalid_file(&self.rules_file.load()),
             warnings::hidden_edits(&self.hidden_edits.load()),
+            warnings::unsafe_file(&self.file_hazards.load()),
             warnings::refusing_peers(&self.signer.refusing_peers()),
         ];
         found.into_iter().flatten().collect()

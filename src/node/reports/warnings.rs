@@ -1,6 +1,7 @@
 //! The warnings that only a node can find about itself, for its own dashboard and the orchestrator.
 
 use tradewind_control::port::signature::RefusingPeer;
+use tradewind_control::wire::rules::safety::hazard::Hazard;
 use tradewind_engine::fleet::problem::named;
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
@@ -35,6 +36,18 @@ pub(super) fn hidden_edits(rules: &[RuleId]) -> Option<NodeWarning> {
         ),
         next: "apply the change to the fleet, or undo it in the file".to_owned(),
     })
+}
+
+/// Returns a warning about the unsafe rules of the rules file.
+pub(super) fn unsafe_file(hazards: &[Hazard]) -> Option<NodeWarning> {
+    let (first, others) = hazards.split_first()?;
+
+    let mut text = format!("in the rules file, {}", first.text);
+    if !others.is_empty() {
+        text.push_str(&format!("; `validate` lists {} more", others.len()));
+    }
+    let kind = ProblemKind::RuleUnsafe.as_str().to_owned();
+    Some(NodeWarning { kind, text, next: first.remedy.clone() })
 }
 
 /// Returns a warning about the nodes that accept no signature at the address at which this node

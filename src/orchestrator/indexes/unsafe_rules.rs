@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tradewind_control::wire::rules::safety::facts::SafetyFacts;
-use tradewind_control::wire::rules::safety::hazard::hazards;
+use tradewind_control::wire::rules::safety::hazard::{Hazard, hazards, of_settings};
 use tradewind_control::wire::rules::safety::upgrade::{
     SAFE_DEFAULTS_FORMAT, UpgradeChange, upgrade_changes,
 };
@@ -22,8 +22,6 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
-use tradewind_rules::schema::problems::Problem;
-use tradewind_rules::wire::document::unsafe_settings;
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::ledger_index::LedgerIndex;
@@ -47,13 +45,10 @@ pub(crate) struct UnsafeRules {
 struct State {
     at: Option<Position>,
     /// The protecting rules and the sites, each with its own unsafe settings.
-    settings: LedgerIndex<Vec<Problem>>,
+    settings: LedgerIndex<Vec<Hazard>>,
     /// All rules. This is empty while `settings` is, because no hazard is then possible.
     facts: LedgerIndex<SafetyFacts>,
 }
-
-/// What is unsafe about a rule, and the remedy.
-type Cause = (String, String);
 
 impl UnsafeRules {
     /// Returns an error for each unsafe rule. While an older node remains, adds the warnings about
@@ -107,7 +102,7 @@ impl UnsafeRules {
 
         settings.follow(ledger, |record| {
             let version = newest(record).filter(|it| it.protects || it.is_site)?;
-            Some(unsafe_settings(version.bytes()))
+            Some(of_settings(&record.id, &version))
         });
         if settings.rules.is_empty() {
             *facts = LedgerIndex::default();
@@ -119,18 +114,9 @@ impl UnsafeRules {
 
         // Collect the causes by rule, so that each rule is reported once.
         let rules = Vec::from_iter(facts.rules.values());
-        let mut causes: BTreeMap<RuleId, Vec<Cause>> = BTreeMap::new();
-        for (id, problems) in &settings.rules {
-            for Problem { pointer, detail, hint, .. } in problems {
-                let text = format!("{pointer} of rule {id} {detail}");
-                causes
-                    .entry(id.clone())
-                    .or_default()
-                    .push((text, hint.clone().unwrap_or_default()));
-            }
-        }
-        for hazard in hazards(&rules) {
-            causes.entry(hazard.rule).or_default().push((hazard.text, hazard.remedy));
+        let mut causes: BTreeMap<RuleId, Vec<Hazard>> = BTreeMap::new();
+        for hazard in settings.rules.values().flatten().cloned().chain(hazards(&rules)) {
+            causes.entry(hazard.rule.clone()).or_default().push(hazard);
         }
 
         self.problems.store(Arc::new(causes.into_iter().filter_map(unsafe_rule).collect()));
@@ -145,13 +131,13 @@ fn newest(record: &Record) -> Option<RuleVersion> {
     record.body.data().filter(|_| record.is_live_rule()).map(RuleVersion::newest)
 }
 
-fn unsafe_rule((id, causes): (RuleId, Vec<Cause>)) -> Option<Finding> {
+fn unsafe_rule((id, causes): (RuleId, Vec<Hazard>)) -> Option<Finding> {
     let more = causes.len().saturating_sub(MAX_CAUSES);
     let mut listed = causes.into_iter().take(MAX_CAUSES);
-    let (text, remedy) = listed.next()?;
+    let Hazard { text, remedy, .. } = listed.next()?;
 
     let finding = Finding::new(Severity::Error, ProblemKind::RuleUnsafe, text, remedy)
-        .with(ClauseRole::Evidence, listed.map(|(text, _)| text))
+        .with(ClauseRole::Evidence, listed.map(|hazard| hazard.text))
         .with(ClauseRole::Evidence, (more > 0).then(|| format!("and {more} more")));
     Some(finding.with_rule(id))
 }

@@ -1,8 +1,11 @@
-//! An unsafe combination of rules, with its description and its remedy.
+//! An unsafe setting or combination of rules, with its description and its remedy.
 
 use std::fmt;
 
 use tradewind_model::ids::RuleId;
+use tradewind_rules::schema::problems::Problem;
+use tradewind_rules::wire::document::unsafe_settings;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::facts::SafetyFacts;
 use super::{forged_headers, hidden_settings, opened_paths};
@@ -21,9 +24,11 @@ pub struct Hazard {
     pub remedy: String,
 }
 
-/// What is unsafe about a combination of rules.
+/// What is unsafe about a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HazardKind {
+    /// A setting of the rule is unsafe by itself. The parser refuses it in a new rule.
+    Setting,
     /// A condition reads the client's value of a header that authentication sets.
     ForgedHeader,
     /// An older site always hides a setting of this site.
@@ -34,7 +39,22 @@ pub enum HazardKind {
     OpenedPath,
 }
 
-/// Returns all hazards among these rules.
+/// Returns the unsafe settings of one stored version of a rule. This validates a protecting rule,
+/// which is slow.
+pub fn of_settings(id: &RuleId, version: &RuleVersion) -> Vec<Hazard> {
+    let problems = if version.protects { unsafe_settings(version.bytes()) } else { Vec::new() };
+    let hazard = |Problem { pointer, detail, hint, .. }| Hazard {
+        kind: HazardKind::Setting,
+        rule: id.clone(),
+        other: id.clone(),
+        text: format!("{pointer} of rule {id} {detail}"),
+        subject: pointer,
+        remedy: hint.unwrap_or_default(),
+    };
+    problems.into_iter().map(hazard).collect()
+}
+
+/// Returns the hazards that arise between the settings of these rules.
 pub fn hazards(rules: &[&SafetyFacts]) -> Vec<Hazard> {
     let mut found = forged_headers::find(rules);
     found.extend(hidden_settings::find(rules));
