@@ -424,7 +424,7 @@ fn credentials_texts(
 
 /// The text and the next step for a `jwt` filter that refuses tokens because it has no audience.
 fn audience_texts(subject: &RuleId, requests: &str) -> (String, NextStep) {
-    let text = format!("{subject} refuses {requests}: its jwt filter names no audience");
+    let text = format!("{subject} refuses {requests}: its jwt filter does not name an audience");
     let next =
         format!("set `audience` in the jwt filter of {subject} to the aud claim of your tokens");
     (text, next.into())

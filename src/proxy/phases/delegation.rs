@@ -71,7 +71,7 @@ pub(super) fn cell_of<'s>(
         ),
         Ok(None) if has_targets => Ok(None),
         Ok(None) if is_authenticated => {
-            Err(DelegationFault::Forbidden.because("the client's identity names no cell"))
+            Err(DelegationFault::Forbidden.because("the client's identity does not name a cell"))
         }
         Ok(None) => {
             Err(DelegationFault::NotFound.because("the header that selects the cell is missing"))
