@@ -331,3 +331,22 @@ fn listener_does_not_admit_kind_of_another_group() {
 
     assert!(all.drafts.is_empty());
 }
+
+#[test]
+fn empty_lists_of_route_mean_the_same_as_omitted_ones() {
+    let rules = |route: &Value| translate(&[gateway("edge"), route.clone()], &[]).finish("");
+    let mut omitted = route("a", at("https"));
+    omitted["spec"].as_object_mut().unwrap().remove("hostnames");
+    omitted["spec"]["rules"][0]["retry"] = json!({});
+    let mut empty = omitted.clone();
+    empty["spec"]["hostnames"] = json!([]);
+    let rule = &mut empty["spec"]["rules"][0];
+    rule["matches"] = json!([{ "headers": [], "queryParams": [] }]);
+    rule["filters"] = json!([]);
+    rule["retry"]["codes"] = json!([]);
+
+    let import = rules(&empty);
+
+    assert_eq!(import.rules[0].notes, []);
+    assert_eq!(import.to_yaml().unwrap(), rules(&omitted).to_yaml().unwrap());
+}

@@ -99,6 +99,9 @@ fn unsupported_annotation_blocks_route_only_if_security_relevant() {
         ("tradewind.dev/filter", "[]", true, 1),
         ("ssl-redirect", "maybe", true, 1),
         ("whitelist-source-range", ",", true, 1),
+        ("whitelist-source-range", "", true, 1),
+        ("allowlist-source-range", " ", true, 1),
+        ("denylist-source-range", "", false, 0),
         ("configuration-snippet", "deny all;", true, 1),
         ("auth-type", "basic", true, 1),
         ("backend-protocol", "FCGI", true, 1),
@@ -467,5 +470,17 @@ fn shared_host_keeps_common_filters_in_its_rules() {
 
         let text = all.finish("").to_yaml().unwrap();
         assert_eq!(text.matches("x-team").count(), copies, "{text}");
+    }
+}
+
+#[test]
+fn empty_list_in_own_access_filter_closes_route() {
+    for allow in ["[]", "[{}]", "[{ clientAddress: [] }]"] {
+        let filters = format!("[{{ access: {{ allow: {allow}, deny: [{{ methods: [PUT] }}] }} }}]");
+        let web = ingress("web", "/", &[("tradewind.dev/filters", &filters)]);
+
+        let import = choose(&cluster(None, &[web]), &[]).finish("");
+
+        assert!(import.rules[0].notes.iter().any(|note| note.closes), "{allow}");
     }
 }

@@ -147,6 +147,11 @@ fn collect_settings(
     for (key, value) in ingress.annotations() {
         if let Some(name) = key.strip_prefix(PREFIX) {
             settings.insert(name, value);
+            // A template that has run out of networks must not admit every client.
+            let is_allow_list = matches!(name, "whitelist-source-range" | "allowlist-source-range");
+            if is_allow_list && !settings.values.contains_key(name) {
+                settings.reject(name, "without networks");
+            }
             continue;
         }
         // Skip the copies of `ssl-passthrough` that Strimzi adds for other controllers.

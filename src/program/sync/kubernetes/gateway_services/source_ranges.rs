@@ -25,6 +25,12 @@ impl Template {
         let of_template = listed(self.spec.get(FIELD));
         let annotation = gateway.spec.infrastructure.annotations.get(ANNOTATION);
         let of_gateway = annotation.map_or("", |text| text.trim());
+        if of_template.is_empty() && annotation.is_some() && of_gateway.is_empty() {
+            return Err(format!(
+                "{ANNOTATION} is empty, so the load balancer would admit every client; list the \
+                 networks, or remove the annotation"
+            ));
+        }
         if of_template.is_empty() || of_gateway.is_empty() {
             return Ok(None);
         }

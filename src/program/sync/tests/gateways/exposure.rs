@@ -6,6 +6,8 @@ use tradewind_import::kubernetes::api::object::AnyObject;
 
 use super::simulation::{SHARED, SimulatedCluster};
 
+const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+
 fn in_cluster() -> Value {
     json!({ "addresses": [{ "type": "IPAddress", "routability": "Cluster" }] })
 }
@@ -20,6 +22,7 @@ fn gateway_that_may_be_private_gets_no_load_balancer() {
             json!({ "infrastructure": { "annotations": { "internal": true } } }),
             "False InvalidParameters",
         ),
+        (json!({ "infrastructure": { "annotations": { RANGES: "" } } }), "False InvalidParameters"),
         (json!({ "addresses": [{ "routability": "" }] }), "True Accepted"),
     ] {
         let mut sim = SimulatedCluster::new().with_ports(1);
