@@ -109,11 +109,6 @@ fn further(
     for (key, party) in [("clientAddress", Party::Client), ("peerAddress", Party::Peer)] {
         let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
         further.add_networks(party, networks);
-        if state.is_new() && section.has_empty_list(key) {
-            let error = InvalidValue::new("is empty, so it would match every client");
-            let hint = "list the addresses, or omit the key to match all clients";
-            findings.add(&section.pointer_to(key), error.hint(hint));
-        }
     }
 
     let host = |text: &str| regex(text, state, expression::compiled_bytes);

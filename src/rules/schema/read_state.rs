@@ -30,6 +30,7 @@ pub struct ReadState {
     /// warnings, because the canonical data omits them.
     pub empty_lists: Vec<EmptyList>,
     is_new: bool,
+    is_in_store: bool,
     allows_hidden_passwords: bool,
     regex_bytes_in_rule: usize,
     regex_bytes: usize,
@@ -44,6 +45,7 @@ impl ReadState {
             tolerated: Vec::new(),
             empty_lists: Vec::new(),
             is_new: true,
+            is_in_store: false,
             allows_hidden_passwords: false,
             regex_bytes_in_rule: 0,
             regex_bytes: 0,
@@ -71,7 +73,11 @@ impl ReadState {
     /// Unlike `of_accepted_file`, it allows `…` in place of password hashes, which is what
     /// read-only clients receive.
     pub(crate) fn of_accepted_rule() -> ReadState {
-        ReadState { allows_hidden_passwords: true, ..ReadState::of_accepted_file() }
+        ReadState { allows_hidden_passwords: true, ..ReadState::of_stored_rule() }
+    }
+
+    fn of_stored_rule() -> ReadState {
+        ReadState { is_in_store: true, ..ReadState::of_accepted_file() }
     }
 
     pub(crate) fn allows_hidden_passwords(&self) -> bool {
@@ -106,7 +112,7 @@ impl ReadState {
         read: impl FnOnce(&mut ReadState) -> Option<T>,
     ) -> Option<T> {
         let regex_bytes = self.regex_bytes - self.regex_bytes_in_rule;
-        let mut state = ReadState { regex_bytes, ..ReadState::of_accepted_file() };
+        let mut state = ReadState { regex_bytes, ..ReadState::of_stored_rule() };
         let read = read(&mut state);
         self.regex_bytes = self.regex_bytes.max(state.regex_bytes);
         read
@@ -125,6 +131,12 @@ impl ReadState {
     /// Whether the rule is new, so that conditions which can never match are refused.
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    /// Whether the rule is known to be stored. A node's rules file is not, because a template may
+    /// have produced it just now.
+    pub(crate) fn is_in_store(&self) -> bool {
+        self.is_in_store
     }
 
     /// Whether a memory limit for expressions is exceeded. `take_regex` has then already reported

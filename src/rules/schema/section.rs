@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use tradewind_model::limits::SECTION_KEYS;
 
-use crate::schema::descriptor::MessageType;
+use crate::schema::descriptor::{FieldDescriptor, MessageType};
+use crate::schema::empty_lists;
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, did_you_mean, quoted};
 use crate::schema::tree::Tree;
 
@@ -229,7 +230,7 @@ impl<'a> Section<'a> {
         most: usize,
         findings: &mut Findings,
     ) -> Vec<(String, &mut Tree)> {
-        if !self.has(key) {
+        if !self.has(key) || self.refuse_if_empty(key, findings) {
             return Vec::new();
         }
         let at = self.pointer_to(key);
@@ -333,9 +334,10 @@ impl<'a> Section<'a> {
                 tree = inner;
             }
 
-            if matches!(tree, Tree::List(items) if items.is_empty()) {
-                findings
-                    .add(&at, InvalidValue::new("the list must not be empty").hint("remove it"));
+            if matches!(tree, Tree::List(items) if items.is_empty())
+                && let Some(error) = empty_lists::refusal(message, &field.name, |_| false)
+            {
+                findings.add(&at, error);
             }
             lists.push(read_items(items_of(tree, &at, most_items, findings), &parse, findings));
         }
@@ -354,7 +356,7 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> BTreeMap<String, String> {
         let mut pairs = BTreeMap::new();
-        if !self.has(key) {
+        if !self.has(key) || self.refuse_if_empty(key, findings) {
             return pairs;
         }
 
@@ -398,6 +400,28 @@ impl<'a> Section<'a> {
         let message = self.message_of(key)?;
         let at = self.pointer_to(key);
         Section::open(self.tree_mut(key)?, at, message, findings)
+    }
+
+    /// Reports a list or a map that has no entries although it needs some, and returns whether it
+    /// did. A key without a value is empty too, because a template's loop leaves that in YAML.
+    fn refuse_if_empty(&self, key: &str, findings: &mut Findings) -> bool {
+        let Some(message) = self.message else { return false };
+        let is_list = || message.field(key).is_some_and(FieldDescriptor::is_list);
+        let is_empty = match self.tree(key) {
+            Some(Tree::Null) => true,
+            Some(Tree::List(items)) => items.is_empty() && is_list(),
+            Some(Tree::Map(entries)) => entries.is_empty() && !is_list(),
+            _ => false,
+        };
+        if !is_empty {
+            return false;
+        }
+
+        let Some(error) = empty_lists::refusal(message, key, |other| self.has(other)) else {
+            return false;
+        };
+        findings.add(&self.pointer_to(key), error);
+        true
     }
 
     fn message_of(&self, key: &str) -> Option<&'static MessageType> {

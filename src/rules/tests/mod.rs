@@ -1,6 +1,7 @@
 //! Tests that span several modules: the manual, defaults, hints, and selection by written rules.
 
 pub(crate) mod any_rule;
+mod empty_lists;
 mod field_tables;
 mod levels;
 pub(crate) mod manual_examples;

@@ -223,34 +223,15 @@ fn rollback_lists_rules_affected_by_restored_site() {
 }
 
 #[test]
-fn empty_retry_list_under_site_is_rejected_unless_unchanged() {
-    for (key, entry, remedy) in
-        [("methods", "POST", "methods: [GET]"), ("grpcStatuses", "UNAVAILABLE", "attempts: 1")]
-    {
-        let with_list = |mut rule: Value, list: &[&str]| {
-            rule["data"]["retry"] = json!({ key: list });
-            rule
-        };
-        let empty = |id: &str, host: &str| with_list(rule(id, &[host]), &[]);
-        let empty_site =
-            |host: &str| json!({ "id": "other", "data": with_list(site(&[host]), &[])["data"] });
-        let office = || with_list(site(&["*.shop.example"]), &[entry]);
+fn empty_retry_list_is_rejected_with_its_remedy() {
+    let rules = Rules::start();
+    for (key, remedy) in [("methods", "methods: [GET]"), ("grpcStatuses", "attempts: 1")] {
+        let mut payments = rule("pay", &["shop.example"]);
+        payments["data"]["retry"] = json!({ key: [] });
 
-        let rules = Rules::start();
-        let assert_refused = |file: &[Value]| {
-            let (code, text) = rules.with_file(&["apply"], file);
-            assert!(code != 0 && text.contains("site office") && text.contains(remedy), "{text}");
-        };
+        let (code, text) = rules.with_file(&["apply"], &[payments]);
 
-        assert_refused(&[office(), empty("pay", "a.shop.example")]);
-        assert!(!rules.apply(&[empty("pay", "a.shop.example")]).contains(remedy));
-        assert!(rules.apply(&[office(), empty("pay", "a.shop.example")]).contains(remedy));
-        assert_refused(&[empty("pay", "b.shop.example")]);
-        assert_refused(&[empty_site("a.shop.example")]);
-
-        rules.apply(&[empty("blog", "blog.example"), empty_site("*.example")]);
-        let (code, text) =
-            rules.with_file(&["apply", "--prune", "--yes"], &[empty("pay", "b.shop.example")]);
-        assert_eq!(code, 0, "the site is deleted: {text}");
+        assert_ne!(code, 0, "{text}");
+        assert!(text.contains(remedy), "{text}");
     }
 }

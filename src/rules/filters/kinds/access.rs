@@ -6,6 +6,7 @@ use http::StatusCode;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
+use tradewind_proto::v1 as proto;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_routing::matching::protection::evidence;
@@ -17,8 +18,9 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
 use crate::schema::conditions;
-use crate::schema::problems::{Findings, ProblemCode};
+use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
 use crate::schema::section::Section;
+use crate::schema::tree::Tree;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "access",
@@ -65,9 +67,12 @@ fn read(
     let [allow, deny] = ["allow", "deny"].map(|key| {
         conditions::list(settings, (key, ALTERNATIVES_PER_RULE), reading.state, findings)
     });
-    if !settings.has_content("allow") && !settings.has_content("deny") {
+    if !settings.has("allow") && !settings.has_content("deny") {
         let detail = "requires at least one condition in `allow` or `deny`";
         findings.note(&settings.at, ProblemCode::Missing, detail);
+    }
+    if !reading.state.is_in_store() {
+        refuse_unconditional_entries(settings, findings);
     }
 
     let status = settings.whole("status", 400..=599, findings);
@@ -84,6 +89,28 @@ fn read(
         AccessRefusal::Status(status.unwrap_or(StatusCode::FORBIDDEN))
     };
     Some(Filter::Other(Arc::new(AccessSettings { allow, deny, refusal })))
+}
+
+/// Refuses the entries of `allow` that have no condition.
+fn refuse_unconditional_entries(settings: &Section<'_>, findings: &mut Findings) {
+    let Some(Tree::List(entries)) = settings.tree("allow") else { return };
+    let excludes_nothing =
+        |(key, value): &(String, Tree)| key == "not" && *value == Tree::List(Vec::new());
+
+    for (index, entry) in entries.iter().enumerate() {
+        if matches!(entry, Tree::Map(conditions) if conditions.iter().all(excludes_nothing)) {
+            let error = InvalidValue::new("has no condition, so it would allow every request");
+            let hint = "add a condition, or omit `allow` to allow all requests that are not denied";
+            findings.add(&format!("{}/{index}", settings.pointer_to("allow")), error.hint(hint));
+        }
+    }
+}
+
+/// Whether a stored rule has an entry of `allow` without a condition, which admits every request.
+/// Such a rule keeps running, but its next change is refused.
+pub fn has_unconditional_allow(data: &proto::RuleData) -> bool {
+    let filters = data.filters.iter().filter_map(|filter| filter.access.as_ref());
+    filters.flat_map(|access| &access.allow).any(|entry| *entry == proto::Alternative::default())
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {

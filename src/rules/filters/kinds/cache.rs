@@ -112,15 +112,6 @@ fn describe(filter: &Filter) -> Option<String> {
 
 fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Option<SessionCookies> {
     let key = "sessionCookies";
-    let hint = "list the cookies that the application reads, or use [none] if it does not \
-                depend on cookies";
-    if settings.has_empty_list(key) {
-        findings.add(
-            &settings.pointer_to(key),
-            InvalidValue::new("must list at least one cookie").hint(hint),
-        );
-    }
-
     let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
     if names == [NO_COOKIE] {
         return Some(SessionCookies(Vec::new()));
@@ -129,6 +120,7 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     if names.iter().any(|name| name == NO_COOKIE) {
         let error = InvalidValue::new("`none` cannot be combined with other cookie names")
             .code(ProblemCode::Conflict);
+        let hint = "list the cookies that the application reads, or use only [none]";
         findings.add(&settings.pointer_to(key), error.hint(hint));
     }
 

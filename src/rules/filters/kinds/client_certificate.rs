@@ -70,8 +70,8 @@ fn read(
     let ca = settings.read("ca", keep, findings);
 
     // Read which certificates of these CAs are accepted.
-    let names = read_names(settings, "names", findings);
-    let common_names = read_names(settings, "commonNames", findings);
+    let names = settings.read_list("names", CLIENT_NAMES, client_name, findings);
+    let common_names = settings.read_list("commonNames", CLIENT_NAMES, client_name, findings);
     let revoked_serials = settings.read_list("revokedSerials", CLIENT_NAMES, serial, findings);
     let revoked_fingerprints =
         settings.read_list("revokedFingerprints", CLIENT_NAMES, fingerprint, findings);
@@ -94,20 +94,6 @@ fn read(
         copied,
     };
     ca.map(|_| Filter::Other(Arc::new(auth)))
-}
-
-fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) -> Vec<String> {
-    let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
-    if settings.has_empty_list(key) {
-        let error = InvalidValue::new(
-            "is empty, so any certificate issued by the listed CAs would be accepted",
-        );
-        findings.add(
-            &settings.pointer_to(key),
-            error.hint("list the allowed names, or omit the key to allow any name"),
-        );
-    }
-    names
 }
 
 fn serial(text: &str) -> Result<String, InvalidValue> {
@@ -205,7 +191,10 @@ mod tests {
         let ca = pem("MAA=");
         let problem = |hosts: &[&str], settings: Value| {
             let filters = json!([{ "clientCertificate": settings }]);
-            let data = json!({ "site": {}, "match": { "hosts": hosts }, "filters": filters });
+            let mut data = json!({ "site": {}, "filters": filters });
+            if !hosts.is_empty() {
+                data["match"] = json!({ "hosts": hosts });
+            }
             rule_data_from_json("api", &data).err().map(|it| it.to_string()).unwrap_or_default()
         };
 

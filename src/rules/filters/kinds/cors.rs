@@ -77,12 +77,6 @@ fn read(
 ) -> Option<Filter> {
     settings.require("origins", findings);
     let origins = settings.read_list("origins", CONDITIONS, OriginPattern::parse, findings);
-    if settings.has_empty_list("origins") {
-        let error = InvalidValue::new("must list at least one origin")
-            .hint("use \"*\" to allow any origin");
-        findings.add(&settings.pointer_to("origins"), error);
-    }
-
     let methods = settings.read_list("methods", CONDITIONS, text::method, findings);
     let headers = settings.read_list("headers", CONDITIONS, text::header_name, findings);
     let exposed_headers =

@@ -64,13 +64,6 @@ fn read(
         page.require("html", findings);
 
         let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
-        if page.has_empty_list("statuses") {
-            findings.add(
-                &page.pointer_to("statuses"),
-                InvalidValue::new("must list at least one status").hint(STATUSES_HINT),
-            );
-        }
-
         let html = page.text("html", findings).unwrap_or_default().to_owned();
         if html.len() > RESPOND_BODY_BYTES {
             let detail = format!("an error page must not exceed {RESPOND_BODY_BYTES} bytes");
@@ -81,10 +74,6 @@ fn read(
         pages.push(ErrorPage { statuses, html, replace_targets });
     }
 
-    if settings.has_empty_list("pages") {
-        findings
-            .add(&settings.pointer_to("pages"), InvalidValue::new("must list at least one page"));
-    }
     Some(Filter::Other(Arc::new(ErrorPages(pages))))
 }
 

@@ -50,11 +50,6 @@ fn read(
     let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
-    if settings.has_empty_list("copyCookies") {
-        let error = InvalidValue::new("must list at least one cookie")
-            .hint("omit this key to forward all cookies");
-        findings.add(&settings.pointer_to("copyCookies"), error);
-    }
 
     // Read how approvals are reused.
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();

@@ -195,11 +195,6 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
         let from = entry.read_list("from", SELECTORS, node_region, findings);
 
         entry.require("use", findings);
-        if entry.has_empty_list("use") {
-            let error = InvalidValue::new("must list at least one group of regions")
-                .hint("use a list such as [[own], [any]]");
-            findings.add(&entry.pointer_to("use"), error);
-        }
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
         entries.push(RegionPreference { from, steps });
     }

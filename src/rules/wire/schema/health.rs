@@ -126,11 +126,6 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let port = active.whole("port", 1..=u16::MAX.into(), findings);
     let scheme = active.read("scheme", text::client_scheme, findings);
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
-    if active.has_empty_list("statuses") {
-        let error = InvalidValue::new("must list at least one status")
-            .hint("omit this key to accept 2xx and 3xx");
-        findings.add(&active.pointer_to("statuses"), error);
-    }
 
     CheckOptions {
         port: port.and_then(|port| port.try_into().ok()),

@@ -43,13 +43,6 @@ pub(super) fn read(
         matching.hosts = section.read_list("hosts", HOSTS_PER_RULE, host, findings);
 
         matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
-        if section.has_empty_list("ports") {
-            let error = InvalidValue::new("is empty, so the rule would apply to the default ports");
-            findings.add(
-                &section.pointer_to("ports"),
-                error.hint("list the rule's ports, or omit the key"),
-            );
-        }
 
         for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
             let Some(mut section) = element.open(findings) else { continue };

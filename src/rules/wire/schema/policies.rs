@@ -33,11 +33,6 @@ pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> (GivenRe
     let Some(mut section) = data.section("retry", findings) else { return Default::default() };
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
-    if section.has_empty_list("on") {
-        let error = InvalidValue::new("must list at least one failure type")
-            .hint("use attempts: 1 to disable retries");
-        findings.add(&section.pointer_to("on"), error);
-    }
 
     let hedge = section.flag("hedge", findings);
     let method = |name: &str| never_matches::method(name).and_then(|()| text::method(name));
