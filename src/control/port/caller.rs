@@ -131,8 +131,8 @@ impl Caller {
         }
     }
 
-    /// Whether this caller may see the password hashes in a rule's `data`. Nodes need the hashes to
-    /// check passwords, and the rule's writers need them to edit the rule.
+    /// Whether this caller may see the secrets in a rule's `data`. Nodes need them to serve
+    /// requests, and the rule's writers need them to edit the rule.
     pub fn sees(&self, id: &str, data: &Bytes) -> bool {
         let has_hosts = || self.limited_to_hosts().is_none_or(|own| has_hosts_of(own, data));
         self.certificate().is_some() || self.may_write(id) && has_hosts()

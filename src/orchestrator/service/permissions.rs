@@ -34,7 +34,7 @@ impl CallerPermissions {
         CallerPermissions::new(request.extensions().get::<Caller>().cloned())
     }
 
-    /// Replaces the password hashes in a rule that the caller may not see.
+    /// Replaces the secrets in a rule that the caller may not see.
     pub(super) fn hide(&self, rule: &mut proto::StoredRule) {
         hide(rule, |id, data| self.0.sees(id, data));
     }

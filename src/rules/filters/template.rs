@@ -93,6 +93,16 @@ pub(crate) fn has_named_value(template: &str) -> bool {
     parts.iter().any(TemplatePart::is_named_value)
 }
 
+/// Whether a text consists of placeholders and punctuation, such as `{scheme}://{host}`, and
+/// therefore holds no secret. `may_capture` says whether an unknown name is a captured group.
+pub(crate) fn has_only_placeholders(text: &str, may_capture: bool) -> bool {
+    let matching = RuleMatch { has_problems: may_capture, ..RuleMatch::default() };
+    let parts = parse(text, &matching).unwrap_or_default();
+
+    let is_word = |part: &TemplatePart| matches!(part, TemplatePart::Text(text) if text.contains(char::is_alphanumeric));
+    parts.iter().any(|part| !matches!(part, TemplatePart::Text(_))) && !parts.iter().any(is_word)
+}
+
 /// Fills a template with values of this request. Characters that a header cannot hold are
 /// percent-encoded.
 pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> Vec<u8> {

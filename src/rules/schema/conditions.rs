@@ -17,7 +17,7 @@ use tradewind_routing::matching::expression::RegexRefused;
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
-use crate::schema::{never_matches, text};
+use crate::schema::{hidden, never_matches, text};
 
 /// Reads the list of conditions under `key`, which may have at most `most` entries. Each entry is
 /// one alternative.
@@ -44,9 +44,11 @@ pub(crate) fn alternative(
     let is_new = state.is_new();
     let methods = section.read_list("methods", CONDITIONS, |text| method(text, is_new), findings);
 
-    let header_parsers = (header_name as fn(&str) -> _, text::header_value as fn(&str) -> _);
+    let header_value = |text: &str| hidden::read(text, state, text::header_value);
+    let header_parsers = (header_name as fn(&str) -> _, header_value);
     let headers = section.read_pairs("headers", CONDITIONS, "header", header_parsers, findings);
-    let query_parsers = (parameter_name as fn(&str) -> _, text::query_part as fn(&str) -> _);
+    let query_value = |text: &str| hidden::read(text, state, text::query_part);
+    let query_parsers = (parameter_name as fn(&str) -> _, query_value);
     let query = section.read_pairs("query", CONDITIONS, "parameter", query_parsers, findings);
 
     let scheme = section.read("scheme", text::client_scheme, findings);
@@ -156,11 +158,20 @@ fn text_condition(
     findings: &mut Findings,
 ) -> Option<TextCondition> {
     match section.choice(&["exact", "contains", "regex", "present"], findings)? {
-        "exact" => section.read("exact", compared_text, findings).map(TextCondition::Exact),
-        "contains" => section.read("contains", part_of_text, findings).map(TextCondition::Contains),
+        "exact" => {
+            let read = |text: &str| hidden::read(text, state, compared_text);
+            section.read("exact", read, findings).map(TextCondition::Exact)
+        }
+        "contains" => {
+            let read = |text: &str| hidden::read(text, state, part_of_text);
+            section.read("contains", read, findings).map(TextCondition::Contains)
+        }
         "regex" => {
             let size = |text: &str| expression::compiled_search_bytes(text, ignore_case);
-            let read = |text: &str| regex(text, state, size);
+            let read = |text: &str| {
+                hidden::check(text, state)?;
+                regex(text, state, size)
+            };
             section.read("regex", read, findings).map(TextCondition::Regex)
         }
         _ => {

@@ -8,6 +8,7 @@ pub(crate) mod conditions;
 pub mod descriptor;
 pub mod empty_list;
 pub(crate) mod empty_lists;
+pub(crate) mod hidden;
 pub(crate) mod hints;
 pub(crate) mod message;
 pub(crate) mod never_matches;

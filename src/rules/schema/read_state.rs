@@ -31,7 +31,7 @@ pub struct ReadState {
     pub empty_lists: Vec<EmptyList>,
     is_new: bool,
     is_in_store: bool,
-    allows_hidden_passwords: bool,
+    allows_hidden_secrets: bool,
     regex_bytes_in_rule: usize,
     regex_bytes: usize,
     trial_bytes: usize,
@@ -46,7 +46,7 @@ impl ReadState {
             empty_lists: Vec::new(),
             is_new: true,
             is_in_store: false,
-            allows_hidden_passwords: false,
+            allows_hidden_secrets: false,
             regex_bytes_in_rule: 0,
             regex_bytes: 0,
             trial_bytes: 0,
@@ -70,18 +70,18 @@ impl ReadState {
     }
 
     /// Creates the state for an accepted rule that a node or an orchestrator stores or shows.
-    /// Unlike `of_accepted_file`, it allows `…` in place of password hashes, which is what
-    /// read-only clients receive.
+    /// Unlike `of_accepted_file`, it allows `…` in place of secrets, which is what read-only
+    /// clients receive.
     pub(crate) fn of_accepted_rule() -> ReadState {
-        ReadState { allows_hidden_passwords: true, ..ReadState::of_stored_rule() }
+        ReadState { allows_hidden_secrets: true, ..ReadState::of_stored_rule() }
     }
 
     fn of_stored_rule() -> ReadState {
         ReadState { is_in_store: true, ..ReadState::of_accepted_file() }
     }
 
-    pub(crate) fn allows_hidden_passwords(&self) -> bool {
-        self.allows_hidden_passwords
+    pub(crate) fn allows_hidden_secrets(&self) -> bool {
+        self.allows_hidden_secrets
     }
 
     /// Runs `read` with a fresh state, to check a hint on an edited rule of `size` bytes. Returns

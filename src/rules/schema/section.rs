@@ -352,7 +352,7 @@ impl<'a> Section<'a> {
         key: &str,
         most: usize,
         what: &str,
-        (parse_name, parse_value): (Parser, Parser),
+        (parse_name, parse_value): (Parser, impl Fn(&str) -> Result<String, InvalidValue>),
         findings: &mut Findings,
     ) -> BTreeMap<String, String> {
         let mut pairs = BTreeMap::new();
@@ -378,7 +378,7 @@ impl<'a> Section<'a> {
         for (written_name, tree) in entries {
             let at = pointer_to(&at, written_name);
             let name = findings.take(&at, parse_name(written_name));
-            let value = parsed(tree, &|| at.clone(), parse_value, findings);
+            let value = parsed(tree, &|| at.clone(), &parse_value, findings);
             let (Some(name), Some(value)) = (name, value) else { continue };
 
             *written_name = name.clone();

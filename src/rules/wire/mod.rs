@@ -18,6 +18,7 @@ pub mod other_proxies;
 pub mod pools;
 pub mod port_claims;
 pub mod protection;
+pub mod quoted_secrets;
 pub mod readable_part;
 pub mod rollout_proto;
 pub mod schema;

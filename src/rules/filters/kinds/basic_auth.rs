@@ -36,7 +36,7 @@ fn read(
 ) -> Option<Filter> {
     let realm = settings.read("realm", non_blank_text, findings);
 
-    let user = if reading.state.allows_hidden_passwords() {
+    let user = if reading.state.allows_hidden_secrets() {
         passwords::read_shown_line
     } else if reading.state.is_new() {
         passwords::read_line

@@ -13,9 +13,10 @@ use tradewind_model::rule::{HeaderEdits, HeaderText, RequestValue, TemplatePart}
 
 use crate::filters::active::EditHead;
 use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
-use crate::filters::kind::RuleMatch;
+use crate::filters::kind::ReadContext;
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::template;
+use crate::schema::hidden::{self, HIDDEN};
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
@@ -24,11 +25,11 @@ use crate::schema::tree::Tree;
 /// Reads `set`, `add`, `remove` and `security`.
 pub(crate) fn read(
     settings: &mut Section<'_>,
-    matching: &RuleMatch,
+    reading: &ReadContext<'_>,
     findings: &mut Findings,
 ) -> HeaderEdits {
-    let set = edited_headers(settings, "set", matching, findings);
-    let add = edited_headers(settings, "add", matching, findings);
+    let set = edited_headers(settings, "set", reading, findings);
+    let add = edited_headers(settings, "add", reading, findings);
     let remove = settings.read_list("remove", HEADER_EDITS, header_name, findings);
 
     for (index, (name, _)) in set.iter().enumerate() {
@@ -66,7 +67,7 @@ pub(crate) fn fixed_headers(
 fn edited_headers(
     section: &mut Section<'_>,
     key: &str,
-    matching: &RuleMatch,
+    reading: &ReadContext<'_>,
     findings: &mut Findings,
 ) -> Vec<(String, HeaderText)> {
     let mut headers = Vec::new();
@@ -81,12 +82,20 @@ fn edited_headers(
         }
 
         let name = header.read("name", header_name, findings);
-        let value = header.read("value", text::header_value, findings).map(HeaderText::Fixed);
-        let parse = |text: &str| template::parse(text, matching);
-        let template = header.read("template", parse, findings);
+        let fixed = |text: &str| hidden::read(text, reading.state, text::header_value);
+        let value = header.read("value", fixed, findings).map(HeaderText::Fixed);
+        let template = header.read("template", |text| read_template(text, reading), findings);
         headers.extend(name.zip(value.or(template.map(HeaderText::Template))));
     }
     headers
+}
+
+fn read_template(text: &str, reading: &ReadContext<'_>) -> Result<Vec<TemplatePart>, InvalidValue> {
+    hidden::check(text, reading.state)?;
+    if text == HIDDEN {
+        return Ok(vec![TemplatePart::Text(HIDDEN.to_owned())]);
+    }
+    template::parse(text, reading.matching)
 }
 
 /// Returns the JSON pointer and the name of every edited header, including invalid names.

@@ -13,6 +13,7 @@ use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
 use tradewind_model::login::User;
 
 use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
+use crate::schema::hidden::HIDDEN;
 use crate::schema::problems::{InvalidValue, quoted};
 use crate::schema::section::Normal;
 
@@ -193,8 +194,6 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
     text
 }
 
-/// The placeholder for a hash that the reader of a rule may not see.
-pub(crate) const HIDDEN: &str = "…";
 const USAGE: &str = "generate an entry with: tradewind password NAME";
 const HASH_PREFIXES: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";

@@ -41,7 +41,7 @@ pub(super) fn read_edits(
     reading: &ReadContext<'_>,
     findings: &mut Findings,
 ) -> HeaderEdits {
-    let edits = header_edits::read(settings, reading.matching, findings);
+    let edits = header_edits::read(settings, reading, findings);
     if edits.security {
         let error = InvalidValue::new("security headers apply only to responses")
             .code(ProblemCode::Conflict);

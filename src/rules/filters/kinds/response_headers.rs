@@ -33,7 +33,7 @@ fn read(
     reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
-    let edits = header_edits::read(settings, reading.matching, findings);
+    let edits = header_edits::read(settings, reading, findings);
     Some(Filter::ResponseHeaders(edits))
 }
 

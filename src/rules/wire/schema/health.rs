@@ -8,7 +8,7 @@ use tradewind_model::rule::CheckOptions;
 use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe, Thresholds};
 
 use super::policies::deadline;
-use crate::filters::kinds::passwords::HIDDEN;
+use crate::schema::hidden;
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, show_duration};
 use crate::schema::read_state::ReadState;
@@ -44,7 +44,7 @@ fn check(
     let interval = section.read("interval", deadline, findings);
     let timeout = section.read("timeout", deadline, findings);
     let host = section.read("host", text::authority, findings);
-    let options = check_options(&mut section, findings);
+    let options = check_options(&mut section, state, findings);
     let thresholds = thresholds(&mut section, findings);
 
     if let Some(probe) = &probe {
@@ -55,9 +55,6 @@ fn check(
     if options.is_exclusive && lacks_role {
         let error = InvalidValue::new("only a role can be exclusive").code(ProblemCode::Conflict);
         findings.add(&section.pointer_to("exclusive"), error.hint("add selectsRole: true"));
-    }
-    if !state.allows_hidden_passwords() {
-        refuse_hidden_values(&section, &options, findings);
     }
 
     // Apply the defaults, and refuse a written timeout that exceeds the interval.
@@ -109,23 +106,16 @@ fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Find
     }
 }
 
-/// Refuses the placeholder `…`, so that writing back a rule with hidden secrets cannot replace the
-/// real values.
-fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &mut Findings) {
-    let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
-    for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {
-        if is_hidden {
-            let hint = "fetch the rule with a token that has write access, or set a new value";
-            findings
-                .add(&check.pointer_to(key), InvalidValue::new("the value is redacted").hint(hint));
-        }
-    }
-}
-
-fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOptions {
+fn check_options(
+    active: &mut Section<'_>,
+    state: &ReadState,
+    findings: &mut Findings,
+) -> CheckOptions {
     let port = active.whole("port", 1..=u16::MAX.into(), findings);
     let scheme = active.read("scheme", text::client_scheme, findings);
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
+    let sent_header = |text: &str| hidden::read(text, state, header_value);
+    let sent_text = |text: &str| hidden::read(text, state, dialogue_text);
 
     CheckOptions {
         port: port.and_then(|port| port.try_into().ok()),
@@ -135,10 +125,10 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
             "headers",
             CONDITIONS,
             "header",
-            (header_name, header_value),
+            (header_name, sent_header),
             findings,
         ),
-        send: active.read("send", dialogue_text, findings).unwrap_or_default(),
+        send: active.read("send", sent_text, findings).unwrap_or_default(),
         expect: active.read("expect", dialogue_text, findings).unwrap_or_default(),
         expect_body: active.read("expectBody", dialogue_text, findings).unwrap_or_default(),
         selects_role: active.flag("selectsRole", findings).unwrap_or_default(),
@@ -161,10 +151,6 @@ fn header_name(text: &str) -> Result<String, InvalidValue> {
 
 /// Reads the value of a check's header. Errors do not quote it, because it may be a secret.
 fn header_value(text: &str) -> Result<String, InvalidValue> {
-    if text == HIDDEN {
-        return Ok(HIDDEN.to_owned());
-    }
-
     text::bounded_value(text)?;
     text::header_value(text).map_err(|_| {
         InvalidValue::new(

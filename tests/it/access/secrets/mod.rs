@@ -1,8 +1,8 @@
 //! Plants secrets in a fleet, and searches every command, endpoint and log for them with each role.
 //!
-//! Password hashes are only shown to callers that may write their rule. Secrets that clients send
-//! are never shown. A new endpoint or command fails this test until `endpoints` or `commands` says
-//! how to call it.
+//! Password hashes and header values are only shown to callers that may write their rule. Secrets
+//! that clients send are never shown. A new endpoint or command fails this test until `endpoints` or
+//! `commands` says how to call it.
 
 mod commands;
 mod endpoints;
@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 
 use crate::harness::eventually;
-use planted::{CLIENT_SECRETS, HASHES, MISPLACED_HASH, Planted};
+use planted::{CLIENT_SECRETS, HASHES, MISPLACED_HASH, Planted, header_values};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ struct Searcher {
     name: &'static str,
     /// None for the node, which has a certificate, and for a caller without credentials.
     token: Option<String>,
-    sees_hashes: bool,
+    sees_rule_secrets: bool,
     outputs: Mutex<Vec<Arc<Output>>>,
 }
 
@@ -46,8 +46,8 @@ struct Output {
 }
 
 impl Searcher {
-    fn new(name: &'static str, token: Option<String>, sees_hashes: bool) -> Searcher {
-        Searcher { name, token, sees_hashes, outputs: Mutex::default() }
+    fn new(name: &'static str, token: Option<String>, sees_rule_secrets: bool) -> Searcher {
+        Searcher { name, token, sees_rule_secrets, outputs: Mutex::default() }
     }
 
     fn output(&self, source: String, awaited: &'static str) -> Arc<Output> {
@@ -118,21 +118,29 @@ fn secrets_never_leak_to_unauthorised_roles() {
 
     let tokens = people.iter().filter_map(|searcher| searcher.token.as_deref());
     let for_nobody: Vec<&str> = tokens.chain(CLIENT_SECRETS).chain([MISPLACED_HASH]).collect();
+    let rule_secrets = rule_secrets();
+    let for_writers: Vec<&str> = rule_secrets.iter().map(String::as_str).collect();
     let mut leaks = Vec::new();
     for searcher in &all {
-        let hashes = if searcher.sees_hashes { &[][..] } else { &HASHES };
-        for secret in for_nobody.iter().chain(hashes) {
+        let of_rules = if searcher.sees_rule_secrets { &[][..] } else { &for_writers };
+        for secret in for_nobody.iter().chain(of_rules) {
             let sources = searcher.sources_of(secret).into_iter();
             leaks.extend(sources.map(|source| format!("{}: {source}: {secret}", searcher.name)));
         }
     }
     for (name, log) in fleet.logs() {
         assert!(!log.is_empty(), "{name}");
-        let shown = for_nobody.iter().chain(&HASHES).filter(|secret| contains(&log, secret));
+        let shown = for_nobody.iter().chain(&for_writers).filter(|secret| contains(&log, secret));
         leaks.extend(shown.map(|secret| format!("the log of {name}: {secret}")));
     }
     assert!(leaks.is_empty(), "{}", leaks.join("\n"));
     people.iter().for_each(assert_is_shown_the_rest);
+}
+
+/// The password hashes and the header values of the planted rules.
+fn rule_secrets() -> Vec<String> {
+    let values = HASHES.into_iter().flat_map(header_values);
+    values.chain(HASHES.map(str::to_owned)).collect()
 }
 
 /// The search has reached the places of the secrets, and a role still gets what it needs there.
@@ -142,12 +150,15 @@ fn assert_is_shown_the_rest(searcher: &Searcher) {
         let is_found = sources.iter().any(|found| found.contains(source));
         assert!(is_found, "{} gets no {text} from {source}: {sources:#?}", searcher.name);
     };
-    let user = if searcher.sees_hashes { "anna:$apr1$" } else { "anna:…" };
+    let user = if searcher.sees_rule_secrets { "anna:$apr1$" } else { "anna:…" };
     for source in ["rule get wiki", "rule archived", "rule watch", "diff", "/v1/rules"] {
         is_shown(user, source);
+        is_shown("x-provider", source);
     }
-    for hash in HASHES.iter().filter(|_| searcher.sees_hashes) {
-        is_shown(hash, "");
+    if searcher.sees_rule_secrets {
+        for secret in rule_secrets() {
+            is_shown(&secret, "");
+        }
     }
     for source in ["check", "top", "/v1/traffic", "/v1/fleet"] {
         is_shown(planted::API_KEY_DIGEST, source);

@@ -1,6 +1,7 @@
 //! A fleet with a secret at each place where one can be.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::LazyLock;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::TIMEOUT;
 use crate::access::identity::Cluster;
 use crate::harness::{Process, eventually, free_ports, http_with};
 
-/// The hashes of rules, named by where they are.
+/// The hashes of rules, named by where they are. Each such rule also has `header_values`.
 pub const HASHES: [&str; 11] = [
     "$apr1$salt$InTheRuleInForce000000",
     "$apr1$salt$InAnEarlierVersion0000",
@@ -38,6 +39,9 @@ const BASIC: &str = "Basic YW5uYTpwYXNzd29yZC1vZi1hbm5h";
 /// What clients send.
 pub const CLIENT_SECRETS: [&str; 4] = [API_KEY, SESSION, QUERY, PASSWORD];
 
+/// The target of the protected rules. No client has their password, so it gets no request.
+static TARGET: LazyLock<TcpListener> = LazyLock::new(|| TcpListener::bind("127.0.0.1:0").unwrap());
+
 /// An orchestrator and two nodes; clients use `fra2`, which has a rules file.
 pub struct Planted {
     pub cluster: Cluster,
@@ -47,11 +51,29 @@ pub struct Planted {
     nodes: [Process; 2],
 }
 
-/// A rule for `ID.wiki.example` with a password.
+/// The header values in the rule with this hash: one that it sends, one for a group of targets, one
+/// that `access` compares, and one that `when` compares.
+pub fn header_values(hash: &str) -> [String; 4] {
+    let location = hash.rsplit('$').next().unwrap().to_ascii_lowercase();
+    ["sent", "group", "access", "when"].map(|kind| format!("{kind}-{location}"))
+}
+
+/// A rule for `ID.wiki.example` with a password and with keys in headers.
 fn protected(id: &str, hash: &str) -> Value {
-    let filters = json!([{ "basicAuth": { "users": [format!("anna:{hash}")] } }]);
+    let [sent, for_group, denied, exempt] = header_values(hash);
+    let filters = json!([
+        {
+            "basicAuth": { "users": [format!("anna:{hash}")] },
+            "when": [{ "not": [{ "headers": { "x-monitor": exempt } }] }],
+        },
+        { "access": { "deny": [{ "headerText": [{ "name": "x-client", "exact": denied }] }] } },
+        { "requestHeaders": { "set": [{ "name": "x-provider", "value": sent }] } },
+        { "groupHeaders": { "group": "a", "add": [{ "name": "x-plan", "value": for_group }] } },
+    ]);
     let matching = json!({ "hosts": [format!("{id}.wiki.example")] });
-    json!({ "id": id, "data": { "match": matching, "filters": filters, "respond": {} } })
+    let targets =
+        json!([{ "url": format!("http://{}", TARGET.local_addr().unwrap()), "group": "a" }]);
+    json!({ "id": id, "data": { "match": matching, "filters": filters, "targets": targets } })
 }
 
 /// A rule for `ID.example` with a rate limit.
@@ -98,7 +120,7 @@ impl Planted {
     fn write_rules(&self) {
         let [in_force, earlier, next, new, in_site, deleted, ..] = HASHES;
         let mut site = protected("site", in_site);
-        site["data"].as_object_mut().unwrap().remove("respond");
+        site["data"].as_object_mut().unwrap().remove("targets");
         site["data"]["site"] = json!({});
         site["data"]["match"]["hosts"] = json!(["wiki.wiki.example"]);
         let rules = json!([
