@@ -17,7 +17,7 @@ use crate::forward::messages::outgoing_head;
 use crate::forward::selection;
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::route_targets::RouteTargets;
-use crate::transport::fields::headers;
+use crate::transport::fields::{headers, relay_headers};
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]
@@ -66,11 +66,14 @@ impl KeyedRequest {
 
 /// Returns the headers that the target receives in a fetch. `Vary` is evaluated against them.
 pub(super) fn compared_fields(exchange: &Exchange) -> HeaderMap {
-    if exchange.client.node().is_some() {
-        exchange.parts.headers.clone()
-    } else {
-        outgoing_head::outgoing_fields(exchange)
+    if exchange.client.node().is_none() {
+        return outgoing_head::outgoing_fields(exchange);
     }
+
+    // Remove the headers between nodes, because `tradewind-key` would be taken for an API key.
+    let mut fields = exchange.parts.headers.clone();
+    relay_headers::remove_all(&mut fields);
+    fields
 }
 
 /// Returns the index of `target` in the rule, if it is a member of the set. For a target that has

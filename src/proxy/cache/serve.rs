@@ -451,9 +451,10 @@ impl<'r> CacheTransaction<'r> {
         let now = self.now();
         let freshness = head.terms.freshness;
 
-        // If the response does not suit this request, try again only if it reveals a new `Vary`.
+        // If the response does not suit this request, try again only if it reveals other headers
+        // by which responses vary.
         if !head.terms.suits(&self.request.terms(&self.fields)) {
-            if head.terms.variant.names() == self.vary.names() {
+            if head.terms.variant.is_selected_like(&self.vary) {
                 return Waited::Alone;
             }
             self.vary = head.terms.variant.clone();

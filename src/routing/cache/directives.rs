@@ -55,6 +55,13 @@ impl Directives {
         general
     }
 
+    /// Whether the target has marked the response as the same for all users.
+    pub(super) fn is_shared(&self) -> bool {
+        let is_marked =
+            self.public || self.s_maxage.is_some() || self.is_targeted && self.max_age.is_some();
+        is_marked && !self.private
+    }
+
     /// Parses one header. Also returns whether it is a valid RFC 9651 dictionary with values of the
     /// right types.
     fn parse(response: &HeaderMap, field: &HeaderName) -> (Directives, bool) {

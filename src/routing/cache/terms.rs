@@ -35,7 +35,7 @@ pub struct Terms {
     pub freshness: Freshness,
     /// The credentials that a request may have to receive the response.
     pub audience: Audience,
-    /// The values that a request must have in the headers named by `Vary`.
+    /// The values that a request must have in the headers named by `Vary`, and as API keys.
     pub variant: Variant,
     /// The tags by which the response can be purged.
     pub tags: Tags,
@@ -54,13 +54,11 @@ impl Terms {
     ) -> Result<Terms, Unstored> {
         let directives = Directives::of(response);
         check_response(&directives, status, response)?;
-        let variant = Variant::of(request.headers, response)?;
+        let is_shared = directives.is_shared();
+        let variant = Variant::of(request.headers, response, is_shared)?;
 
         // Decide for how long, and for which requests, the response is valid.
         let stated = stated_lifetime(&directives, response, timing.wall);
-        let is_shared = directives.public
-            || directives.s_maxage.is_some()
-            || directives.is_targeted && stated.is_some();
         let lasting = |lifetime| Freshness::new(&directives, lifetime, response, timing);
         let (freshness, audience) = match stated {
             Some(lifetime) if is_shared => (lasting(lifetime), Audience::Everyone),
@@ -101,6 +99,12 @@ impl Terms {
     pub fn suits(&self, request: &CacheRequest<'_>) -> bool {
         self.audience.includes(request.credentials) && self.variant.matches(request.headers)
     }
+}
+
+/// Whether a response is marked as shared: it has `public`, `s-maxage` or a lifetime in
+/// `CDN-Cache-Control`, and no `private`.
+pub fn is_shared(response: &HeaderMap) -> bool {
+    Directives::of(response).is_shared()
 }
 
 /// Checks for reasons against storing a response that are independent of its lifetime and its

@@ -1,5 +1,9 @@
 //! `Vary`: which request fields select a stored response (RFC 9111, section 4.1).
 //!
+//! A response that is not marked as shared also varies by the request's API keys, because targets
+//! that check such a key rarely name it in `Vary`. Treating keys as credentials instead would turn
+//! the cache off behind a CDN that sends a constant secret.
+//!
 //! A variant keeps only a digest of the values, so it has a fixed size and holds no credentials.
 
 use http::header::{
@@ -12,6 +16,9 @@ use super::unstored::Unstored;
 
 /// Maximum header names in one `Vary`. Each cache hit reads all of these headers.
 const MAX_NAMES: usize = 32;
+/// The endings of the names of headers that may hold an API key, such as `X-Api-Key`, `apikey` and
+/// `Private-Token`.
+const KEY_ENDINGS: [&str; 2] = ["key", "token"];
 /// The codings that `reduce_accept_encoding` keeps. In a bit set of codings, bit `n` is entry `n`.
 const CODINGS: [&str; 3] = ["zstd", "br", "gzip"];
 /// The `Accept-Encoding` value for each bit set of `CODINGS`.
@@ -22,6 +29,12 @@ const ACCEPTED: [&str; 8] =
 pub trait RequestFields {
     /// Calls `visit` with each line of the field, in order.
     fn values(&self, name: &HeaderName, visit: &mut dyn FnMut(&[u8]));
+
+    /// The names of the fields that may hold an API key, in any order. By default, there are none.
+    #[cfg_attr(not(doc), doc(hidden))]
+    fn api_key_names(&self) -> Vec<&HeaderName> {
+        Vec::new()
+    }
 }
 
 /// The request headers that a response varies on, and a digest of their values. The default matches
@@ -31,6 +44,8 @@ pub struct Variant {
     /// The names of the headers that the response varies on. Invariant: sorted, and without
     /// duplicates.
     names: Box<[HeaderName]>,
+    /// Whether the response also varies on the request's API keys, and on their absence.
+    varies_by_keys: bool,
     digest: [u8; 32],
 }
 
@@ -40,12 +55,18 @@ impl RequestFields for HeaderMap {
             visit(line.as_bytes());
         }
     }
+
+    fn api_key_names(&self) -> Vec<&HeaderName> {
+        let is_key = |name: &&HeaderName| KEY_ENDINGS.iter().any(|it| name.as_str().ends_with(it));
+        self.keys().filter(is_key).collect()
+    }
 }
 
 impl Variant {
     pub(super) fn of(
         request: &dyn RequestFields,
         response: &HeaderMap,
+        is_shared: bool,
     ) -> Result<Variant, Unstored> {
         let mut names = Vec::new();
         for member in members(response, &VARY) {
@@ -69,7 +90,8 @@ impl Variant {
         }
 
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
-        Ok(Variant { digest: digest(&names, request), names: names.into() })
+        let variant = Variant { names: names.into(), varies_by_keys: !is_shared, digest: [0; 32] };
+        Ok(Variant { digest: variant.digest_for(request), ..variant })
     }
 
     /// The fields that `Vary` names, and `Accept-Encoding` if the response is compressed.
@@ -77,20 +99,34 @@ impl Variant {
         &self.names
     }
 
-    /// The digest of the names and their values, which is zero without `Vary`.
+    /// Whether the response also varies on the request's API keys.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn varies_by_keys(&self) -> bool {
+        self.varies_by_keys
+    }
+
+    /// Whether both variants are selected by the same headers, whatever their values.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn is_selected_like(&self, other: &Variant) -> bool {
+        self.varies_by_keys == other.varies_by_keys && self.names == other.names
+    }
+
+    /// The digest of the names and their values, which is zero without `Vary` and API keys.
     pub fn digest(&self) -> &[u8; 32] {
         &self.digest
     }
 
     /// Whether `request` has this variant's values in the headers that the response varies on.
     pub fn matches(&self, request: &dyn RequestFields) -> bool {
-        self.names.is_empty() || self.digest == digest(&self.names, request)
+        self.digest == self.digest_for(request)
     }
 
-    /// Hashes `request`'s values for this variant's header names. A lookup computes this once for
-    /// all variants with the same names.
+    /// Hashes `request`'s values for the headers that select this variant. A lookup computes this
+    /// once for all variants that are selected alike.
     pub fn digest_for(&self, request: &dyn RequestFields) -> [u8; 32] {
-        digest(&self.names, request)
+        let mut keys = if self.varies_by_keys { request.api_key_names() } else { Vec::new() };
+        keys.sort_unstable_by_key(|name| name.as_str());
+        digest(&self.names, &keys, request)
     }
 }
 
@@ -140,8 +176,10 @@ fn has_field(request: &dyn RequestFields, name: &HeaderName) -> bool {
 
 /// Hashes the named request headers, ignoring line splits and spaces around commas. Headers cannot
 /// contain NUL or a line feed, so these bytes separate names and members unambiguously.
-fn digest(names: &[HeaderName], request: &dyn RequestFields) -> [u8; 32] {
-    if names.is_empty() {
+///
+/// The values of `keys` are not lists, so they are hashed exactly.
+fn digest(names: &[HeaderName], keys: &[&HeaderName], request: &dyn RequestFields) -> [u8; 32] {
+    if names.is_empty() && keys.is_empty() {
         return [0; 32];
     }
 
@@ -153,6 +191,12 @@ fn digest(names: &[HeaderName], request: &dyn RequestFields) -> [u8; 32] {
         } else {
             request.values(name, &mut |line| hash_line(&mut hasher, name, line));
         }
+        hasher.update(b"\0");
+    }
+
+    for name in keys {
+        hasher.update(b"\n").update(name.as_str().as_bytes()).update(b"\0");
+        request.values(name, &mut |line| _ = hasher.update(line).update(b"\n"));
         hasher.update(b"\0");
     }
 

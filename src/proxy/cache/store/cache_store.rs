@@ -182,9 +182,8 @@ impl CacheStore {
         }
 
         let entry = self.admit(ticket, key, new, None)?;
-        self.contents.insert(&entry, |other| {
-            other.terms.variant == entry.terms.variant && is_member(&other.target)
-        });
+        self.contents
+            .insert(&entry, |other| is_same_variant(other, &entry) && is_member(&other.target));
         Ok(entry)
     }
 
@@ -210,7 +209,7 @@ impl CacheStore {
 
         self.contents.insert(&entry, |other| {
             Arc::ptr_eq(&other.content, &old.content)
-                || other.terms.variant == entry.terms.variant && other.target == entry.target
+                || is_same_variant(other, &entry) && other.target == entry.target
         });
         Ok(entry)
     }
@@ -265,7 +264,7 @@ impl CacheStore {
         for member in members {
             let Terms { audience, variant, .. } = &member.entry.terms;
             let digest = match hashed {
-                Some((earlier, digest)) if earlier.names() == variant.names() => digest,
+                Some((earlier, digest)) if earlier.is_selected_like(variant) => digest,
                 _ => hashed.insert((variant, variant.digest_for(request.headers))).1,
             };
 
@@ -486,4 +485,10 @@ impl Default for CacheStore {
     fn default() -> CacheStore {
         CacheStore::new(64 << 20)
     }
+}
+
+/// Whether two entries were stored for the same header values. Only the digests are compared, so
+/// that an entry is also replaced when its response becomes shared or stops being shared.
+fn is_same_variant(one: &CacheEntry, other: &CacheEntry) -> bool {
+    one.terms.variant.digest() == other.terms.variant.digest()
 }

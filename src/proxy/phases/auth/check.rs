@@ -123,7 +123,17 @@ pub(crate) fn add_response_headers(exchange: &Exchange, response: &mut Response<
     }
 
     let identity = &exchange.added_headers;
-    if !identity.is_empty() && shared_caches::varies_by(identity, response.headers()) {
+    if !identity.is_empty() && shared_caches::varies_by(identity, response.headers())
+        || needs_credentials(exchange) && shared_caches::is_unmarked(response)
+    {
         shared_caches::make_private(response.headers_mut());
     }
+}
+
+/// Whether an authentication method that can make the response specific to one client applies.
+#[inline]
+fn needs_credentials(exchange: &Exchange) -> bool {
+    let Some(filters) = exchange.filters() else { return false };
+    !filters.auth.is_empty()
+        && filters.auth.applying(&exchange.input).any(AuthMethod::is_credential)
 }

@@ -1,6 +1,8 @@
 //! Keeps a response that is meant for one user out of shared caches, such as a CDN.
 
 use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, VARY};
+use http::{Response, StatusCode};
+use tradewind_routing::cache::terms;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::identity::Identity;
@@ -18,6 +20,21 @@ pub(super) fn varies_by(identity: &Identity, response: &HeaderMap) -> bool {
         let name = name.to_ascii_lowercase();
         identity.iter().any(|(set, _)| is_read_as(&name, set.as_str()))
     })
+}
+
+/// Whether a CDN might store a response that is not marked as shared. The CDN cannot see that a
+/// cookie, an API key or a certificate was checked, so it would serve it to anonymous clients.
+pub(super) fn is_unmarked<B>(response: &Response<B>) -> bool {
+    let fields = response.headers();
+
+    // A 304 without `Cache-Control` leaves the stored directives as they are (RFC 9111, section 3.2).
+    if response.status() == StatusCode::NOT_MODIFIED && !fields.contains_key(CACHE_CONTROL) {
+        return false;
+    }
+
+    let is_never_stored = headers::lists(fields, &CACHE_CONTROL, "no-store")
+        && !CDN_HEADERS.iter().any(|name| fields.contains_key(*name));
+    !is_never_stored && !terms::is_shared(fields)
 }
 
 /// Forbids shared caches to store the response. Browsers may still store it.

@@ -13,6 +13,7 @@ use tradewind_model::text::plural::plural;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::terms::CacheRequest;
+use tradewind_routing::cache::vary::Variant;
 use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
 
 use super::explanation::{Flow, StepResult, Trace};
@@ -187,7 +188,7 @@ fn explain_entries(
         trace.steps.push(request.step(source, text));
     }
     if !entries.is_empty() {
-        trace.steps.push(request.step(source, describe_variants(&entries)));
+        trace.steps.push(request.step(source, describe_variants(&entries, asked)));
     }
 
     // Find the entry that this request would use.
@@ -246,8 +247,9 @@ fn explain_last_resort(
     }
 }
 
-fn describe_variants(entries: &[Arc<CacheEntry>]) -> String {
-    let names = entries.iter().flat_map(|entry| entry.terms.variant.names());
+fn describe_variants(entries: &[Arc<CacheEntry>], asked: &CacheRequest<'_>) -> String {
+    let variants = || entries.iter().map(|entry| &entry.terms.variant);
+    let names = variants().flat_map(Variant::names);
     let mut names: Vec<&str> = names.map(HeaderName::as_str).collect();
     names.sort_unstable();
     names.dedup();
@@ -255,6 +257,16 @@ fn describe_variants(entries: &[Arc<CacheEntry>]) -> String {
     let mut text = format!("this node has {} for this cache key", plural(entries.len(), "variant"));
     if !names.is_empty() {
         text.push_str(&format!(", selected by {}", names.join(", ")));
+    }
+
+    // Mention API keys only if this request has one, or they may be why an entry does not match.
+    let has_keys = !asked.headers.api_key_names().is_empty();
+    let is_for_other_request = |variant: &Variant| !variant.matches(asked.headers);
+    if variants().any(|it| it.varies_by_keys() && (has_keys || is_for_other_request(it))) {
+        text.push_str(
+            "; a response that is not marked as shared is served only to requests with the same \
+             headers ending in `key` or `token`",
+        );
     }
     text
 }

@@ -35,6 +35,17 @@ fn explained(
 }
 
 #[test]
+fn explain_says_that_entry_needs_same_api_key() {
+    let proxy = CachingProxy::start();
+    proxy.miss("GET /", "x-api-key: anna\r\n", FRESH, "page");
+
+    let (action, text) = explained(&proxy, "GET", "/", "de");
+
+    assert_eq!(action, "targets");
+    assert!(text.contains("ending in `key` or `token`"), "{text}");
+}
+
+#[test]
 fn explain_shows_cache_entry_without_leaking_secrets() {
     let set = json!([{ "name": "x-api-key", "value": "secret" }]);
     let filters = json!([{ "cache": { "ignoreQuery": ["utm"] } }, { "requestHeaders": { "set": set } },

@@ -1,7 +1,9 @@
 //! The response cache in the path of a request.
 
+mod api_keys;
 mod bodies;
 mod cookies;
+mod downstream;
 mod explanations;
 mod fetches;
 mod hits;

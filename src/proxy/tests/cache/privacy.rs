@@ -69,6 +69,13 @@ fn cache_isolates_users_by_cookie_or_authorization() {
 }
 
 #[test]
+fn cache_isolates_users_by_api_key() {
+    let unchecked = |credentials| Scheme { filter: None, credentials, names_user: false };
+    check(&unchecked(|user| ("x-api-key", user.to_owned())));
+    check(&unchecked(|user| ("x-token", user.to_owned())));
+}
+
+#[test]
 fn cache_isolates_users_even_with_unlisted_session_cookie() {
     let credentials = |user: &str| ("cookie", format!("_ga=1; session={user}"));
     let scheme = Scheme { filter: None, credentials, names_user: false };
@@ -145,9 +152,15 @@ fn check_with(scheme: &Scheme, session_cookie: Option<&str>) {
         (select(vec!["anna", "bob", NOBODY]), select(vec!["GET", "GET", "HEAD"]), select(further));
     let rounds = prop::collection::vec(prop::collection::vec(visit, 1..4), 3..6);
     let markings = MARKINGS.len() - usize::from(!scheme.names_user && session_cookie.is_none());
+    let is_by_key = scheme.filter.is_none() && (scheme.credentials)(NOBODY).0.starts_with("x-");
     let pages = Cell::new(0);
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2) };
     for (marking, fields) in MARKINGS.iter().enumerate().take(markings) {
+        // A key that only the target checks is not a credential, so `public` alone shares a page.
+        if is_by_key && *fields == "cache-control: public" {
+            continue;
+        }
+
         let outcome = TestRunner::new(config.clone()).run(&rounds, |rounds| {
             let path = format!("/{marking}/{}", pages.replace(pages.get() + 1));
             // This round does not depend on chance: each user follows another one.

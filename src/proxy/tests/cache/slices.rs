@@ -55,10 +55,12 @@ fn answer(mut pending: PendingRequest, file: &Mutex<File>) {
         }
         (pending.field("authorization").map_or(file.version, |_| PRIVATE), file.length)
     };
+    // Each API key has its own content, although the validator is the same.
+    let key: u8 = pending.field("x-api-key").map_or(0, |key| key.parse().unwrap());
     let status = range.as_ref().map_or("200 OK".to_owned(), |it| {
         format!("206 Part\r\ncontent-range: bytes {}-{}/{length}", it.start, it.end - 1)
     });
-    let body = content(version, range.unwrap_or(0..length));
+    let body = content(version ^ key, range.unwrap_or(0..length));
     let validator = if file.lock().unwrap().is_weak {
         "last-modified: Mon, 01 Sep 2025 10:00:00 GMT\r\netag: W/"
     } else {
@@ -114,6 +116,17 @@ fn range_request_fetches_only_missing_slices() {
     proxy.store.apply(&[purge(PurgeScope::All)], proxy.inner.clock.now());
     proxy.store.sweep();
     assert_eq!(proxy.store.statistics().entries, 0);
+}
+
+#[test]
+fn slices_are_not_shared_between_api_keys() {
+    let (proxy, _file) = start(LENGTH);
+
+    for bytes in [MIB - 5..MIB + 5, 0..LENGTH] {
+        for (headers, key) in [("x-api-key: 1\r\n", 1), ("x-api-key: 2\r\n", 2), ("", 0)] {
+            assert!(get(&proxy, &bytes, headers).body == content(key, bytes.clone()), "{key}");
+        }
+    }
 }
 
 #[test]

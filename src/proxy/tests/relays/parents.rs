@@ -278,6 +278,29 @@ fn parent_cache_does_not_share_private_responses() {
 }
 
 #[test]
+fn parent_cache_shares_response_only_for_same_api_key() {
+    let (_origin, _parent, [first, second]) = fleet(&json!({}));
+
+    assert_eq!(statuses(&first.get("/", "x-api-key: a\r\n")).len(), 2);
+
+    assert_eq!(body(&second.get("/", "x-api-key: b\r\nx-version: 2\r\n")), "2");
+    assert_eq!(body(&second.get("/", "x-version: 3\r\n")), "3");
+    assert_eq!(body(&second.get("/", "x-api-key: a\r\nx-version: 4\r\n")), "1");
+}
+
+#[test]
+fn parent_cache_does_not_vary_by_hash_key() {
+    let (_origin, _parent, [first, second]) = fleet(&json!({
+        "balance": { "policy": "hash", "hash": { "cookie": "user" } },
+        "filters": [{ "cache": { "sessionCookies": ["none"] } }],
+    }));
+
+    first.get("/", "cookie: user=a\r\n");
+
+    assert_eq!(body(&second.get("/", "cookie: user=b\r\nx-version: 2\r\n")), "1");
+}
+
+#[test]
 fn cache_miss_skips_dead_parent() {
     let origin = Origin::start(scripted_response);
     let data = cached(origin.address, &json!({ "retry": { "attempts": 1 } }));

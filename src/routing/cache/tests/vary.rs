@@ -73,3 +73,39 @@ fn accept_encoding_is_normalised_before_forwarding() {
     reduce_accept_encoding(&mut without);
     assert!(without.is_empty());
 }
+
+#[test]
+fn unshared_response_varies_by_api_keys() {
+    for (first, second, is_same) in [
+        ("x-api-key: a", "x-api-key: a | x-other: 1", true),
+        ("x-api-key: a | x-token: b", "x-token: b | x-api-key: a", true),
+        ("x-api-key: a", "x-api-key: b", false),
+        ("x-api-key: a", "", false),
+        ("", "x-api-key: a", false),
+        ("", "x-api-key:", false),
+        ("apikey: a", "apikey: b", false),
+        ("x_api_key: a", "x_api_key: b", false),
+        ("private-token: a", "private-token: b", false),
+        ("x-api-key: a", "x-token: a", false),
+        ("x-api-key: a", "x-api-key: a | x-api-key: b", false),
+        ("x-api-key: a,b", "x-api-key: a, b", false),
+        ("x-keyboard: a", "x-keyboard: b", true),
+    ] {
+        for response in ["", "cc: max-age=9", "cc: max-age=9 | vary: accept-language"] {
+            let terms = decide(first, Some(9), 200, response).unwrap();
+
+            assert!(terms.suits(&request(&fields(first), None)));
+            assert_eq!(terms.suits(&request(&fields(second), None)), is_same, "{first}, {second}");
+        }
+    }
+}
+
+#[test]
+fn shared_response_ignores_api_keys() {
+    for response in ["cc: public", "cc: public, max-age=9", "cc: s-maxage=9", "cdn: max-age=9"] {
+        let terms = decide("x-api-key: a", Some(9), 200, response).unwrap();
+
+        assert!(terms.suits(&request(&fields("x-api-key: b"), None)), "{response}");
+        assert!(terms.suits(&request(&fields(""), None)), "{response}");
+    }
+}
