@@ -28,7 +28,7 @@ pub(crate) struct FleetArguments {
     #[arg(long, env = "TRADEWIND_ORCHESTRATOR", value_name = "URL|CLUSTER", value_delimiter = ',')]
     orchestrator: Vec<String>,
     /// A file containing a personal token or the shared cluster token
-    #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
+    #[arg(long, env = "TRADEWIND_TOKEN_FILE", overrides_with = "token_file")]
     pub(crate) token_file: Option<PathBuf>,
     /// The output format
     #[arg(short, long, value_enum, default_value_t)]
@@ -57,7 +57,7 @@ struct ClientFlags {
     #[command(flatten)]
     fleet: FleetArguments,
     /// Send the command to this node instead of the orchestrator: a peer port URL or a node name
-    #[arg(long, env = "TRADEWIND_NODE", add = completion::nodes())]
+    #[arg(long, env = "TRADEWIND_NODE", overrides_with = "node", add = completion::nodes())]
     node: Option<String>,
 }
 
@@ -164,24 +164,7 @@ impl FleetDestination {
     }
 }
 
-/// Formats a flag with a leading space, and quotes its value for a shell.
-fn flag(name: &str, value: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
-    if value.chars().all(is_plain) {
-        return format!(" --{name} {value}");
-    }
-    format!(" --{name} '{}'", value.replace('\'', r"'\''"))
-}
-
 impl FleetArguments {
-    /// Returns the flags that a suggested command needs to reach the same fleet. Each has a leading
-    /// space and is quoted for a shell.
-    pub(crate) fn destination_flags(&self) -> String {
-        let orchestrators = self.orchestrator.iter().map(|url| flag("orchestrator", url));
-        let token = self.token_file.iter().map(|path| flag("token-file", &path.to_string_lossy()));
-        orchestrators.chain(token).collect()
-    }
-
     pub(crate) async fn connect(&self) -> Result<OrchestratorClient, CommandFailure> {
         self.destination()?.connect().await
     }
@@ -405,13 +388,6 @@ impl ClientArguments {
             return Err(failure.next("tradewind status"));
         }
         Ok(nodes)
-    }
-
-    /// The flags with which a suggested command reaches the same node; empty without `--node`.
-    pub(crate) fn node_flags(&self) -> String {
-        let flags =
-            |node: &str| format!("{}{}", flag("node", node), self.fleet.destination_flags());
-        self.node.as_deref().map(flags).unwrap_or_default()
     }
 
     /// Whether `--node` is given and differs from `TRADEWIND_NODE`.

@@ -12,6 +12,7 @@ mod places;
 #[cfg(test)]
 mod reference;
 mod settings_file;
+mod suggestions;
 mod syntax_hints;
 mod values;
 mod variables;
@@ -44,12 +45,13 @@ use crate::lab::{bench, demo};
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     completion::answer_shell(Arguments::command);
+    suggestions::enable(Arguments::command);
     let variables = Variables::new(std::env::vars_os());
     let parsed = parse(std::env::args_os().collect(), &variables);
     match parsed.inspect(|it| warn_of_variables(&it.command, &variables)).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("{failure}");
+            eprintln!("{}", suggestions::addressed(&failure.to_string()));
             failure.code()
         }
     }

@@ -13,6 +13,7 @@ mod serve;
 mod several_orchestrators;
 mod shares;
 mod site_changes;
+mod suggestions;
 mod sync_prefix;
 mod targets;
 mod usability;

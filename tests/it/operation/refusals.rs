@@ -91,12 +91,13 @@ impl ShopFleet {
     fn run_command(&self, problem: &Value) -> String {
         let command = problem["command"].as_str().expect("the problem has a command");
         assert!(problem["next"].as_str().unwrap().ends_with(command), "{problem}");
-        self.tradewind(&command.split(' ').skip(1).collect::<Vec<_>>())
+        ok(&command.split(' ').skip(1).collect::<Vec<_>>())
     }
 
     /// Undoes a commit as its problem says. Afterwards clients are served and `check` passes.
     fn undo(&self, problem: &Value, expected_command: &str) {
-        assert_eq!(problem["command"], expected_command, "{problem}");
+        let expected = format!("{expected_command} --orchestrator {}", self.fleet.url());
+        assert_eq!(problem["command"], expected, "{problem}");
         self.run_command(problem);
         self.wait_until_healthy();
     }
@@ -139,7 +140,8 @@ fn check_blames_site_for_refusals_even_after_restart() {
         series.is_some_and(|series| series.iter().any(|rate| rate.as_f64() > Some(0.0)))
             && document["healthy"] == false
     });
-    assert_eq!(document["problems"][0]["command"], problem["command"]);
+    let command = document["problems"][0]["command"].as_str().unwrap();
+    assert_eq!(problem["command"], format!("{command} --orchestrator {}", shop.fleet.url()));
     assert_eq!(document["refusals"][0]["cause"], "access");
     assert_eq!(document["refusals"][0]["rule"], "office");
     let rules = document["rules"].as_array().unwrap();

@@ -39,7 +39,8 @@ fn check_blames_commit_for_failing_health_check() {
             .filter(|it| it.to_string().contains("no response within 200ms"))
     });
 
-    assert_eq!(problem["command"], "tradewind rule rollback shop --to 1", "{problem}");
+    let rollback = format!("tradewind rule rollback shop --to 1 --orchestrator {}", fleet.url());
+    assert_eq!(problem["command"], rollback, "{problem}");
     command(&fleet, &["rule", "rollback", "shop", "--to", "1"]);
     eventually(DEADLINE, "it is gone", || {
         visit(&fleet);
@@ -102,7 +103,8 @@ fn check_blames_commit_that_changed_pool() {
         visit(&fleet);
         problems(&fleet, "rule_fails").pop()
     });
-    assert_eq!(problem["command"], "tradewind rule rollback pods --to 1", "{problem}");
+    let rollback = format!("tradewind rule rollback pods --to 1 --orchestrator {}", fleet.url());
+    assert_eq!(problem["command"], rollback, "{problem}");
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn drain_during_outage_requires_node_with_write_permission() {
     let operator = cluster.file("anna", &cluster.ok(&["token", "anna", "--role", "operator"]));
     let drain = ["drain", "--region", "sin", "--force", "--token-file", &operator, "--node"];
     cluster.stop_orchestrator();
-    refused(&cluster, &[&drain[..], &[fra.peer.as_str()]].concat(), "--write tradewind.drain.`");
+    refused(&cluster, &[&drain[..], &[fra.peer.as_str()]].concat(), "--write 'tradewind.drain.' ");
     cluster.ok(&[&drain[..], &[sin.peer.as_str()]].concat());
     sin.wait_for("drained");
     cluster.start_orchestrator();

@@ -10,6 +10,7 @@ use tradewind_rules::schema::quantity::parse_duration;
 
 use super::uploads::{self, PutArguments, RemoveArguments};
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{CertificateList, CertificateRow, OrchestratorClient};
 use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
@@ -140,7 +141,7 @@ async fn wait(
     if format != Format::Table {
         output::print(format, &json!({ "certificates": ready, "ordered": names }), String::new)?;
     } else if !names.is_empty() {
-        say!("ordered: {}; see `tradewind certificate list`", names.join(", "));
+        say!("ordered: {}; see `{}`", names.join(", "), addressed("tradewind certificate list"));
     }
     Ok(())
 }
@@ -185,9 +186,10 @@ async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     });
     output::print(client.output, &value, || {
         if rows.is_empty() && uploads.is_empty() {
-            return "no certificates; add one with `tradewind certificate add NAME` or `tradewind \
-             certificate put FILE`"
-                .to_owned();
+            return addressed(
+                "no certificates; add one with `tradewind certificate add NAME` or `tradewind \
+             certificate put FILE`",
+            );
         }
 
         let time = |at: u64| if at == 0 { "-".to_owned() } else { output::time(at) };

@@ -5,6 +5,7 @@ use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{ForgottenGroup, OrchestratorClient};
 use crate::console::failure::CommandFailure;
 use crate::console::output;
@@ -34,10 +35,10 @@ pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), C
     let value = json!({ "group": group, "forgotten": forgotten, "connected": connected });
     output::print(client.output, &value, || {
         if connected == 0 {
-            return format!(
+            return addressed(&format!(
                 "removed group {group}, but its tokens are still valid; to revoke them, run: \
                  tradewind revoke --group {group} --force"
-            );
+            ));
         }
 
         let forgotten = plural(forgotten, "lost node");

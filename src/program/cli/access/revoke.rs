@@ -11,6 +11,7 @@ use tradewind_platform::identity::token_record::TokenState;
 use super::tokens;
 use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{Revoked, RevokedGroup, TokenRow};
 use crate::console::failure::CommandFailure;
 use crate::console::output;
@@ -58,11 +59,11 @@ pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), CommandFailur
         "tokens": tokens::json(&revoked.made),
     });
     output::print(client.output, &value, || {
-        output::lines(summary(name, &revoked)) + &made_tokens(name, &revoked.made)
+        addressed(&output::lines(summary(name, &revoked))) + &made_tokens(name, &revoked.made)
     })?;
 
     for warning in warnings(name, &revoked, *drain) {
-        eprintln!("warning: {warning}");
+        eprintln!("warning: {}", addressed(&warning));
     }
     Ok(())
 }

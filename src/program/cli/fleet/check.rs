@@ -9,9 +9,10 @@ use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::text::plural::plural;
 
 use super::node_table::is_lost;
-use super::problem_text::{journal_entry, problem_line};
+use super::problem_text::{journal_entry, problem_json, problem_line};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
+use crate::cli::suggestions::addressed;
 use crate::cli::values::{duration, rule_id};
 use crate::console::client::{FleetStatus, NodeStatus, OrchestratorClient};
 use crate::console::escape::one_line;
@@ -130,7 +131,7 @@ impl CheckArguments {
                 }
             }
             for notice in &fleet.notices {
-                say!("notice: {}", one_line(notice));
+                say!("notice: {}", one_line(&addressed(notice)));
             }
         }
 
@@ -243,7 +244,7 @@ impl CheckArguments {
         if !self.includes(problem) {
             return Ok(());
         }
-        output::print_event(self.client.fleet.output, &problem.with_nulls(), || {
+        output::print_event(self.client.fleet.output, &problem_json(problem), || {
             journal_entry(problem)
         })
     }
@@ -255,8 +256,8 @@ fn document(fleet: &FleetStatus) -> Value {
     json!({
         "nodes": fleet.nodes.iter().filter(|node| !is_lost(node)).count(),
         "problems": Value::from_iter(errors.map(|problem| problem.text.as_str())),
-        "notices": fleet.notices,
-        "details": Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls)),
+        "notices": Value::from_iter(fleet.notices.iter().map(|notice| addressed(notice))),
+        "details": Value::from_iter(fleet.problems.iter().map(problem_json)),
     })
 }
 

@@ -15,6 +15,7 @@ use tradewind_control::wire::fleet::region_drain::RegionStates;
 use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_rules::wire::version::RuleVersion;
 
@@ -23,6 +24,7 @@ use super::nodes;
 use crate::cli::rules::apply::print_written;
 use crate::cli::rules::commit::{CommitOptions, Wait, commit};
 use crate::cli::rules::differences::HeldRules;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{ClientWrite, FleetStatus, OrchestratorClient};
 use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
@@ -115,9 +117,9 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
         let effect = ": its `ready` rules now return 503, and keep-alive connections will close \
                       within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
-        let flags = subject.client.node_flags();
-        say!("to see the remaining traffic, run: tradewind status{flags}");
-        say!("to undo this, run: tradewind undrain --region {region}{flags}");
+        let undo = SuggestedCommand::new("undrain").option("--region", region);
+        say!("to see the remaining traffic, run: {}", addressed("tradewind status"));
+        say!("to undo this, run: {}", addressed(&undo.to_string()));
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
 
+use crate::cli::suggestions::addressed;
 use crate::console::output;
 use crate::console::propagation::span;
 
@@ -20,7 +21,9 @@ pub(super) fn text(status: &StatusDocument) -> String {
 
     let facts = facts.iter().filter(|(_, value)| !value.is_empty());
     let facts = facts.map(|(name, value)| format!("{name:15}{value}"));
-    output::lines(facts.chain(problems(status).iter().map(|it| format!("warning: {it}"))))
+    output::lines(
+        facts.chain(problems(status).iter().map(|it| format!("warning: {}", addressed(it)))),
+    )
 }
 
 fn state(status: &StatusDocument) -> &'static str {

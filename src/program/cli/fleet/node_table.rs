@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::cli::suggestions::addressed;
 use crate::console::client::{NodeStatus, Report};
 use crate::console::output;
 use crate::console::propagation::{ago, span};
@@ -64,7 +65,7 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
         "alarm": report.alarm,
         "state": node.state,
         "detail": node.detail,
-        "next": node.next,
+        "next": addressed(&node.next),
         "programVersion": node.program_version,
         "ruleFormat": node.rule_format,
         "relayAddress": node.relay_address,

@@ -4,10 +4,12 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
 use crate::console::output;
@@ -48,9 +50,10 @@ pub(crate) async fn drain(
         if !draining {
             return format!("{name} is in service");
         }
+        let undo = addressed(&SuggestedCommand::new("undrain").operand(name).to_string());
         format!(
             "{name} is out of service{lasting}: its readiness probe fails, but it keeps serving \
-             requests; to undo this, run: tradewind undrain {name}"
+             requests; to undo this, run: {undo}"
         )
     })
 }

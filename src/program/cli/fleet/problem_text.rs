@@ -1,7 +1,9 @@
 //! Formats problems for `check` and `status`. Text from nodes and rules cannot inject line breaks.
 
+use serde_json::Value;
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 
+use crate::cli::suggestions::addressed;
 use crate::console::escape::one_line;
 use crate::console::output::time;
 
@@ -21,7 +23,7 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     if let Some(next) = &problem.next
         && problem.ended.is_none()
     {
-        text.push_str(&format!("\n  next: {}", one_line(next)));
+        text.push_str(&format!("\n  next: {}", one_line(&addressed(next))));
     }
     if problem.is_error() && !problem.is_urgent() && problem.silence.is_none() {
         text.push_str("\n  not urgent");
@@ -34,6 +36,17 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     }
 
     text
+}
+
+/// Returns the JSON of a problem, in which the next step names this command's destination.
+pub(super) fn problem_json(problem: &ProblemEntry) -> Value {
+    let mut entry = problem.with_nulls();
+    for key in ["next", "command"] {
+        if let Some(Value::String(advice)) = entry.get_mut(key) {
+            *advice = addressed(advice);
+        }
+    }
+    entry
 }
 
 /// Formats a problem below a heading with its times, severity and id.

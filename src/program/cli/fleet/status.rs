@@ -2,15 +2,15 @@
 
 use clap::Args;
 use serde_json::{Value, json};
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::peer::json::status::StatusDocument;
 
 use super::node_status;
 use super::node_table::{self, is_summarised};
-use super::problem_text::problem_line;
+use super::problem_text::{problem_json, problem_line};
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
+use crate::cli::suggestions::addressed;
 use crate::console::client::FleetStatus;
 use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
@@ -69,7 +69,7 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CommandFai
         "fenced": fleet.fenced,
         "nodes": Value::from_iter(fleet.nodes.iter().map(node_table::row_json)),
         "groups": fleet.groups,
-        "problems": Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls)),
+        "problems": Value::from_iter(fleet.problems.iter().map(problem_json)),
         "drainedRegions": drained_regions,
     });
     output::print(client.fleet.output, &value, || fleet_text(&fleet, *all || name.is_some()))
@@ -106,7 +106,7 @@ fn fleet_text(fleet: &FleetStatus, all: bool) -> String {
         text.push_str(&format!(" of epoch {}", fleet.epoch));
     }
     if !fleet.fenced.is_empty() {
-        text.push_str(&format!("\nFENCED: {}", one_line(&fleet.fenced)));
+        text.push_str(&format!("\nFENCED: {}", one_line(&addressed(&fleet.fenced))));
     }
 
     for problem in fleet.problems.iter().filter(|it| it.part_of.is_none()) {

@@ -13,6 +13,7 @@ use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::rule_files::{ParsedFiles, warn};
 use super::site_effects::SiteEffects;
 use super::{empty_lists, forbidden_targets, never_matching, rule_folders, traffic_shares};
+use crate::cli::suggestions::addressed;
 use crate::console::client::ClientWrite;
 use crate::console::confirm::confirm;
 use crate::console::failure::CommandFailure;
@@ -134,7 +135,7 @@ fn confirm_deletions(
     }
     if gone.len() > MAX_LISTED_DELETIONS {
         eprintln!(
-            "and {} more; run `tradewind diff --prune` for the full list",
+            "and {} more; repeat the command with --dry-run for the full list",
             gone.len() - MAX_LISTED_DELETIONS
         );
     }
@@ -194,7 +195,7 @@ pub(crate) fn print_written(response: &Value, format: Format) -> Result<(), Comm
     for (id, one) in response["results"].as_object().into_iter().flatten() {
         let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
         for warning in warnings {
-            eprintln!("warning: {id}: {warning}");
+            eprintln!("warning: {id}: {}", addressed(warning));
         }
     }
 

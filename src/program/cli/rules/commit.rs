@@ -10,6 +10,7 @@ use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{
     AppliedCommit, AwaitedRules, ClientWrite, OrchestratorClient, Propagation, Staging, Started,
 };
@@ -80,7 +81,10 @@ pub(crate) async fn commit(
                 result = ended;
             }
             None if format == Format::Table => {
-                say!("to follow its progress, run: tradewind rollout status {id}")
+                say!(
+                    "to follow its progress, run: {}",
+                    addressed(&format!("tradewind rollout status {id}"))
+                )
             }
             None => {}
         }
@@ -115,7 +119,7 @@ pub(super) fn print_applied(applied: &AppliedCommit, format: Format) -> Result<(
 fn print_warnings(applied: &AppliedCommit) {
     for rule in &applied.rules {
         for warning in &rule.warnings {
-            eprintln!("warning: {}: {warning}", rule.id);
+            eprintln!("warning: {}: {}", rule.id, addressed(warning));
         }
     }
 }

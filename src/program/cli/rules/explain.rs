@@ -17,6 +17,7 @@ use super::arguments::ExplainArguments;
 use super::pools;
 use crate::cli::json::{encode, or_dash};
 use crate::cli::places;
+use crate::cli::suggestions::addressed;
 use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
 use crate::console::http::read;
@@ -73,7 +74,13 @@ fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
 
     let mut remarks = if is_forwarded { site_settings(explained) } else { Vec::new() };
     remarks.extend(other_remarks(explained, status));
-    paragraphs.push(remarks.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n"));
+    paragraphs.push(
+        remarks
+            .iter()
+            .map(|line| one_line(&addressed(line)).into_owned())
+            .collect::<Vec<_>>()
+            .join("\n"),
+    );
 
     paragraphs.retain(|paragraph| !paragraph.is_empty());
     paragraphs.join("\n\n")
@@ -82,7 +89,7 @@ fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
 fn verdict_text(verdict: &VerdictEntry) -> String {
     let text = one_line(&verdict.text).into_owned();
     match &verdict.next {
-        Some(next) => format!("{text}\n  next: {}", one_line(next)),
+        Some(next) => format!("{text}\n  next: {}", one_line(&addressed(next))),
         None => text,
     }
 }
@@ -291,10 +298,10 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
     lines.extend(protecting.map(|id| format!("access restrictions from {id} also apply")));
 
     if explained.status.is_none() {
-        lines.push(format!(
+        lines.push(addressed(&format!(
             "note: this node runs an older release that omits authentication and rate limits from \
              this output; to see them, run `tradewind rule get {rule} --effective`"
-        ));
+        )));
     }
 
     lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n")

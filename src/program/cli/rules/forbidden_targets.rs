@@ -6,6 +6,7 @@ use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::rule::Target;
 use tradewind_rules::wire::document::ParsedRule;
 
+use crate::cli::suggestions::addressed;
 use crate::console::client::OrchestratorClient;
 use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
@@ -41,7 +42,7 @@ pub(super) async fn check_after(
         forbidden.iter().filter(|it| local.iter().any(|rule| it.concerns_rule(rule.id.as_str())))
     {
         let next = problem.next.as_deref().unwrap_or_default();
-        eprintln!("warning: {}; {}", one_line(&problem.text), one_line(next));
+        eprintln!("warning: {}; {}", one_line(&problem.text), one_line(&addressed(next)));
     }
 
     let is_unusable = |rule: &&&ParsedRule| {

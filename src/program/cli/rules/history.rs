@@ -183,7 +183,7 @@ pub(super) async fn roll_back(
     } else if to.is_none()
         && let Some(version) = version_of_new_rule(&versions)
     {
-        offer_deletion(id, version, arguments)?;
+        offer_deletion(id, version)?;
         ClientWrite { expected: Some(version), ..ClientWrite::new(rule, None) }
     } else {
         let write = rollback(rule, versions, to)?;
@@ -216,19 +216,14 @@ fn version_of_new_rule(versions: &[FetchedRule]) -> Option<u64> {
 }
 
 /// Asks whether to delete a new rule. Without a terminal, fails and suggests `rule delete`.
-fn offer_deletion(
-    id: &str,
-    version: u64,
-    arguments: &FleetArguments,
-) -> Result<(), CommandFailure> {
+fn offer_deletion(id: &str, version: u64) -> Result<(), CommandFailure> {
     let cause = format!("rule {id} is new, so it has no earlier version");
     if can_ask() {
         return ask(&format!("The {cause}. Delete it?"));
     }
 
-    let flags = arguments.destination_flags();
     Err(CommandFailure::failed(format!("{cause}; delete the rule to undo the change"))
-        .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
+        .next(format!("tradewind rule delete {id} --if-version {version}")))
 }
 
 /// Builds the write that restores an earlier version. `versions` is ordered newest first.

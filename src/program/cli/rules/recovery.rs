@@ -15,6 +15,7 @@ use super::commit::print_applied;
 use super::history::stored_rule_json;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::client::{RecoverRequest, Recovery, position};
 use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
@@ -125,7 +126,8 @@ fn say_recovered(rules: u64, at: Position, left: Position) {
 
 fn say_details(archived: u64, failures: &[(String, String)]) {
     if archived > 0 {
-        say!("archived {}; see: tradewind rule archived", plural(archived, "conflicting version"));
+        let list = addressed("tradewind rule archived");
+        say!("archived {}; see: {list}", plural(archived, "conflicting version"));
     }
 
     let failures =

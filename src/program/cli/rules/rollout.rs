@@ -7,6 +7,7 @@ use super::rollout_stats::{rollout_json, stats_rows};
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
+use crate::cli::suggestions::addressed;
 use crate::console::client::RolloutStatus;
 use crate::console::failure::CommandFailure;
 use crate::console::output;
@@ -58,7 +59,7 @@ async fn control(
     let connected = client.connect_to_write().await?.with_note(note.note());
     let (revision, warnings) = connected.control_rollout(name, action).await?;
     for warning in &warnings {
-        eprintln!("warning: {warning}");
+        eprintln!("warning: {}", addressed(warning));
     }
 
     let value = json!({ "name": name, "outcome": done, "revision": revision });
@@ -104,6 +105,6 @@ fn status_row(rollout: &RolloutStatus) -> Vec<String> {
         rollout.state.clone(),
         stage,
         nodes,
-        rollout.detail.clone(),
+        addressed(&rollout.detail),
     ]
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 use tradewind_model::text::plural::plural;
 
 use super::rollout_stats::rollout_json;
+use crate::cli::suggestions::addressed;
 use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 use crate::console::output::{Format, say};
@@ -74,7 +75,7 @@ pub(super) async fn wait(
             has_explained = false;
         }
         if format == Format::Table && rollout.unclear && !has_explained {
-            say!("rollout {id}   waiting   {}   {}", rollout.stage, rollout.detail);
+            say!("rollout {id}   waiting   {}   {}", rollout.stage, addressed(&rollout.detail));
         }
         has_explained = rollout.unclear;
 

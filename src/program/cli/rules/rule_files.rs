@@ -11,6 +11,7 @@ use std::sync::Arc;
 use clap::Args;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::file_text;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::schema::empty_list::EmptyList;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
@@ -242,7 +243,8 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
     let next = match proxy.translation() {
         None => {
             let file = if name == "standard input" { "-" } else { name };
-            format!("to convert it, run: tradewind import {file} > rules.yaml")
+            let import = SuggestedCommand::new("import").operand(file);
+            format!("to convert it, run: {import} > {}", unused_file_name())
         }
         Some(translation) => format!(
             "rewrite it as rules: {translation}. See \
@@ -250,6 +252,17 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
         ),
     };
     CommandFailure::configuration(cause).next(next)
+}
+
+/// Finds a name for a new rules file in the current directory. A shell would empty an existing file.
+fn unused_file_name() -> String {
+    let mut name = "rules.yaml".to_owned();
+    let mut number = 1;
+    while Path::new(&name).symlink_metadata().is_ok() {
+        number += 1;
+        name = format!("rules-{number}.yaml");
+    }
+    name
 }
 
 impl ParsedFiles {

@@ -10,6 +10,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::version::RuleVersion;
 
+use crate::cli::suggestions::addressed;
 use crate::console::output::{Format, say};
 
 /// The maximum number of hosts, and of rules, that are listed for a site.
@@ -71,7 +72,8 @@ impl SiteEffects {
         for (id, _) in self.after.iter().filter(|(_, effect)| effect.rules.is_empty()) {
             eprintln!(
                 "warning: {id}: this site does not apply to any rule; check its `match.hosts` and \
-                 `nodes` against your rules (see `tradewind rule list`)"
+                 `nodes` against your rules (see `{}`)",
+                addressed("tradewind rule list")
             );
         }
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_node::rules_file::WatchedFile;
 use tradewind_orchestrator::{AcmeSettings, certifiable_name};
 use tradewind_rules::schema::read_state::IsStored;
@@ -37,12 +38,11 @@ impl RuleSource {
         }
         if let Some(directory) = file.as_ref().filter(|path| path.is_dir()) {
             let directory = directory.display();
+            let apply = SuggestedCommand::new("apply").operand(&directory);
             return Err(CommandFailure::configuration(format!(
                 "--rules {directory} is a directory"
             ))
-            .next(format!(
-                "pass a single file, or run `tradewind apply {directory}` after startup"
-            )));
+            .next(format!("pass a single file, or run `{apply}` after startup")));
         }
 
         let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
