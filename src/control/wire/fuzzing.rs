@@ -84,7 +84,11 @@ fn check_new_rule(parsed: &ParsedRule) {
 
     let yaml = rule_to_yaml(id, data).expect("a rule can be shown");
     let again = rules_from_yaml_or_json(&yaml).unwrap_or_else(|why| panic!("{why}: {yaml}"));
-    assert_eq!(again, [ParsedRule { version: None, ..parsed.clone() }], "{yaml}");
+    assert_eq!(
+        again,
+        [ParsedRule { version: None, expected_version: None, ..parsed.clone() }],
+        "{yaml}"
+    );
 
     let message = rule_to_proto(id, data).expect("a rule can be shown");
     let again = rule_from_proto(message).unwrap_or_else(|why| panic!("{why}"));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use prost::Message;
 use serde_json::json;
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::moment::millis;
@@ -22,6 +23,8 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
+/// The pattern that matches the host of every marker.
+pub const MARKER_HOSTS: &str = "*.owner.invalid";
 /// The prefix that turns the owner marker's host into the heartbeat marker's host.
 const HEARTBEAT_HOST: &str = "heartbeat.";
 const NAME_LABEL: &str = "sync/source";
@@ -89,6 +92,13 @@ pub fn read_markers(ledger: &Ledger, prefix: &str) -> Markers {
         proto::RuleData::decode(&record.body.data()?[..]).ok()
     };
     markers(data(Marker::Owner), data(Marker::Heartbeat))
+}
+
+/// Returns the prefix that a rule marks as owned by `sync`, if the rule is an owner's marker.
+pub fn owned_prefix<'i>(id: &'i RuleId, data: &[u8]) -> Option<&'i str> {
+    let prefix = Marker::Owner.prefix(id).filter(|prefix| !prefix.is_empty())?;
+    marked_source(&proto::RuleData::decode(data).ok()?)?;
+    Some(prefix)
 }
 
 fn markers(owner: Option<proto::RuleData>, heartbeat: Option<proto::RuleData>) -> Markers {

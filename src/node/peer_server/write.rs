@@ -260,12 +260,12 @@ fn refused_hosts(server: &PeerState, writes: &[OverrideWrite], caller: &Caller) 
 }
 
 fn override_write(parsed: ParsedRule) -> OverrideWrite {
-    let ParsedRule { id, data, version, .. } = parsed;
+    let ParsedRule { id, data, version, expected_version, .. } = parsed;
     OverrideWrite {
         id,
         body: Body::Live(data),
         version,
-        expected: Expected::Anything,
+        expected: expected_version.map_or(Expected::Anything, |it| Expected::Version(it, None)),
         requires: Vec::new(),
     }
 }
@@ -389,15 +389,18 @@ async fn write(
     mut writes: Vec<OverrideWrite>,
     options: &WriteOptions,
 ) -> Result<Made, WriteFailure> {
-    // Turn the request's condition into an expected version for each rule.
+    // Turn the request's condition into an expected version for each rule. It takes precedence over
+    // `expectedVersion` in the body.
     let set = server.view.load().status.rule_set.clone();
-    for write in &mut writes {
-        let current = set.effective(&write.id);
-        let expected = options.condition.expected(current.as_ref());
-        write.expected = expected.ok_or_else(|| {
-            let current = current.map(|rule| rule.version);
-            refusal(&WriteRefused::Precondition(write.id.clone(), current))
-        })?;
+    if options.condition != WriteCondition::Nothing {
+        for write in &mut writes {
+            let current = set.effective(&write.id);
+            let expected = options.condition.expected(current.as_ref());
+            write.expected = expected.ok_or_else(|| {
+                let current = current.map(|rule| rule.version);
+                refusal(&WriteRefused::Precondition(write.id.clone(), current))
+            })?;
+        }
     }
 
     // Refuse a version that is too low, unless this may be the retry of a successful write.

@@ -44,6 +44,9 @@ pub struct ParsedRule {
     pub data: Bytes,
     /// The rule's version, if the input states one, as `GET /v1/configuration` does.
     pub version: Option<Version>,
+    /// The version that the rule must have for a write to succeed, if the input states one, as the
+    /// output of `get` does.
+    pub expected_version: Option<Version>,
 }
 
 /// Reads all rules of a text. It may have one or more documents, or a list. It may also be the
@@ -388,16 +391,20 @@ fn read_entry(
             section.read("id", text::rule_id, findings)
         }
     };
-    let version = section
-        .tree("version")
-        .and_then(|tree| findings.take(&section.pointer_to("version"), read_version(tree)));
+    let mut version_under = |key: &'static str| {
+        section
+            .tree(key)
+            .and_then(|tree| findings.take(&section.pointer_to(key), read_version(tree)))
+    };
+    let version = version_under("version");
+    let expected_version = version_under(EXPECTED_VERSION);
 
     section.require("data", findings);
     let at = section.pointer_to("data");
     let data = section.tree_mut("data")?;
     let parsed = read_parts(id, data, at, state, findings)?;
     state.empty_lists.extend(EmptyList::all(&parsed.id, data));
-    Some(ParsedRule { version, ..parsed })
+    Some(ParsedRule { version, expected_version, ..parsed })
 }
 
 fn read_rule(id: &str, mut data: Tree, state: &mut ReadState) -> Result<ParsedRule, Problems> {
@@ -457,7 +464,7 @@ fn parse_parts(
 
     let id = id?;
     check_drain_id(&id, &rule.action, &at, findings);
-    Some(ParsedRule { id, rule, data, version: None })
+    Some(ParsedRule { id, rule, data, version: None, expected_version: None })
 }
 
 fn read_version(tree: &Tree) -> Result<Version, InvalidValue> {
@@ -506,9 +513,13 @@ fn no_rule(error: impl std::fmt::Display) -> Problems {
 /// The fields that hold regular expressions.
 const REGEX_FIELDS: [&str; 2] = ["regex", "hostRegex"];
 
+/// The key that holds the precondition of a write.
+pub const EXPECTED_VERSION: &str = "expectedVersion";
+
 /// The metadata keys that commands and nodes print beside a rule's data.
-pub(crate) const METADATA_KEYS: [&str; 11] = [
+pub(crate) const METADATA_KEYS: [&str; 12] = [
     "version",
+    EXPECTED_VERSION,
     "revision",
     "changedMs",
     "retired",

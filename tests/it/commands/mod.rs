@@ -7,6 +7,7 @@ mod documents;
 mod explain;
 mod later_fields;
 mod maintenance;
+mod other_writers;
 mod pipelines;
 mod rule_changes;
 mod serve;

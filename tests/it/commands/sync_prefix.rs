@@ -35,7 +35,6 @@ fn sync_deletes_only_rules_with_its_prefix() {
     orchestrator.wait_for_rules("a-", &["api", "sync.owner", "web"]);
     let web_version = orchestrator.versions("a-")["web"];
 
-    orchestrator.write_rule("a-manual");
     daemon.set_containers(&["web"]);
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
     assert_eq!(orchestrator.versions("a-")["web"], web_version, "an equal rule is not written");

@@ -12,7 +12,9 @@ use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::rule_files::{ParsedFiles, warn};
 use super::site_effects::SiteEffects;
-use super::{empty_lists, forbidden_targets, never_matching, rule_folders, traffic_shares};
+use super::{
+    empty_lists, forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares,
+};
 use crate::cli::suggestions::addressed;
 use crate::console::client::ClientWrite;
 use crate::console::confirm::confirm;
@@ -21,12 +23,16 @@ use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
-    let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;
+    let ParsedFiles { mut rules, empty_lists, folders, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
         return Err(CommandFailure::usage("the input contains no rules"));
     }
-    if arguments.if_version.is_some() && rules.len() != 1 {
-        return Err(CommandFailure::usage("--if-version requires exactly one rule"));
+    if arguments.if_version.is_some() {
+        let [rule] = &mut rules[..] else {
+            return Err(CommandFailure::usage("--if-version requires exactly one rule"));
+        };
+        // The flag takes precedence over the file.
+        rule.expected_version = None;
     }
     warn(&rules);
 
@@ -57,8 +63,9 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
 
+    let expected = other_writers::check_at_orchestrator(&client, &rules).await?;
     let put = |rule: &ParsedRule| ClientWrite {
-        expected: arguments.if_version,
+        expected: arguments.if_version.or(expected.get(&rule.id).copied()),
         ..ClientWrite::new(rule.id.clone(), Some(rule.data.clone()))
     };
     let mut writes: Vec<ClientWrite> = rules.iter().map(put).collect();
@@ -150,13 +157,19 @@ async fn apply_at(
     rules: &[ParsedRule],
     arguments: &ApplyArguments,
 ) -> Result<(), CommandFailure> {
-    // Build the request.
+    let held = HeldRules::of_node(node).await?;
+    let expected = other_writers::check(rules, &held)?;
+
+    // Build the request. Nodes of every release treat the current `version` as a precondition.
     let mut body = Map::new();
     for rule in rules {
-        let data = rule_data_to_json(&rule.data)
+        let mut entry = rule_data_to_json(&rule.data)
             .map(|data| json!({ "data": data }))
             .map_err(|problems| CommandFailure::configuration(problems.to_string()))?;
-        body.insert(rule.id.to_string(), data);
+        if let Some(version) = expected.get(&rule.id) {
+            entry["version"] = (*version).into();
+        }
+        body.insert(rule.id.to_string(), entry);
     }
 
     let query = if arguments.dry_run { "?dry_run=true" } else { "" };
@@ -168,20 +181,20 @@ async fn apply_at(
     // Show how the written sites affect the node's rules.
     let format = arguments.what.client.fleet.output;
     if has_sites(rules) {
-        let effects = HeldRules::of_node(node).await?.site_effects(rules, &[]);
+        let effects = held.site_effects(rules, &[]);
         effects.warn();
         effects.print(format);
     }
 
     if !arguments.dry_run && rules.iter().any(has_groups) {
-        print_shares(&HeldRules::of_node(node).await?, rules);
+        print_shares(&held, rules);
     }
 
     // Send the request. After a dry run, show what would change.
     let response = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));
-        let differences = HeldRules::of_node(node).await?.changed_by(rules);
+        let differences = held.changed_by(rules);
         for difference in &differences {
             print_difference(difference, NOT_IN_FILES);
         }

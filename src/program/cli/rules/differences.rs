@@ -19,6 +19,7 @@ use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::yaml::to_yaml;
 
+use super::other_writers::{self, SyncPrefixes};
 use super::rule_files::{ParsedFiles, RulePaths};
 use super::site_effects::SiteEffects;
 use super::{
@@ -71,6 +72,8 @@ pub(crate) struct HeldRules {
 struct HeldRule {
     version: u64,
     data: Bytes,
+    /// The new version during a rollout, while `data` is the old one.
+    next: Option<Bytes>,
     /// When the rule was created. Nodes do not report this time.
     created: Option<WallTime>,
 }
@@ -127,7 +130,12 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
 
     let all = plural(rules.len() + gone.len(), "rule");
     let failure = CommandFailure::not_met(format!("differences in {} of {all}", differences.len()));
-    Err(failure.next(arguments.apply_command(&paths, !gone.is_empty())))
+    Err(match other_writers::check(&rules, &held) {
+        Ok(_) => failure.next(arguments.apply_command(&paths, !gone.is_empty())),
+        Err(refusal) => failure
+            .evidence(format!("`apply` would refuse these rules:\n{}", refusal.reason()))
+            .next(refusal.next_step().unwrap_or_default()),
+    })
 }
 
 impl DiffArguments {
@@ -200,7 +208,8 @@ impl HeldRules {
             }
             if let Some(data) = rule.data {
                 let created = Some(WallTime(rule.created_ms));
-                held.rules.insert(id, HeldRule { version: rule.version, data, created });
+                let next = rule.rollout.map(|rollout| rollout.next);
+                held.rules.insert(id, HeldRule { version: rule.version, data, next, created });
             }
         }
         held
@@ -215,7 +224,10 @@ impl HeldRules {
             let Some(version) = entry["version"].as_u64() else { continue };
             match rule_data_from_json(id, &entry["data"]) {
                 Ok(ParsedRule { id, data, .. }) => {
-                    held.rules.insert(id, HeldRule { version, data, created: None });
+                    let next = entry["rollout"].get("data");
+                    let next = next
+                        .and_then(|next| Some(rule_data_from_json(id.as_str(), next).ok()?.data));
+                    held.rules.insert(id, HeldRule { version, data, next, created: None });
                 }
                 Err(_) => held.later.extend(RuleId::parse(id).map(|id| (id, version))),
             }
@@ -227,19 +239,33 @@ impl HeldRules {
         self.rules.iter().map(|(id, held)| (id, &held.data))
     }
 
+    pub(super) fn version(&self, id: &RuleId) -> Option<u64> {
+        self.rules.get(id).map(|held| held.version).or_else(|| self.later.get(id).copied())
+    }
+
+    /// Whether a rule equals the version that was written last.
+    pub(super) fn is_newest(&self, rule: &ParsedRule) -> bool {
+        let Some(held) = self.rules.get(&rule.id) else { return false };
+        let newest = held.next.as_ref().unwrap_or(&held.data);
+        !self.later.contains_key(&rule.id) && *newest == rule.data
+    }
+
     /// Returns the deletions of `--prune`: one for each rule that is not in the files, conditional
     /// on its current version.
     ///
     /// The rules of `drain` and `maintenance on` are kept, because a deployment must not send clients
-    /// back to a drained region or a closed host.
+    /// back to a drained region or a closed host. So are the rules of `sync`, unless `--prefix` is
+    /// its prefix.
     pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<ClientWrite> {
         if !prune.prune {
             return Vec::new();
         }
 
         let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
+        let owners = SyncPrefixes::of(self.iter());
         let held = self.rules.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
         held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
+            .filter(|(id, _)| owners.owning(id).is_none_or(|prefix| prefix == prune.prefix))
             .filter(|(id, held)| !maintenance::is_of_command(id.as_str(), &held.data))
             .map(|(id, held)| ClientWrite {
                 expected: Some(held.version),
@@ -252,7 +278,7 @@ impl HeldRules {
     pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
         let changed = rules.iter().filter_map(|rule| match self.rules.get(&rule.id) {
             _ if self.later.contains_key(&rule.id) => Some(self.difference_from_later(rule)),
-            Some(held) if held.data == rule.data => None,
+            Some(held) if *held.compared_with(Some(&rule.data)) == rule.data => None,
             Some(held) if is_hidden(&held.data) => self.visible_difference(rule),
             _ => Some(self.difference(&rule.id, Some(&rule.data))),
         });
@@ -292,7 +318,22 @@ impl HeldRules {
     }
 
     pub(super) fn difference(&self, id: &RuleId, after: Option<&Bytes>) -> Value {
-        difference(id, self.rules.get(id).map(|held| (held.version, &held.data)), after)
+        difference(
+            id,
+            self.rules.get(id).map(|held| (held.version, held.compared_with(after))),
+            after,
+        )
+    }
+}
+
+impl HeldRule {
+    /// The data that a write of `after` replaces. Writing the old version of a rollout is a change,
+    /// because it removes the new version.
+    fn compared_with(&self, after: Option<&Bytes>) -> &Bytes {
+        match &self.next {
+            Some(next) if after == Some(&self.data) => next,
+            _ => &self.data,
+        }
     }
 }
 

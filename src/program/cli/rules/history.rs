@@ -16,6 +16,7 @@ use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, Wait, commit};
 use super::differences::HeldRules;
+use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
@@ -195,6 +196,8 @@ pub(super) async fn roll_back(
         }
         write
     };
+
+    SyncPrefixes::fetch(&client).await?.warn([&write.id].into_iter());
 
     // If the rule is or was a site, show the effects on other rules before the commit.
     let writes = [write];

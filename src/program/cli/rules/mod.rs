@@ -12,6 +12,7 @@ pub(super) mod history;
 mod lost_protection;
 pub(super) mod maintenance;
 pub(super) mod never_matching;
+mod other_writers;
 pub(super) mod pools;
 pub(super) mod recovery;
 mod references;

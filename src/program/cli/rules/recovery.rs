@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::text::plural::plural;
 use tradewind_orchestrator::offline_admin;
@@ -13,6 +14,7 @@ use tradewind_platform::telemetry::logs;
 
 use super::commit::print_applied;
 use super::history::stored_rule_json;
+use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
@@ -219,8 +221,10 @@ pub(super) async fn restore(
     note: &WriteArguments,
     client: &FleetArguments,
 ) -> Result<(), CommandFailure> {
-    let applied =
-        client.connect_to_write().await?.with_note(note.note()).restore(id, number).await?;
+    let connected = client.connect_to_write().await?.with_note(note.note());
+    SyncPrefixes::fetch(&connected).await?.warn(RuleId::parse(id).iter());
+
+    let applied = connected.restore(id, number).await?;
     print_applied(&applied, client.output)
 }
 

@@ -15,6 +15,7 @@ use tradewind_rules::wire::version::RuleVersion;
 use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::{difference, print_difference};
 use super::history::{newest_data, settled};
+use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
@@ -91,6 +92,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
 
     // Build the writes, and show what they would change.
     let writes = writes(&changed, &held, before)?;
+    SyncPrefixes::fetch(&client).await?.warn(writes.iter().map(|write| &write.id));
     let differences = writes.iter().map(|write| {
         let held = held.get(write.id.as_str());
         let held = held.and_then(|held| Some((held.version, newest_data(held)?)));

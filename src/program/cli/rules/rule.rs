@@ -8,13 +8,17 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_routing::matching::table::{Route, Table};
-use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
+use tradewind_rules::wire::document::{
+    EXPECTED_VERSION, decode_rule_data, rule_data_to_json, rule_to_yaml,
+};
 use tradewind_rules::wire::pools::is_same_route;
 use tradewind_rules::wire::yaml::to_yaml;
 
 use super::arguments::{GetArguments, RuleCommand};
 use super::commit::print_applied;
+use super::differences::HeldRules;
 use super::history::{self, stored_rule_json};
+use super::other_writers::SyncPrefixes;
 use super::{delete, pools, recovery, sites};
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::{ClientArguments, FleetArguments};
@@ -74,6 +78,12 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
         let mut entry = entry.map_err(suggest_list)?;
         check_complete_at_node(&arguments.id, &entry)?;
         entry["id"] = Value::from(arguments.id.clone());
+        // A rule of the node's file has no version that a write could check.
+        if entry["origin"] != "file"
+            && let Some(version) = entry["version"].as_u64()
+        {
+            entry[EXPECTED_VERSION] = version.into();
+        }
         return output::print(format, &entry, || {
             to_yaml(&entry).unwrap_or_else(|_| entry.to_string())
         });
@@ -91,14 +101,23 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
     };
     rule.check_complete()?;
 
-    output::print(format, &stored_rule_json(&rule), || {
+    // A copy of the current version knows that version, so that applying it cannot undo a later
+    // change. An earlier version is fetched in order to replace the current one.
+    let mut value = stored_rule_json(&rule);
+    let mut precondition = String::new();
+    if version.is_none() {
+        value[EXPECTED_VERSION] = rule.version.into();
+        precondition = format!("{EXPECTED_VERSION}: {}\n", rule.version);
+    }
+
+    output::print(format, &value, || {
         // The output is a rule document, so that it can be saved, edited and applied.
         let id = RuleId::parse(&rule.id);
         let text = id.zip(rule.data.as_ref()).map(|(id, data)| rule_to_yaml(&id, data));
         let text = text.and_then(Result::ok).unwrap_or_else(|| "(retired)\n".to_string());
         let rollout = rule.rollout.as_ref().map(|rollout| rollout_comment(&rule, rollout));
         let rollout = rollout.unwrap_or_default();
-        format!("# v{}, revision {}\n{rollout}{text}", rule.version, rule.revision)
+        format!("# v{}, revision {}\n{rollout}{precondition}{text}", rule.version, rule.revision)
     })
 }
 
@@ -237,7 +256,10 @@ async fn rename(
     let held = client.get(old.as_str()).await?;
     held.check_complete()?;
 
-    let users = super::references::renamed(&client.list("").await?, &old, &new)?;
+    let all = client.list("").await?;
+    let users = super::references::renamed(&all, &old, &new)?;
+    let written = [&old, &new].into_iter().chain(users.iter().map(|write| &write.id));
+    SyncPrefixes::of(HeldRules::of_listed(all).iter()).refuse(written)?;
 
     let put = ClientWrite {
         expected: Some(0),

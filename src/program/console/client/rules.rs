@@ -206,6 +206,15 @@ impl OrchestratorClient {
         self.list_selected(prefix_request(prefix)).await
     }
 
+    /// Lists at least the live rules whose hosts overlap `host`. An older orchestrator lists all.
+    pub(crate) async fn list_for_host(
+        &self,
+        host: &str,
+    ) -> Result<Vec<FetchedRule>, CommandFailure> {
+        self.list_selected(proto::ListRulesRequest { host: host.to_owned(), ..Default::default() })
+            .await
+    }
+
     async fn list_selected(
         &self,
         selection: proto::ListRulesRequest,

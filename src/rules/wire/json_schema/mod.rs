@@ -66,7 +66,7 @@ fn entry(keys: &[&str]) -> Value {
         "if": { "required": ["overlay"], "not": { "required": ["data"] } },
         "else": {
             "required": keys,
-            "patternProperties": { "^version$": { "type": "integer", "minimum": 1 } },
+            "patternProperties": { "^(version|expectedVersion)$": { "type": "integer", "minimum": 1 } },
         },
     })
 }
