@@ -175,8 +175,7 @@ impl Finding {
             findings.extend(Finding::each(&nodes, |nodes| {
                 let names = Vec::from_iter(nodes.iter().map(|node| node.as_str()));
                 let text = format!("{}: {}", named(&names, "nodes"), warning.text);
-                Finding::new(severity, kind, text, &*warning.next)
-                    .with_nodes(nodes.iter().copied())
+                Finding::new(severity, kind, text, &*warning.next).with_nodes(nodes.iter().copied())
             }));
         }
         findings

@@ -92,9 +92,7 @@ impl ActiveFilters {
     /// is read as an identity, because the client's value has been removed.
     pub fn effective_key(&self, key: &DispatchKey) -> DispatchKey {
         match key {
-            DispatchKey::Header(name) if self.reserves(name) => {
-                DispatchKey::Identity(name.clone())
-            }
+            DispatchKey::Header(name) if self.reserves(name) => DispatchKey::Identity(name.clone()),
             _ => key.clone(),
         }
     }

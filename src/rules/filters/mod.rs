@@ -49,7 +49,7 @@ pub use self::filter_input::FilterInput;
 pub(crate) use self::kind::{AllowedIn, Inheritance, ReadContext, RuleMatch, WithPassthrough};
 pub use self::kind::{FilterEffect, FilterKind, KeptBySync};
 pub use self::kinds::KINDS;
-pub use self::kinds::access::{has_unconditional_allow, only_denied, reason as access_reason};
+pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 pub use self::mirror::Mirror;

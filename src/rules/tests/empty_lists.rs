@@ -6,12 +6,11 @@ use prost::Message;
 use serde_json::json;
 use tradewind_proto::v1 as proto;
 
-use crate::filters::has_unconditional_allow;
 use crate::schema::problems::Problems;
 use crate::schema::read_state::ReadState;
 use crate::wire::document::{
     ParsedRule, decode_rule_data, read_file, rule_data_from_json, rule_from_proto, rule_to_proto,
-    rule_to_yaml,
+    rule_to_yaml, unsafe_settings,
 };
 
 /// Settings in which `@` stands for a list or a map whose omission widens the rule, each with the
@@ -136,9 +135,7 @@ fn stored_allow_entry_without_condition_stays_valid() {
 
 #[test]
 fn only_allow_entry_without_condition_is_unsafe() {
-    let is_unsafe = |rule: &ParsedRule| {
-        has_unconditional_allow(&proto::RuleData::decode(&rule.data[..]).unwrap())
-    };
+    let is_unsafe = |rule: &ParsedRule| !unsafe_settings(&rule.data).is_empty();
     let settings = "filters: [{ access: { allow: [{ scheme: http }], deny: [{}] } }]";
     let conditional = read(settings, &mut ReadState::of_new_rules()).unwrap().remove(0);
 

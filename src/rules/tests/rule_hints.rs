@@ -52,7 +52,7 @@ fn hint_expands_bare_value_into_mapping() {
         cors: shop.example => cors: { origins: ['https://shop.example'] }
         cors: true => cors: { origins: ['https://shop.example.com'] }
         basicAuth: ['anna:$2y$10$a'] => basicAuth: { users: ['anna:$2y$10$a'] }
-        jwt: 'https://a.example/keys' => jwt: { keysUrl: 'https://a.example/keys' }
+        jwt: 'https://a.example/keys' => jwt: { «keysUrl: 'https://a.example/keys'», issuer: a }
         errors: [{ statuses: [404], html: a }] => \
             errors: { pages: [{ statuses: [404], html: a }] }",
     );
@@ -166,7 +166,7 @@ fn hint_translates_settings_of_other_proxies() {
         rateLimit: { rate: 1/s, key: $a } => rateLimit: { rate: 1/s, «key: { header: x-api-key }» }
         forwardAuth: { address: 'http://a' } => forwardAuth: { «rule: login, path: /oauth2/auth» }
         forwardAuth: 'http://a' => forwardAuth: { rule: login, path: /oauth2/auth }
-        jwt: { secret: a } => jwt: { «keysUrl: 'https://id.example.com/keys'» }
+        jwt: { secret: a } => jwt: { «keysUrl: 'https://id.example.com/keys'», issuer: a }
         errors: { service: a } => errors: { «pages: [{ statuses: [5xx], html: Sorry }]» }
         addPrefix: { prefix: /api } => rewrite: { pathTemplate: '/api{path}' }
         headers: { a: b } => responseHeaders: { set: [{ name: x-edge, value: eu }] }

@@ -6,7 +6,6 @@ use http::StatusCode;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
-use tradewind_proto::v1 as proto;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_routing::matching::protection::evidence;
@@ -101,16 +100,12 @@ fn refuse_unconditional_entries(settings: &Section<'_>, findings: &mut Findings)
         if matches!(entry, Tree::Map(conditions) if conditions.iter().all(excludes_nothing)) {
             let error = InvalidValue::new("has no condition, so it would allow every request");
             let hint = "add a condition, or omit `allow` to allow all requests that are not denied";
-            findings.add(&format!("{}/{index}", settings.pointer_to("allow")), error.hint(hint));
+            findings.add(
+                &format!("{}/{index}", settings.pointer_to("allow")),
+                error.code(ProblemCode::Unsafe).hint(hint),
+            );
         }
     }
-}
-
-/// Whether a stored rule has an entry of `allow` without a condition, which admits every request.
-/// Such a rule keeps running, but its next change is refused.
-pub fn has_unconditional_allow(data: &proto::RuleData) -> bool {
-    let filters = data.filters.iter().filter_map(|filter| filter.access.as_ref());
-    filters.flat_map(|access| &access.allow).any(|entry| *entry == proto::Alternative::default())
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
