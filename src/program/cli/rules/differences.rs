@@ -7,6 +7,9 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_control::wire::rules::maintenance;
+use tradewind_control::wire::rules::safety::write_check::{
+    ExistingRules, Hosts, Sort, check_write,
+};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::readiness::is_drain_rule_id;
@@ -27,6 +30,7 @@ use super::{
 };
 use crate::cli::connection::ClientArguments;
 use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
+use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
@@ -106,6 +110,10 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     if let Some(conflict) = PortConflict::of_write(&writes, claims) {
         eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
     }
+    let hazards = check_write(&writes, &held);
+    for (id, warning) in hazards.iter().flatten() {
+        eprintln!("warning: {id}: {}", one_line(warning));
+    }
 
     // Print the differences, and fail if there are any.
     let format = arguments.what.client.fleet.output;
@@ -130,12 +138,26 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
 
     let all = plural(rules.len() + gone.len(), "rule");
     let failure = CommandFailure::not_met(format!("differences in {} of {all}", differences.len()));
-    Err(match other_writers::check(&rules, &held) {
+    let checked = hazards.map_err(|why| {
+        CommandFailure::configuration(why.to_string()).next("change the rules as described above")
+    });
+    Err(match checked.and_then(|_| other_writers::check(&rules, &held)) {
         Ok(_) => failure.next(arguments.apply_command(&paths, !gone.is_empty())),
         Err(refusal) => failure
             .evidence(format!("`apply` would refuse these rules:\n{}", refusal.reason()))
             .next(refusal.next_step().unwrap_or_default()),
     })
+}
+
+impl ExistingRules for HeldRules {
+    fn existing(&self, id: &RuleId) -> Option<(WallTime, Bytes)> {
+        let HeldRule { data, next, created, .. } = self.rules.get(id)?;
+        Some((created.unwrap_or_default(), next.as_ref().unwrap_or(data).clone()))
+    }
+
+    fn sharing_hosts(&self, _: Sort, _: &Hosts<'_>) -> BTreeSet<RuleId> {
+        self.rules.keys().cloned().collect()
+    }
 }
 
 impl DiffArguments {
