@@ -226,6 +226,10 @@ fn action_cell(data: &Value) -> String {
         };
     }
 
+    if list(&data["targets"]).is_empty() && data["pool"].is_null() {
+        return "dispatch".to_owned();
+    }
+
     let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
     first_and_count(&Vec::from_iter(targets.iter().map(String::as_str)))
 }
