@@ -42,6 +42,7 @@ struct SimulatedSync {
     choices: Choices,
     inherited: InheritedRules,
     lacked_config_map: bool,
+    has_fresh_rules: bool,
     rules: BTreeMap<RuleId, Bytes>,
 }
 
@@ -88,6 +89,7 @@ impl SimulatedSync {
             choices,
             inherited: InheritedRules::default(),
             lacked_config_map: false,
+            has_fresh_rules: false,
             rules: BTreeMap::new(),
         }
     }
@@ -119,6 +121,7 @@ impl SimulatedSync {
         let document =
             |(id, data): (&RuleId, &Bytes)| (id.to_string(), rule_data_to_json(data).unwrap());
         self.cluster.published = published("k-", self.rules.iter().map(document).collect());
+        self.has_fresh_rules = true;
     }
 
     fn restart(&mut self) {
@@ -136,6 +139,10 @@ impl SimulatedSync {
     fn update(&mut self) -> Import {
         let import = outcome(&self.cluster, &self.choices, "k-").import;
         let lacks = import.input.lacks_nginx_config_map;
+        if import.input.closes_new_routes && !self.has_fresh_rules {
+            self.read_published();
+            return self.update();
+        }
         if std::mem::replace(&mut self.lacked_config_map, lacks) != lacks {
             self.read_published();
             return self.update();
@@ -156,6 +163,7 @@ impl SimulatedSync {
         let held: Vec<FetchedRule> = self.rules.iter().map(stored).collect();
         let kept = self.inherited.preserve(&import.input, &Vec::from_iter(&held), &mut wanted);
         self.rules = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
+        self.has_fresh_rules = false;
         import
     }
 
@@ -240,7 +248,8 @@ fn random_edits_never_expose_protected_or_deleted_paths() {
                 assert_eq!(rule.is_empty(), !is_routed, "{context}");
                 let is_protected = rule.contains(OFFICE) || is_closed(&rule);
                 assert!(is_protected || !is_routed || !covered.contains(&name), "{context}");
-                assert!(!is_closed(&rule) || is_named && !is_exact, "{context}");
+                let is_forbidden = sim.cluster.unreadable.contains("ConfigMap");
+                assert!(!is_closed(&rule) || is_forbidden || is_named && !is_exact, "{context}");
             }
         }
     }
@@ -266,6 +275,34 @@ fn unread_config_map_blocks_only_new_paths() {
     sim.cluster.put(config_map("ingress-nginx-controller", &json!({})));
     sim.update();
     assert!(["/jobs", "/payroll"].iter().all(|path| !sim.rule_for("hr", path).contains("access")));
+}
+
+#[test]
+fn forbidden_config_map_closes_new_hosts_and_paths() {
+    for has_copy in [false, true] {
+        let mut sim = SimulatedSync::new(false);
+        sim.set_paths("hr", &["/payroll"]);
+        sim.update();
+        let config_maps: Vec<AnyObject> = sim.cluster.of_kind("ConfigMap").cloned().collect();
+        sim.lose_config_map(true);
+        if !has_copy {
+            sim.upgrade();
+        }
+
+        sim.set_paths("hr", &["/jobs", "/payroll"]);
+        sim.set_paths("wiki", &["/"]);
+        sim.set_pod("10.0.0.7");
+        sim.update();
+
+        assert!(is_closed(&sim.rule_for("hr", "/jobs")));
+        assert!(is_closed(&sim.rule_for("wiki", "/")));
+        let old = sim.rule_for("hr", "/payroll");
+        assert!(old.contains(OFFICE) && old.contains("10.0.0.7") && !is_closed(&old), "{old}");
+
+        ObjectChange::Listed("ConfigMap", config_maps).apply(&mut sim.cluster);
+        sim.update();
+        assert!(!is_closed(&sim.rule_for("wiki", "/")));
+    }
 }
 
 #[test]
