@@ -100,9 +100,9 @@ pub(crate) struct NodeArguments {
     /// Control traffic is not encrypted, so use this only on a trusted network
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// How nodes authenticate to each other with the shared token. `signed` only signs requests;
-    /// `compatible` also sends the token itself to nodes that do not
-    /// support signatures [default: compatible, with a notice once all nodes accept signatures]
+    /// How nodes authenticate to each other with the shared token. `signed` also refuses digests
+    /// that are not signed; `compatible` sends the token itself to any peer that refuses
+    /// signatures [default: send only signatures, and accept the token too]
     #[arg(long, env = "TRADEWIND_PEER_AUTH", value_name = "compatible|signed")]
     pub(crate) peer_auth: Option<PeerAuth>,
 }
