@@ -15,7 +15,11 @@ fn copying_identity() -> Value {
 }
 
 fn per_user(rate: &str, only_for: Value) -> Value {
-    json!({ "rateLimit": { "rate": rate, "key": { "identity": "remote-user" }, "onlyFor": only_for } })
+    let mut limit = json!({ "rate": rate, "key": { "identity": "remote-user" } });
+    if only_for != json!({}) {
+        limit["onlyFor"] = only_for;
+    }
+    json!({ "rateLimit": limit })
 }
 
 /// Sends six requests, each with another forged identity, and counts those that pass.

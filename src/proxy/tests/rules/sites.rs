@@ -20,7 +20,10 @@ fn put(proxy: &mut TestProxy, id: &str, data: &Value) {
 }
 
 fn site(hosts: &[&str], more: &Value) -> Value {
-    let mut data = json!({ "match": { "hosts": hosts }, "site": {} });
+    let mut data = json!({ "site": {} });
+    if !hosts.is_empty() {
+        data["match"] = json!({ "hosts": hosts });
+    }
     for (key, value) in more.as_object().unwrap() {
         data[key] = value.clone();
     }
