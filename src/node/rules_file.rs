@@ -34,6 +34,7 @@ use tradewind_platform::ticks;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::read_file;
 use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::quoted_secrets::without_secrets;
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::blocking::run_blocking;
@@ -185,7 +186,7 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
             state = ReadState::of_accepted_file();
             read_file(text, &files, &mut state).inspect(|_| {
                 tracing::warn!(
-                    %problems,
+                    problems = %without_secrets(&problems, text),
                     "the rules file contains rules that fail current validation; their next \
                      change will be refused"
                 );
@@ -193,7 +194,7 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
         }
         read => read,
     };
-    let parsed = parsed.map_err(|problems| problems.to_string())?;
+    let parsed = parsed.map_err(|problems| without_secrets(&problems, text))?;
 
     for problem in &state.empty_lists {
         tracing::warn!(%problem, "the rules file contains a setting that has no effect");

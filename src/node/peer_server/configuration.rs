@@ -56,11 +56,11 @@ pub(super) async fn list_rules(
     let protobuf =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == PROTOBUF.as_bytes());
 
-    // Refuse the signed forms to a caller who may not see their passwords. Hiding the passwords
+    // Refuse the signed forms to a caller who may not see their secrets. Hiding the secrets
     // would break the signature.
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
-        let detail = "the requested format exposes passwords, so it is restricted to nodes and \
+        let detail = "the requested format exposes secrets, so it is restricted to nodes and \
                       callers with write access to the requested rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
     }
@@ -122,7 +122,7 @@ pub(super) async fn show_rule(
     with_tag(problem::json(StatusCode::OK, &redacted(entry, set, &id, &caller)), &tag)
 }
 
-/// Hides the passwords in a rule's JSON entry, unless the caller may see them.
+/// Hides the secrets in a rule's JSON entry, unless the caller may see them.
 fn redacted(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Value {
     let stored = set.effective(id).and_then(|effective| effective.body.data().cloned());
     let overlay = set.overlays.get(id).map(|overlay| &overlay.data);
@@ -132,7 +132,7 @@ fn redacted(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Va
     entry
 }
 
-/// Whether the signed form of the rules has passwords that a caller may not see.
+/// Whether the signed form of the rules has secrets that a caller may not see.
 fn has_hidden_secrets(view: &NodeView, caller: &Caller) -> bool {
     let set = &view.status.rule_set;
     let records = set.ledger.iter().flat_map(|ledger| ledger.records());

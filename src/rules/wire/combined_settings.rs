@@ -37,7 +37,7 @@ impl SettingsLevel {
         Some(SettingsLevel { id: id.to_owned(), rule, data, extent: Extent::Whole })
     }
 
-    /// Decodes a stored rule, and hides the password hashes in `data`.
+    /// Decodes a stored rule, and hides the secrets in `data`.
     pub fn of(id: &RuleId, data: &[u8]) -> Option<SettingsLevel> {
         let mut level = SettingsLevel::with_secrets(id.as_str(), data)?;
         hide_json(&mut level.data);

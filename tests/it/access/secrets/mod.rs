@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 
 use crate::harness::eventually;
-use planted::{CLIENT_SECRETS, HASHES, MISPLACED_HASH, Planted, header_values};
+use planted::{CLIENT_SECRETS, HASHES, INVALID_KEY, MISPLACED_HASH, Planted, header_values};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -117,7 +117,8 @@ fn secrets_never_leak_to_unauthorised_roles() {
     });
 
     let tokens = people.iter().filter_map(|searcher| searcher.token.as_deref());
-    let for_nobody: Vec<&str> = tokens.chain(CLIENT_SECRETS).chain([MISPLACED_HASH]).collect();
+    let for_nobody: Vec<&str> =
+        tokens.chain(CLIENT_SECRETS).chain([MISPLACED_HASH, INVALID_KEY]).collect();
     let rule_secrets = rule_secrets();
     let for_writers: Vec<&str> = rule_secrets.iter().map(String::as_str).collect();
     let mut leaks = Vec::new();

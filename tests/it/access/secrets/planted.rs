@@ -27,6 +27,8 @@ pub const HASHES: [&str; 11] = [
 ];
 /// In an invalid rules file, whose problems the node reports.
 pub const MISPLACED_HASH: &str = "$apr1$salt$InAnInvalidRulesFile00";
+/// A header value that is invalid in the same file.
+pub const INVALID_KEY: &str = "key-with-a-line-break";
 
 const API_KEY: &str = "api-key-of-a-customer";
 /// `printf %s api-key-of-a-customer | sha256sum`
@@ -153,6 +155,8 @@ impl Planted {
         let mut invalid = protected("file", MISPLACED_HASH);
         let users = &mut invalid["data"]["filters"][0]["basicAuth"]["users"];
         *users = users[0].clone();
+        let sent = &mut invalid["data"]["filters"][2]["requestHeaders"]["set"][0]["value"];
+        *sent = json!(format!("{INVALID_KEY}\n"));
         self.cluster.file("rules.json", &invalid.to_string());
         eventually(TIMEOUT, "the node reports its rules file", || {
             self.nodes[1].log().contains("expected a list").then_some(())
