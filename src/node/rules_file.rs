@@ -196,10 +196,6 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
     };
     let parsed = parsed.map_err(|problems| without_secrets(&problems, text))?;
 
-    for problem in &state.empty_lists {
-        tracing::warn!(%problem, "the rules file contains a setting that has no effect");
-    }
-
     let rules: FileRules = parsed.into_iter().map(|rule| (rule.id, rule.data)).collect();
     if let Some(loaded) = loaded {
         let written = loaded.keys().chain(rules.keys()).map(|id| (id, rules.get(id))).collect();

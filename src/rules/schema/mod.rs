@@ -6,7 +6,6 @@
 pub(crate) mod comments;
 pub(crate) mod conditions;
 pub mod descriptor;
-pub mod empty_list;
 pub(crate) mod empty_lists;
 pub(crate) mod hidden;
 pub(crate) mod hints;

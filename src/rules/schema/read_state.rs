@@ -10,7 +10,6 @@ use bytes::Bytes;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 
-use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{InvalidValue, ProblemCode, Problems};
 
 /// The budget for checking the hints of one document, in bytes of rules that are validated again.
@@ -26,9 +25,6 @@ pub struct ReadState {
     pub(crate) is_stored: Option<IsStored>,
     /// The stored rules that would be refused if they were new, and why.
     pub tolerated: Vec<(RuleId, Problems)>,
-    /// The empty lists under `retry` that have been found so far. They are recorded here for
-    /// warnings, because the canonical data omits them.
-    pub empty_lists: Vec<EmptyList>,
     is_new: bool,
     is_in_store: bool,
     allows_hidden_secrets: bool,
@@ -43,7 +39,6 @@ impl ReadState {
         ReadState {
             is_stored: None,
             tolerated: Vec::new(),
-            empty_lists: Vec::new(),
             is_new: true,
             is_in_store: false,
             allows_hidden_secrets: false,

@@ -21,7 +21,6 @@ use tradewind_proto::v1 as proto;
 use super::version::RuleVersion;
 use super::yaml::document_to_yaml;
 use crate::schema::descriptor::{self, rule_data};
-use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{Findings, InvalidValue, Problem, ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Section, pointer_to};
@@ -403,7 +402,6 @@ fn read_entry(
     let at = section.pointer_to("data");
     let data = section.tree_mut("data")?;
     let parsed = read_parts(id, data, at, state, findings)?;
-    state.empty_lists.extend(EmptyList::all(&parsed.id, data));
     Some(ParsedRule { version, expected_version, ..parsed })
 }
 

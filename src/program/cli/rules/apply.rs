@@ -12,9 +12,7 @@ use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::rule_files::{ParsedFiles, warn};
 use super::site_effects::SiteEffects;
-use super::{
-    empty_lists, forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares,
-};
+use super::{forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares};
 use crate::cli::suggestions::addressed;
 use crate::console::client::ClientWrite;
 use crate::console::confirm::confirm;
@@ -23,7 +21,7 @@ use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
-    let ParsedFiles { mut rules, empty_lists, folders, .. } = arguments.what.rules().await?;
+    let ParsedFiles { mut rules, folders, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
         return Err(CommandFailure::usage("the input contains no rules"));
     }
@@ -53,9 +51,6 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
             );
         }
 
-        if !empty_lists.is_empty() {
-            empty_lists::check(&empty_lists, &rules, &HeldRules::of_node(&node).await?, &[])?;
-        }
         return apply_at(&node, &rules, arguments).await;
     }
 
@@ -74,11 +69,10 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     let mut differences = Vec::new();
     let mut effects = SiteEffects::default();
     let needs_held = shows_changes || has_sites(&rules) || rules.iter().any(has_groups);
-    if arguments.prune.prune || needs_held || !empty_lists.is_empty() {
+    if arguments.prune.prune || needs_held {
         let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
         rule_folders::check_deletions(&folders, &gone)?;
-        empty_lists::check(&empty_lists, &rules, &held, &gone)?;
         effects = held.site_effects(&rules, &gone);
 
         confirm_deletions(&gone, arguments)?;

@@ -25,9 +25,7 @@ use tradewind_rules::wire::yaml::to_yaml;
 use super::other_writers::{self, SyncPrefixes};
 use super::rule_files::{ParsedFiles, RulePaths};
 use super::site_effects::SiteEffects;
-use super::{
-    empty_lists, lost_protection, never_matching, rule_files, rule_folders, traffic_shares,
-};
+use super::{lost_protection, never_matching, rule_files, rule_folders, traffic_shares};
 use crate::cli::connection::ClientArguments;
 use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
 use crate::console::escape::one_line;
@@ -84,11 +82,10 @@ struct HeldRule {
 
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure> {
     let paths = arguments.what.paths.all()?;
-    let ParsedFiles { rules, empty_lists, folders, .. } = arguments.what.rules().await?;
+    let ParsedFiles { rules, folders, .. } = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     rule_folders::check_deletions(&folders, &gone)?;
-    empty_lists::check(&empty_lists, &rules, &held, &gone)?;
 
     // Warn about rules that would never match.
     let left = held.rules.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));

@@ -5,7 +5,6 @@ pub(super) mod arguments;
 pub(super) mod commit;
 mod delete;
 pub(super) mod differences;
-mod empty_lists;
 pub(super) mod explain;
 mod forbidden_targets;
 pub(super) mod history;

@@ -12,7 +12,6 @@ use clap::Args;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::file_text;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_rules::schema::empty_list::EmptyList;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
@@ -102,7 +101,6 @@ struct RuleFileText {
 /// The rules of all files, with warnings about problems that are tolerated in unchanged rules.
 pub(super) struct ParsedFiles {
     pub(super) rules: Vec<ParsedRule>,
-    pub(super) empty_lists: Vec<EmptyList>,
     /// The directories from which the files were read.
     pub(super) folders: Vec<RuleFolder>,
     tolerated: Vec<(RuleId, Problems)>,
@@ -136,8 +134,7 @@ pub(super) fn is_export(rules: &[ParsedRule]) -> bool {
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
 /// added in a later release.
 ///
-/// `stored` tells which rules are unchanged. It is awaited only if a rule fails such a check. The
-/// caller must check `empty_lists` in the result.
+/// `stored` tells which rules are unchanged. It is awaited only if a rule fails such a check.
 pub(super) async fn read_for_write(
     paths: &RulePaths,
     stored: impl Future<Output = Result<IsStored, CommandFailure>>,
@@ -186,7 +183,6 @@ fn parse(
     is_stored: Option<&IsStored>,
 ) -> Result<ParsedFiles, CommandFailure> {
     let mut tolerated = Vec::new();
-    let mut empty_lists = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -215,7 +211,6 @@ fn parse(
             },
         }
 
-        empty_lists.append(&mut state.empty_lists);
         tolerated.append(&mut state.tolerated);
     }
 
@@ -228,7 +223,7 @@ fn parse(
     }
 
     if wrong.is_empty() {
-        return Ok(ParsedFiles { rules, empty_lists, folders: Vec::new(), tolerated });
+        return Ok(ParsedFiles { rules, folders: Vec::new(), tolerated });
     }
 
     let count = wrong.len();
@@ -277,13 +272,9 @@ impl ParsedFiles {
         }
     }
 
-    /// Prints the warnings and returns the rules. Every empty list gets a warning, because without
-    /// the fleet's sites it is unknown whether the rule would inherit a list in its place.
+    /// Prints the warnings and returns the rules.
     fn warned(self) -> Vec<ParsedRule> {
         self.warn();
-        for list in &self.empty_lists {
-            eprintln!("warning: {list}");
-        }
         self.rules
     }
 }

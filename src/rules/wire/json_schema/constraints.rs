@@ -13,6 +13,7 @@ use tradewind_model::rule::balance::SameSite;
 
 use crate::filters;
 use crate::schema::descriptor::{FieldDescriptor, MessageType};
+use crate::schema::empty_lists;
 use crate::wire::schema::{ACTIONS, GRPC_STATUSES, Policy, RETRY_WORDS};
 
 const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h|d)){1,4}$";
@@ -150,21 +151,8 @@ pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option
 
 /// Whether this field's list must have at least one item.
 pub(super) fn needs_items(message: &MessageType, field: &FieldDescriptor) -> bool {
-    matches!(
-        (message.name.as_str(), field.name.as_str()),
-        ("Filter", "when")
-            | ("Alternative" | "Condition", "clientAddress" | "peerAddress")
-            | ("ClientCertificate", "names" | "commonNames")
-            | ("Cache", "sessionCookies")
-            | ("ForwardAuth", "copyCookies")
-            | ("Cors", "origins")
-            | ("Internal", "from")
-            | ("Errors", "pages")
-            | ("ErrorPage" | "ActiveHealth", "statuses")
-            | ("Retry", "on")
-            | ("RegionPreference", "use")
-            | ("RegionStep", "regions")
-    )
+    let is_always_refused = empty_lists::refusal(message, &field.name, |_| true).is_some();
+    field.is_list() && is_always_refused || message.name == "Internal" && field.name == "from"
 }
 
 /// Adds the two cases in which rule files differ from the protobuf messages: an error page may have
