@@ -97,7 +97,7 @@ fn check_refuses_what_a_start_refuses() {
 }
 
 #[test]
-fn check_passes_beside_running_orchestrator() {
+fn check_passes_next_to_running_orchestrator() {
     let fleet = Fleet::start(0);
     let data = fleet.orchestrator_data();
     let address = fleet.url().replace("http://", "");

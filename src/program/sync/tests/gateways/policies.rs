@@ -92,7 +92,7 @@ fn published_route_without_hosts_and_matches_stays_open() {
 }
 
 #[test]
-fn random_edits_keep_published_requests_and_open_no_others() {
+fn random_edits_leave_only_published_requests_open() {
     for seed in seeds(6, 200) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut sim = with_published_route(SimulatedCluster::new());
