@@ -3769,6 +3769,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
+          minItems: 1
           type: array
         close:
           description: >-
@@ -3931,6 +3932,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
+          minItems: 1
           type: array
         headers:
           additionalProperties:
@@ -3948,6 +3950,7 @@ components:
             never forwarded. Defaults to any method.
           items:
             type: string
+          minItems: 1
           type: array
         not:
           description: Alternatives, none of which may match. `not` cannot be nested.
@@ -3980,6 +3983,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
+          minItems: 1
           type: array
         scheme:
           anyOf:
@@ -4023,6 +4027,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleRegionPreference"
+          minItems: 1
           type: array
         spillBelow:
           description: >-
@@ -4120,6 +4125,7 @@ components:
             clients get a 403. By default, PURGE is forwarded to the target.
           items:
             type: string
+          minItems: 1
           type: array
         sessionCookies:
           description: >-
@@ -4226,6 +4232,7 @@ components:
             - br
             - gzip
             type: string
+          minItems: 1
           type: array
         minSize:
           description: Responses known to be smaller than this are not compressed. Defaults to "1KiB".
@@ -4237,6 +4244,7 @@ components:
             JavaScript, SVG, fonts and WebAssembly.
           items:
             type: string
+          minItems: 1
           type: array
       type: object
     RuleCondition:
@@ -4258,6 +4266,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
+          minItems: 1
           type: array
         headers:
           additionalProperties:
@@ -4275,6 +4284,7 @@ components:
             never forwarded. Defaults to any method.
           items:
             type: string
+          minItems: 1
           type: array
         path:
           allOf:
@@ -4301,6 +4311,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleTextMatch"
+          minItems: 1
           type: array
         scheme:
           anyOf:
@@ -4344,6 +4355,7 @@ components:
             to those that the target exposes.
           items:
             type: string
+          minItems: 1
           type: array
         headers:
           description: >-
@@ -4351,6 +4363,7 @@ components:
             allowed.
           items:
             type: string
+          minItems: 1
           type: array
         maxAge:
           description: How long browsers may cache a preflight response.
@@ -4360,6 +4373,7 @@ components:
           description: The methods that a preflight response allows. By default, all are allowed.
           items:
             type: string
+          minItems: 1
           type: array
         origins:
           description: "The allowed origins: \"*\", \"https://shop.example\" or \"https://*.shop.example\", where \"*.\" stands for one or more labels. Apps and browser extensions have schemes of their own, such as \"capacitor://localhost\"."
@@ -5138,6 +5152,7 @@ components:
             only tokens that have no `aud` are accepted.
           items:
             type: string
+          minItems: 1
           type: array
         claims:
           additionalProperties:
@@ -5206,6 +5221,7 @@ components:
           items:
             allOf:
             - $ref: "#/components/schemas/RuleAlternative"
+          minItems: 1
           type: array
         hosts:
           description: >-
@@ -5214,6 +5230,7 @@ components:
             and IPv6 addresses in brackets. Defaults to any host.
           items:
             type: string
+          minItems: 1
           type: array
         ports:
           description: >-
@@ -5223,6 +5240,7 @@ components:
           items:
             pattern: ^[a-z][-a-z0-9]{0,62}$
             type: string
+          minItems: 1
           type: array
       type: object
     RuleMirror:
@@ -5264,6 +5282,7 @@ components:
           description: The node's `--region` must be one of these. Case is ignored.
           items:
             type: string
+          minItems: 1
           type: array
       type: object
     RuleOutlier:
@@ -5503,6 +5522,7 @@ components:
           description: The regions of the nodes that this entry applies to. Defaults to all nodes.
           items:
             type: string
+          minItems: 1
           type: array
         use:
           description: >-
@@ -5654,6 +5674,7 @@ components:
             - pattern: >-
                 ^([Cc][Aa][Nn][Cc][Ee][Ll][Ll][Ee][Dd]|[Uu][Nn][Kk][Nn][Oo][Ww][Nn]|[Ii][Nn][Vv][Aa][Ll][Ii][Dd][-_][Aa][Rr][Gg][Uu][Mm][Ee][Nn][Tt]|[Dd][Ee][Aa][Dd][Ll][Ii][Nn][Ee][-_][Ee][Xx][Cc][Ee][Ee][Dd][Ee][Dd]|[Nn][Oo][Tt][-_][Ff][Oo][Uu][Nn][Dd]|[Aa][Ll][Rr][Ee][Aa][Dd][Yy][-_][Ee][Xx][Ii][Ss][Tt][Ss]|[Pp][Ee][Rr][Mm][Ii][Ss][Ss][Ii][Oo][Nn][-_][Dd][Ee][Nn][Ii][Ee][Dd]|[Rr][Ee][Ss][Oo][Uu][Rr][Cc][Ee][-_][Ee][Xx][Hh][Aa][Uu][Ss][Tt][Ee][Dd]|[Ff][Aa][Ii][Ll][Ee][Dd][-_][Pp][Rr][Ee][Cc][Oo][Nn][Dd][Ii][Tt][Ii][Oo][Nn]|[Aa][Bb][Oo][Rr][Tt][Ee][Dd]|[Oo][Uu][Tt][-_][Oo][Ff][-_][Rr][Aa][Nn][Gg][Ee]|[Uu][Nn][Ii][Mm][Pp][Ll][Ee][Mm][Ee][Nn][Tt][Ee][Dd]|[Ii][Nn][Tt][Ee][Rr][Nn][Aa][Ll]|[Uu][Nn][Aa][Vv][Aa][Ii][Ll][Aa][Bb][Ll][Ee]|[Dd][Aa][Tt][Aa][-_][Ll][Oo][Ss][Ss]|[Uu][Nn][Aa][Uu][Tt][Hh][Ee][Nn][Tt][Ii][Cc][Aa][Tt][Ee][Dd])$
             type: string
+          minItems: 1
           type: array
         hedge:
           description: >-
@@ -5666,6 +5687,7 @@ components:
             processed the request, such as POST for a search API.
           items:
             type: string
+          minItems: 1
           type: array
         "on":
           description: "The failures to retry: \"connect_failure\", \"refused_stream\" or a status from 400 to 599. Your list replaces the default, which retries connection failures, and a GET, HEAD or OPTIONS without a body whose connection closes before any response."
@@ -6098,6 +6120,7 @@ components:
             offers only other protocols is refused.
           items:
             type: string
+          minItems: 1
           type: array
         proxyProtocol:
           description: >-
