@@ -101,7 +101,8 @@ impl UnsafeRules {
         }
 
         settings.follow(ledger, |record| {
-            let version = newest(record).filter(|it| it.protects || it.is_site)?;
+            let version =
+                newest(record).filter(|it| it.protects || it.is_site && !it.is_marker())?;
             Some(of_settings(&record.id, &version))
         });
         if settings.rules.is_empty() {

@@ -102,7 +102,8 @@ fn of_protection(message: &str, key: &str) -> Option<Decision> {
             "is empty, so tokens would not need an audience",
             "list the accepted audiences, or omit the key if the tokens have none",
         ),
-        ("Jwt", "claims") => Decision::Refused(
+        ("Jwt", "claims") => Decision::RefusedWithout(
+            "audience",
             "is empty, so every valid token would be accepted",
             "list the required claims, or omit the key to require none",
         ),

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use prost::Message;
 use serde_json::json;
-use tradewind_proto::v1 as proto;
 
 use crate::schema::problems::Problems;
 use crate::schema::read_state::ReadState;

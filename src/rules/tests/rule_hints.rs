@@ -52,7 +52,8 @@ fn hint_expands_bare_value_into_mapping() {
         cors: shop.example => cors: { origins: ['https://shop.example'] }
         cors: true => cors: { origins: ['https://shop.example.com'] }
         basicAuth: ['anna:$2y$10$a'] => basicAuth: { users: ['anna:$2y$10$a'] }
-        jwt: 'https://a.example/keys' => jwt: { «keysUrl: 'https://a.example/keys'», issuer: a }
+        jwt: 'https://a.example/keys' => \
+            jwt: { keysUrl: 'https://id.example.com/keys', issuer: 'https://id.example.com' }
         errors: [{ statuses: [404], html: a }] => \
             errors: { pages: [{ statuses: [404], html: a }] }",
     );

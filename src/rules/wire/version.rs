@@ -103,6 +103,13 @@ impl RuleVersion {
         RulePorts::new(matching.unwrap_or_default().ports, self.is_site || self.is_maintenance)
     }
 
+    /// Whether this is only a marker, in which `sync` records its own state. A marker is stored as a
+    /// site for a host that no client requests.
+    pub fn is_marker(&self) -> bool {
+        let host = self.matching().and_then(|matching| matching.hosts.first());
+        self.is_site && host.is_some_and(|host| host.ends_with(".owner.invalid"))
+    }
+
     /// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
     pub fn maintenance_hosts(&self) -> Option<Vec<String>> {
         let message = if self.is_maintenance { self.message()? } else { return None };

@@ -128,10 +128,11 @@ impl SiteEffect {
 
 /// Computes the effect of each site in `ids`. The ids of other rules are ignored.
 fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, SiteEffect> {
-    let site =
-        |id: &&RuleId| Some(((*id).clone(), site_scope(&RuleVersion::oldest(rules.get(id)?))?));
-    let sites: Vec<(RuleId, Scope)> =
-        ids.iter().filter_map(site).filter(|(_, scope)| !is_marker(scope)).collect();
+    let site = |id: &&RuleId| {
+        let version = Some(RuleVersion::oldest(rules.get(id)?)).filter(|it| !it.is_marker())?;
+        Some(((*id).clone(), site_scope(&version)?))
+    };
+    let sites: Vec<(RuleId, Scope)> = ids.iter().filter_map(site).collect();
     if sites.is_empty() {
         return BTreeMap::new();
     }
@@ -161,12 +162,6 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
         }
     }
     effects
-}
-
-/// Whether a site is only a marker, in which `tradewind sync` records its own state. A marker is
-/// stored as a site for a host that no client requests.
-fn is_marker(site: &Scope) -> bool {
-    site.hosts.first().is_some_and(|host| host.text().ends_with(".owner.invalid"))
 }
 
 fn first_few(names: &[String]) -> String {

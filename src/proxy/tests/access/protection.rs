@@ -122,7 +122,7 @@ fn every_matching_site_enforces_its_access_rules() {
     proxy.expect("GET /a", 403);
     proxy.expect("GET /b", 403);
     let response = proxy.send("GET /c");
-    assert_eq!((field(&response, "x-first"), field(&response, "x-second")), (Some("1"), None));
+    assert_eq!((field(&response, "x-first"), field(&response, "x-second")), (Some("1"), Some("1")));
 }
 
 #[test]

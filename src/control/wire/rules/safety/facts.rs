@@ -86,7 +86,7 @@ impl SafetyFacts {
         created: Option<WallTime>,
         version: &RuleVersion,
     ) -> Option<SafetyFacts> {
-        if version.is_pool || version.has_tcp || version.has_passthrough {
+        if version.is_pool || version.has_tcp || version.has_passthrough || version.is_marker() {
             return None;
         }
         let message = version.message().filter(|it| it.internal.is_none() && it.drain.is_none())?;

@@ -203,6 +203,7 @@ fn sites_with_complementary_settings_are_accepted() {
         (caching("5m"), with(caching("1m"), "match/ports", json!(["ops"]))),
         (with(caching("5m"), "nodes/regions", json!(["fra"])), caching("1m")),
         (with(caching("5m"), "home", json!("fra")), with(caching("1m"), "home", json!("iad"))),
+        (site("a.owner.invalid", &[cache("5m")]), site("a.owner.invalid", &[cache("1m")])),
         (hostless(cache("5m")), hostless(json!({ "compression": {} }))),
     ] {
         let result = write(&[("older", older)], &[("newer", newer.clone())]);
