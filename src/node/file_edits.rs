@@ -10,10 +10,13 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tradewind_engine::port::{Expected, OverrideWrite};
+use tradewind_engine::protection::warnings::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::{Effective, Origin, RuleSet};
+use tradewind_model::rule::outline::RuleChange;
 use tradewind_platform::storage::deferred;
+use tradewind_rules::wire::version::RuleVersion;
 
 /// The rules that the file had, and the edits that are hidden.
 pub(crate) struct FileEdits {
@@ -126,7 +129,7 @@ impl FileEdits {
     }
 
     /// Returns the writes that make the hidden edits take effect. They fail if another write comes
-    /// first.
+    /// first. An edit stays hidden if it would remove protection that did not come from the file.
     pub(crate) fn writes(&self, set: &RuleSet) -> Vec<OverrideWrite> {
         let write = |(id, edit): (&RuleId, &HiddenEdit)| {
             let author = set.overrides.of(id).map(|held| held.node.clone());
@@ -138,7 +141,25 @@ impl FileEdits {
                 requires: Vec::new(),
             }
         };
-        self.hidden.iter().map(write).collect()
+        let is_safe = |(id, edit): &(&RuleId, &HiddenEdit)| !self.opens_rule(id, edit, set);
+        self.hidden.iter().filter(is_safe).map(write).collect()
+    }
+
+    /// Whether an edit lacks protection that was applied since, which its author may not know of.
+    fn opens_rule(&self, id: &RuleId, edit: &HiddenEdit, set: &RuleSet) -> bool {
+        let Some(active) = hiding(set, id) else { return false };
+        let known = self.known.as_ref().and_then(|known| known.get(id.as_str()));
+        if known.is_some_and(|rule| rule.has_content_of(&active)) {
+            return false;
+        }
+
+        let outline = |body: &Body| RuleVersion::newest(body.data()?).outline();
+        let change = RuleChange {
+            id: id.clone(),
+            before: outline(&active.body),
+            after: outline(&edit.body),
+        };
+        !lost_protection(&[change], std::iter::empty(), FilterComparison::Kinds).is_empty()
     }
 
     fn store(&self) {
@@ -152,7 +173,11 @@ impl KnownRule {
     fn is_source_of(&self, active: &Effective) -> bool {
         active.origin != Origin::Ledger
             && self.as_override == Some(active.version.get())
-            && active.body.data().is_some_and(|data| digest(data) == self.digest)
+            && self.has_content_of(active)
+    }
+
+    fn has_content_of(&self, active: &Effective) -> bool {
+        active.body.data().is_some_and(|data| digest(data) == self.digest)
     }
 }
 

@@ -157,6 +157,9 @@ impl RulesFileLoader {
 
     async fn write_overrides(&self, set: &RuleSet) -> Result<(), WriteRefused> {
         let mut writes = self.edits.writes(set);
+        if writes.is_empty() {
+            return Ok(());
+        }
         run_blocking(|| order_overrides(&mut writes, set, &StoredRules))?;
 
         let (reply, waiting) = oneshot::channel();

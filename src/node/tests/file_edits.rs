@@ -7,6 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::samples::{id, override_of, version};
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_test_support::seeds;
 
 use super::*;
@@ -89,6 +90,27 @@ fn latest_edit_wins_across_restarts() {
             assert!(!node.edits.has_hidden(), "seed {seed}, step {step}");
         }
     }
+}
+
+#[test]
+fn edit_removes_only_protection_that_came_from_file() {
+    let rule = |filters: &str, status: u16| {
+        let data = format!("{{ filters: [{filters}], respond: {{ status: {status} }} }}");
+        rules_from_yaml_or_json(&format!("{{ id: shop, data: {data} }}")).unwrap().remove(0).data
+    };
+    let password = "{ basicAuth: { usersFile: staff } }";
+    let edit = |node: &mut TestNode, data: Bytes| {
+        node.edits.compare(&[(id("shop"), data)].into(), &node.set);
+        node.write_hidden_edits();
+        node.edits.has_hidden()
+    };
+    let mut node = TestNode::new();
+    edit(&mut node, rule("", 200));
+    node.write(Body::Live(rule(password, 200)));
+
+    assert!(edit(&mut node, rule("", 201)), "the edit lacks the applied password");
+    assert!(!edit(&mut node, rule(password, 201)));
+    assert!(!edit(&mut node, rule("", 201)), "the password is now the file's own");
 }
 
 #[test]
