@@ -87,6 +87,19 @@ fn copy_from_before_rollout_does_not_end_it() {
 }
 
 #[test]
+fn copy_made_during_rollout_does_not_end_it() {
+    let fleet = Fleet::start(2);
+    let server = Server::orchestrator(&fleet);
+    server.ok(&["apply", "--wait", &server.file(&rule("shop", "first"))]);
+    server.ok(&["apply", &server.file(&rule("shop", "colleague")), "--rollout"]);
+    let edited = server.file(&server.ok(&["get", "shop"]).replace("first", "mine"));
+
+    let (code, said) = server.run(&["apply", &edited]);
+
+    assert!(code == 1 && said.contains("is being rolled out"), "{said}");
+}
+
+#[test]
 fn node_checks_expected_version_in_request_body() {
     let fleet = Fleet::start(1);
     let post = |expected: u64, body: &str| {

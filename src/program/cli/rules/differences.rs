@@ -262,6 +262,11 @@ impl HeldRules {
         self.rules.get(id).map(|held| held.version).or_else(|| self.later.get(id).copied())
     }
 
+    /// Whether a rollout is replacing the version of a rule that `get` prints.
+    pub(super) fn is_changing_in_rollout(&self, id: &RuleId) -> bool {
+        self.rules.get(id).is_some_and(|held| held.next.as_ref().is_some_and(|it| *it != held.data))
+    }
+
     /// Whether a rule equals the version that was written last.
     pub(super) fn is_newest(&self, rule: &ParsedRule) -> bool {
         let Some(held) = self.rules.get(&rule.id) else { return false };

@@ -140,12 +140,18 @@ fn has_other_writer(rule: &ParsedRule, owners: &SyncPrefixes) -> bool {
     rule.expected_version.is_some() || owners.owning(&rule.id).is_some()
 }
 
-/// Describes how a rule's `expectedVersion` differs from the stored version, if it does.
+/// Describes how a rule's `expectedVersion` differs from the stored version, if it does. During a
+/// rollout, `get` prints the old data, so no copy is current.
 fn stale_copy(rule: &ParsedRule, held: &HeldRules) -> Option<String> {
     let id = &rule.id;
     let expected = rule.expected_version?.get();
     match held.version(id) {
-        Some(current) if current == expected => None,
+        Some(current) if current == expected => held.is_changing_in_rollout(id).then(|| {
+            format!(
+                "  {id}: expected v{expected}, but a newer version is being rolled out; wait for \
+                 the rollout, or abort it"
+            )
+        }),
         Some(current) => {
             Some(format!("  {id}: expected v{expected}, but the current version is v{current}"))
         }
