@@ -146,7 +146,7 @@ impl RuleCalls {
     pub(super) fn read_state(&self, writer: &WriteContext) -> ReadState {
         match writer.provenance {
             Provenance::Composed => self.records.read_state(),
-            Provenance::Known => ReadState::of_write(Arc::new(|_, _| true)),
+            Provenance::Known => ReadState::of_stored_rules(),
         }
     }
 }

@@ -55,6 +55,11 @@ impl ReadState {
         ReadState { is_stored: Some(is_stored), ..ReadState::of_new_rules() }
     }
 
+    /// Creates the state for a write whose rules have all been stored before, such as a rollback.
+    pub fn of_stored_rules() -> ReadState {
+        ReadState::of_write(Arc::new(|_, _| true))
+    }
+
     /// Creates the state for rules that were accepted before, possibly by another release.
     ///
     /// Such a rule stays active even if parts of it can never match. Its regular expressions may

@@ -41,6 +41,19 @@ fn validate_lists_unsafe_and_changing_rules_of_export() {
 }
 
 #[test]
+fn export_with_unsafe_rules_can_be_restored_only_to_empty_fleet() {
+    let fleet = Fleet::start(0);
+    let url = fleet.url();
+    let export = format!("{}/{EXPORT}", env!("CARGO_MANIFEST_DIR"));
+    let apply = ["apply", &export, "--orchestrator", &url];
+    assert!(refusal(&apply).contains("has no issuer"));
+
+    ok(&["rule", "delete", "demo", "--orchestrator", &url]);
+
+    assert!(ok(&apply).contains("backoffice"));
+}
+
+#[test]
 fn node_refuses_unsafe_write_with_and_without_orchestrator() {
     let mut fleet = Fleet::start(1);
     let node = format!("http://{}", fleet.nodes[0].peer);

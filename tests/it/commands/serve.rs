@@ -86,6 +86,27 @@ fn forwarding(id: &str, target: &str) -> String {
 }
 
 #[test]
+fn serve_starts_with_unsafe_rules_file_and_reports_it() {
+    let machine = Machine::new();
+    let rules = [
+        forwarding("shop", &machine.application).replace("match: {", "match: { hosts: [shop],"),
+        "- { id: admin, data: { match: { any: [{ path: { prefix: /shop/admin } }] }, filters: [{ \
+         jwt: { keysUrl: 'http://127.0.0.1:9', audience: [a] } }], respond: {} } }\n"
+            .to_owned(),
+        forwarding("blog", &machine.application),
+    ];
+
+    let _serving = machine.serve(&["--rules", &machine.file("rules.yaml", &rules.concat())]);
+
+    assert_eq!(machine.status("/blog"), 200);
+    eventually(WAIT, "check reports both causes", || {
+        let said = all(&machine.user.run(&["check"]));
+        (said.contains("has no issuer") && said.contains("rule shop serves /shop/admin"))
+            .then_some(())
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn serve_obtains_certificate_from_pebble() {
     let machine = Machine::new();

@@ -10,11 +10,11 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use super::arguments::ApplyArguments;
 use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
-use super::rule_files::{ParsedFiles, warn};
+use super::rule_files::{ParsedFiles, is_export, warn};
 use super::site_effects::SiteEffects;
 use super::{forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares};
 use crate::cli::suggestions::addressed;
-use crate::console::client::ClientWrite;
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::confirm::confirm;
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
@@ -54,7 +54,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
         return apply_at(&node, &rules, arguments).await;
     }
 
-    let client = arguments.what.client.connect_to_write().await?.with_note(arguments.note.note());
+    let client = connect(arguments, &rules).await?;
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
 
@@ -101,6 +101,17 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
         print_difference(difference, NOT_IN_FILES);
     }
     Ok(())
+}
+
+/// Connects to the orchestrator. Applying an export to an empty fleet is a recovery, which must not
+/// be refused for rules that were running before.
+async fn connect(
+    arguments: &ApplyArguments,
+    rules: &[ParsedRule],
+) -> Result<OrchestratorClient, CommandFailure> {
+    let client = arguments.what.client.connect_to_write().await?.with_note(arguments.note.note());
+    let is_recovery = is_export(rules) && client.rule_ids("").await?.is_empty();
+    Ok(if is_recovery { client.restoring() } else { client })
 }
 
 fn has_sites(rules: &[ParsedRule]) -> bool {

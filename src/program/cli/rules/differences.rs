@@ -107,7 +107,9 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     if let Some(conflict) = PortConflict::of_write(&writes, claims) {
         eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
     }
-    let hazards = check_write(&writes, &held);
+    let is_recovery = held.rules.is_empty() && rule_files::is_export(&rules);
+    let hazards = check_write(&writes, &held)
+        .or_else(|why| if is_recovery { Ok(why.into_warnings(&writes)) } else { Err(why) });
     for (id, warning) in hazards.iter().flatten() {
         eprintln!("warning: {id}: {}", one_line(warning));
     }
@@ -189,10 +191,12 @@ fn data_by_id<'w>(
 impl FileArguments {
     /// Reads and parses the rule files, for a write to the orchestrator or the node.
     pub(super) async fn rules(&self) -> Result<ParsedFiles, CommandFailure> {
-        let stored = async {
+        let stored = async |rules: &[ParsedRule]| {
             let held = HeldRules::read(&self.client, &PruneArguments::default()).await?.rules;
-            let is_stored: IsStored =
-                Arc::new(move |id, data| held.get(id).is_some_and(|held| held.data == *data));
+            let is_recovery = held.is_empty() && rule_files::is_export(rules);
+            let is_stored: IsStored = Arc::new(move |id, data| {
+                is_recovery || held.get(id).is_some_and(|held| held.data == *data)
+            });
             Ok(is_stored)
         };
         rule_files::read_for_write(&self.paths, stored).await

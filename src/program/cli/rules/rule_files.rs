@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 use tradewind_model::ids::RuleId;
@@ -114,9 +113,11 @@ pub(super) fn read_to_validate(
     paths: &RulePaths,
 ) -> Result<(Vec<ParsedRule>, Vec<String>), CommandFailure> {
     let (sources, _) = paths.sources()?;
-    let all_stored: IsStored = Arc::new(|_, _| true);
-    let mut parsed = parse(&sources, None).or_else(|failure| {
-        parse(&sources, Some(&all_stored)).ok().filter(|it| is_export(&it.rules)).ok_or(failure)
+    let mut parsed = parse(&sources, ReadState::of_new_rules).or_else(|failure| {
+        parse(&sources, ReadState::of_stored_rules)
+            .ok()
+            .filter(|it| is_export(&it.rules))
+            .ok_or(failure)
     })?;
 
     let mut errors = Vec::new();
@@ -134,19 +135,18 @@ pub(super) fn is_export(rules: &[ParsedRule]) -> bool {
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
 /// added in a later release.
 ///
-/// `stored` tells which rules are unchanged. It is awaited only if a rule fails such a check.
+/// `stored` tells which of the rules are unchanged. It is called only if a rule fails such a check.
 pub(super) async fn read_for_write(
     paths: &RulePaths,
-    stored: impl Future<Output = Result<IsStored, CommandFailure>>,
+    stored: impl AsyncFnOnce(&[ParsedRule]) -> Result<IsStored, CommandFailure>,
 ) -> Result<ParsedFiles, CommandFailure> {
     let (sources, folders) = paths.sources()?;
 
     // Parse once as if all rules were unchanged. If that tolerates no problem, the stored rules
     // need not be fetched.
-    let all_stored: IsStored = Arc::new(|_, _| true);
-    let is_stored = match parse(&sources, Some(&all_stored)) {
+    let is_stored = match parse(&sources, ReadState::of_stored_rules) {
         Ok(parsed) if parsed.tolerated.is_empty() => return Ok(ParsedFiles { folders, ..parsed }),
-        Ok(_) => stored
+        Ok(parsed) => stored(&parsed.rules)
             .await
             .inspect_err(|failure| {
                 eprintln!("note: validating all rules as if they were new: {}", failure.summary());
@@ -155,18 +155,32 @@ pub(super) async fn read_for_write(
         Err(_) => None,
     };
 
-    let parsed = parse(&sources, is_stored.as_ref())?;
+    let state = || is_stored.clone().map_or_else(ReadState::of_new_rules, ReadState::of_write);
+    let parsed = parse(&sources, state)?;
     parsed.warn();
     Ok(ParsedFiles { folders, ..parsed })
 }
 
-/// Parses the rules of a file that the caller has already read.
+/// Parses the rules of a file that a server has read. At its start, a file that an earlier release
+/// accepted stays valid, so that an upgrade cannot stop the server.
 pub(crate) fn read_content(
     path: &Path,
     content: std::io::Result<Vec<u8>>,
     is_stored: &IsStored,
+    is_start: bool,
 ) -> Result<Vec<ParsedRule>, CommandFailure> {
-    parse(&[RuleFileText::of_file(path, content)?], Some(is_stored)).map(ParsedFiles::warned)
+    let sources = [RuleFileText::of_file(path, content)?];
+    let parsed = match parse(&sources, || ReadState::of_write(is_stored.clone())) {
+        Err(failure) if is_start => {
+            let accepted = parse(&sources, ReadState::of_accepted_file);
+            let problems = failure.reason().to_owned();
+            accepted.map_err(|_| failure).inspect(|_| {
+                tracing::warn!(problems, "the next change of these rules will be refused");
+            })
+        }
+        parsed => parsed,
+    };
+    parsed.map(ParsedFiles::warned)
 }
 
 /// Warns on standard error about settings that have no effect.
@@ -180,7 +194,7 @@ pub(crate) fn warn(rules: &[ParsedRule]) {
 
 fn parse(
     sources: &[RuleFileText],
-    is_stored: Option<&IsStored>,
+    new_state: impl Fn() -> ReadState,
 ) -> Result<ParsedFiles, CommandFailure> {
     let mut tolerated = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
@@ -194,8 +208,7 @@ fn parse(
             bytes.and_then(file_text::decode)
         };
 
-        let mut state =
-            is_stored.cloned().map_or_else(ReadState::of_new_rules, ReadState::of_write);
+        let mut state = new_state();
         match read_file(text, &beside, &mut state) {
             Ok(parsed) => {
                 for rule in parsed {

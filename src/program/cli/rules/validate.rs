@@ -39,7 +39,7 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
     if !errors.is_empty() {
         let mut cause = plural(errors.len(), "problem");
         if is_export(&rules) {
-            cause.push_str("; stored rules keep running, but their next change must fix these");
+            cause.push_str("; stored rules keep running, but changes to them may be refused");
         }
         let lines = errors.iter().map(|error| one_line(error).into_owned());
         return Err(CommandFailure::configuration(cause).evidence(output::lines(lines)));

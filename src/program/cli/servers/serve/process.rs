@@ -68,7 +68,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             let prepared = async {
                 // A refused write does not stop the start: the node serves its stored rules, and
                 // `RuleReconciler` retries and reports the cause.
-                is_written = writer.write(&rules).await.is_ok();
+                is_written = writer.write(&rules, true).await.is_ok();
                 if is_written && orchestrator.fenced().is_none() {
                     wait_for_node(&data, &identity.name).await;
                 }

@@ -15,7 +15,8 @@ use super::writer::RuleWriter;
 
 /// The time after a failed write until the next attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const NOT_WRITTEN: &str = "`tradewind serve` failed to apply its rules; see its log for details";
+const NOT_WRITTEN: &str = "`tradewind serve` failed to apply its rules; see its log, or run \
+ `tradewind diff FILE`, for details";
 const NOT_LOADED: &str = "failed to load the --rules file, so the last valid rules remain active; \
  run `tradewind validate FILE` for details";
 
@@ -35,7 +36,8 @@ impl RuleReconciler<'_> {
         is_written: bool,
         alarm: impl AsyncFn(Option<String>),
     ) {
-        let mut is_active = self.activate_rules(&rules, is_written).await;
+        let mut is_start = true;
+        let mut is_active = self.activate_rules(&rules, is_written, is_start).await;
         let mut is_loaded = true;
 
         loop {
@@ -58,19 +60,20 @@ impl RuleReconciler<'_> {
                 Some(Ok(changed)) => {
                     rules = changed;
                     is_loaded = true;
+                    is_start = false;
                 }
                 None => {}
             }
 
-            is_active = self.activate_rules(&rules, false).await;
+            is_active = self.activate_rules(&rules, false, is_start).await;
         }
     }
 
     /// Writes the rules and orders their certificates; returns whether that has succeeded.
-    async fn activate_rules(&self, rules: &[ParsedRule], is_written: bool) -> bool {
+    async fn activate_rules(&self, rules: &[ParsedRule], is_written: bool, is_start: bool) -> bool {
         let done = async {
             if !is_written {
-                self.writer.write(rules).await.map_err(|failure| failure.to_string())?;
+                self.writer.write(rules, is_start).await.map_err(|failure| failure.to_string())?;
             }
             self.orchestrator.record_join(&self.identity).await?;
             self.orchestrator.order_certificates(self.source.certified_hosts(rules)).await

@@ -58,7 +58,9 @@ impl RuleSource {
         &mut self,
         is_stored: IsStored,
     ) -> Result<Vec<ParsedRule>, CommandFailure> {
-        if self.file.is_some() { self.next(is_stored).await } else { self.with_flags(Vec::new()) }
+        let Some((path, file)) = &mut self.file else { return self.with_flags(Vec::new()) };
+        let rules = rule_files::read_content(path, file.next_content().await, &is_stored, true)?;
+        self.with_flags(rules)
     }
 
     /// Waits for the rules file to change, and returns all rules. Never returns if there is no
@@ -68,7 +70,7 @@ impl RuleSource {
         is_stored: IsStored,
     ) -> Result<Vec<ParsedRule>, CommandFailure> {
         let Some((path, file)) = &mut self.file else { return std::future::pending().await };
-        let rules = rule_files::read_content(path, file.next_content().await, &is_stored)?;
+        let rules = rule_files::read_content(path, file.next_content().await, &is_stored, false)?;
         self.with_flags(rules)
     }
 

@@ -43,8 +43,13 @@ type Held = BTreeMap<RuleId, (u64, Bytes)>;
 
 impl RuleWriter {
     /// Writes the changed rules. Rules that are no longer configured are deleted if `deletes` is
-    /// set.
-    pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), CommandFailure> {
+    /// set. The rules with which the process starts are not refused as unsafe, because it might then
+    /// serve nothing.
+    pub(super) async fn write(
+        &self,
+        rules: &[ParsedRule],
+        is_start: bool,
+    ) -> Result<(), CommandFailure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
 
         let client = connect(&self.data).await?;
@@ -71,6 +76,7 @@ impl RuleWriter {
         // Commit the changes.
         if !writes.is_empty() {
             let note = CommitNote::new("", "the command line of tradewind serve");
+            let client = if is_start { client.restoring() } else { client };
             for rule in client.with_note(note).apply(&writes, false).await?.rules {
                 if rule.outcome == "retired" {
                     tracing::warn!(
