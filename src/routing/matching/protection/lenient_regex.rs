@@ -5,7 +5,7 @@
 //! `.*[A-Z].*`, would deny every path.
 
 use regex_automata::meta::Regex;
-use regex_syntax::hir::{Hir, HirKind, Repetition};
+use regex_syntax::hir::{Class, Hir, HirKind, Repetition};
 
 use super::interpretations::decode;
 use crate::matching::expression;
@@ -24,6 +24,33 @@ pub(super) fn beginning(pattern: &str) -> String {
     let Some(HirKind::Literal(literal)) = first else { return String::new() };
     let plain = literal.0.iter().take_while(|byte| byte.is_ascii() && **byte != b'%');
     plain.map(|byte| char::from(*byte)).collect()
+}
+
+/// One of the shortest texts that an expression matches, or an empty text if it is invalid.
+pub(super) fn example(pattern: &str) -> String {
+    expression::parse(pattern).map(|parsed| shortest(&parsed)).unwrap_or_default()
+}
+
+fn shortest(expression: &Hir) -> String {
+    match expression.kind() {
+        HirKind::Empty | HirKind::Look(_) => String::new(),
+        HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).into_owned(),
+        HirKind::Class(class) => {
+            let has = |character: &char| match class {
+                Class::Unicode(class) => {
+                    class.iter().any(|it| (it.start()..=it.end()).contains(character))
+                }
+                Class::Bytes(class) => class
+                    .iter()
+                    .any(|it| (char::from(it.start())..=it.end().into()).contains(character)),
+            };
+            ('a'..='z').chain('!'..='~').find(has).into_iter().collect()
+        }
+        HirKind::Repetition(repeated) => shortest(&repeated.sub).repeat(repeated.min as usize),
+        HirKind::Capture(capture) => shortest(&capture.sub),
+        HirKind::Concat(parts) => parts.iter().map(shortest).collect(),
+        HirKind::Alternation(parts) => parts.first().map(shortest).unwrap_or_default(),
+    }
 }
 
 fn lenient(expression: &Hir) -> Hir {

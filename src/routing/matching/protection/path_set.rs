@@ -13,7 +13,7 @@ use super::lenient_regex;
 use crate::matching::matcher::covers;
 
 /// A path segment that no condition is likely to name.
-const UNNAMED: &str = "/~";
+const UNNAMED: &str = "/zqx";
 
 /// The paths that a condition matches. The default is all paths.
 #[derive(Debug, Default)]
@@ -85,8 +85,31 @@ impl PathSet {
             return own.has_all_below(&theirs.start);
         }
 
-        let parent = theirs.start.rsplit_once('/').map_or("", |(parent, _)| parent);
-        !other.is_all() && own.has_all_below(parent)
+        !other.is_all() && own.has_all_below(theirs.parent())
+    }
+
+    /// Whether this is an expression that matches some paths of `other` without naming them, as
+    /// `.*\.php` does for `/admin`. It then matches the same paths under any other name.
+    pub fn reaches_into(&self, other: &PathSet) -> bool {
+        let (Some(own), Some(theirs)) = (&self.0, &other.0) else { return false };
+        let PathMatch::Regex(pattern) = &own.written else { return false };
+        if own.written == theirs.written {
+            return false;
+        }
+
+        let example = fold(&lenient_regex::example(pattern)).into_owned();
+        let ending = example.strip_prefix(&own.start).unwrap_or(&example);
+        let sibling = [theirs.parent(), UNNAMED].concat();
+        let is_shared = |path: &str| own.matches(path) && theirs.matches(path);
+
+        // Try the path itself, and then paths below it.
+        let has_sibling = own.matches(&sibling) || own.matches(&[&sibling, ending].concat());
+        let below = [ending.to_owned(), [UNNAMED, ending].concat()];
+        is_shared(&theirs.start) && has_sibling
+            || below.iter().any(|rest| {
+                is_shared(&format!("{}{rest}", theirs.start))
+                    && own.matches(&format!("{sibling}{rest}"))
+            })
     }
 
     /// The paths that both conditions match, or `None` if they have none in common. If expressions
@@ -111,6 +134,10 @@ impl PartialEq for PathSet {
 }
 
 impl Condition {
+    fn parent(&self) -> &str {
+        self.start.rsplit_once('/').map_or("", |(parent, _)| parent)
+    }
+
     /// Whether a normalised path matches, with or without a trailing slash.
     fn matches(&self, path: &str) -> bool {
         match &self.written {
@@ -170,6 +197,27 @@ mod tests {
             ("/shop", "~/(admin|internal)/.*", false),
         ] {
             assert_eq!(paths(wide).is_wider_than(&paths(narrow)), expected, "{wide} {narrow}");
+        }
+    }
+
+    #[test]
+    fn expression_reaches_into_paths_that_it_does_not_name() {
+        for (pattern, protected, expected) in [
+            (r"~.*\.php", "/admin", true),
+            (r"~.*\.php", "=/admin.php", true),
+            (r"~/(.*/)?index\.(php|html)", "/admin", true),
+            (r"~/api/.*\.json", "/api/keys", true),
+            (r"~/[^/]+/[0-9]{4}", "~/admin/.*", true),
+            ("~/[a-z]+", "/admin", true),
+            (r"~/[^/]+\.php", "/admin", false),
+            (r"~/static/.*\.png", "/admin", false),
+            (r"~/admin/.*\.png", "/admin", false),
+            (r"~/(admin|shop)/.*", "/admin", false),
+            (r"~.*\.php", "=/admin", false),
+            (r"~.*\.php", r"~.*\.php", false),
+        ] {
+            let found = paths(pattern).reaches_into(&paths(protected));
+            assert_eq!(found, expected, "{pattern} {protected}");
         }
     }
 

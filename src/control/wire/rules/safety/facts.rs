@@ -31,6 +31,8 @@ pub struct SafetyFacts {
     /// The alternatives of `match`. Invariant: never empty.
     pub(super) requests: Vec<Requests>,
     pub(super) protection: Vec<ProtectingFilter>,
+    /// The ids of the rules whose targets are this rule's auth services.
+    pub(super) auth_services: Vec<String>,
     pub(super) headers: HeaderUse,
     host_expressions: OnceCell<HostExpressions>,
 }
@@ -115,6 +117,7 @@ impl SafetyFacts {
             }
         });
 
+        let services = version.filters().iter().flat_map(|filter| &filter.forward_auth);
         Some(SafetyFacts {
             id: id.clone(),
             created,
@@ -126,6 +129,7 @@ impl SafetyFacts {
             home: message.home.clone(),
             requests: Requests::any_of(version.matching().map_or(&[], |it| &it.any)),
             protection: protection.collect(),
+            auth_services: services.map(|service| service.rule.clone()).collect(),
             headers: HeaderUse::of(message),
             host_expressions: OnceCell::new(),
         })
@@ -232,9 +236,18 @@ impl Requests {
 
     /// Whether these paths are matched, unless a condition other than the path fails.
     pub(super) fn includes(&self, paths: &PathSet) -> bool {
+        self.paths.includes(paths) && !self.excepts(paths)
+    }
+
+    /// Whether some or all of these paths are matched without being named.
+    pub(super) fn takes_unnamed(&self, paths: &PathSet) -> bool {
+        (self.paths.is_wider_than(paths) || self.paths.reaches_into(paths)) && !self.excepts(paths)
+    }
+
+    fn excepts(&self, paths: &PathSet) -> bool {
         let exceptions = self.conditions.iter().flat_map(|conditions| &conditions.not);
         let mut excepted = exceptions.filter_map(|exception| exception.path.as_ref());
-        self.paths.includes(paths) && !excepted.any(|path| paths_of(Some(path)).includes(paths))
+        excepted.any(|path| paths_of(Some(path)).includes(paths))
     }
 }
 

@@ -101,12 +101,12 @@ fn protected_paths(rule: &SafetyFacts) -> Vec<ProtectedPaths<'_>> {
 
 impl ProtectedPaths<'_> {
     /// Whether the alternative `taking` of `opener` wins by `host`, and takes these paths without
-    /// naming them.
+    /// naming them. The protected rule's own auth service is another application, and must be open.
     fn is_taken_by(&self, opener: &SafetyFacts, host: &HostPattern, taking: &Requests) -> bool {
         specificity(Some(host)) > specificity(self.host)
             && opener.id != self.rule.id
-            && taking.paths.is_wider_than(self.paths)
-            && taking.includes(self.paths)
+            && !self.rule.auth_services.iter().any(|id| id == opener.id.as_str())
+            && taking.takes_unnamed(self.paths)
             && taking.may_share_request(self.requests)
             && opener.meets(self.rule, Some(host))
     }
@@ -134,13 +134,13 @@ impl ProtectedPaths<'_> {
         }
 
         let takes_them = |own: &Requests| {
-            let is_named = !own.paths.is_wider_than(self.paths);
+            let is_named = !own.takes_unnamed(self.paths);
             let is_unconditional = own.conditions.is_none()
                 || own.conditions == self.requests.conditions
                 || own.conditions == taking.conditions;
             own.includes(self.paths)
                 && is_unconditional
-                && (is_named || protects && taking.paths.is_wider_than(&own.paths))
+                && (is_named || protects && taking.takes_unnamed(&own.paths))
         };
         matches!(rule.purpose, Purpose::Forwards | Purpose::Responds)
             && specificity(host) > specificity(self.host)
@@ -163,8 +163,8 @@ impl ProtectedPaths<'_> {
                  because its host is more specific"
             ),
             remedy: format!(
-                "move the {kind} to a site, or add {path} to the `match` of rule {other} if it is \
-                 meant to be open"
+                "move the {kind} to a site; if {path} is meant to be open, list it in `match.any` of \
+                 rule {other}, beside an entry for the rule's other paths"
             ),
         }
     }

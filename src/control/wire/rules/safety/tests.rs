@@ -236,6 +236,10 @@ fn rule_for_specific_host_must_not_open_protected_path() {
         (rule("*.example", "/api/admin", &[password()]), rule("acme.example", "/api", &[])),
         (rule("*.example", "", &[under("/admin", password())]), tenant.clone()),
         (rule("*.example", "", &[deny]), tenant.clone()),
+        (
+            rule("*.example", "/admin", &[password()]),
+            with(tenant.clone(), "match/any", json!([{ "path": { "regex": r".*\.php" } }])),
+        ),
         (rule("*.example", "/admin", &[password()]), rule("acme.example", "", &[limit])),
         (
             rule("*.example", "/admin", &[password()]),
@@ -265,6 +269,13 @@ fn rule_may_open_paths_that_it_names() {
         assert!(!conflict(&admin, &other), "{other}");
     }
     assert!(!conflict(&rule("*.example", "", &[password()]), &rule("acme.example", "", &[])));
+}
+
+#[test]
+fn auth_service_does_not_open_paths_that_it_protects() {
+    let wiki = rule("", "/wiki", &[json!({ "forwardAuth": { "rule": "sso", "path": "/" } })]);
+
+    assert_eq!(write(&[("wiki", wiki)], &[("sso", rule("sso.example", "", &[]))]), Ok(vec![]));
 }
 
 #[test]
@@ -316,8 +327,9 @@ fn upgrade_names_each_rule_that_behaves_differently() {
         "rate": "1/s", "key": { "identity": "x-plan" }, "onlyFor": { "x-plan": "free" },
     } });
     let removal = json!({ "requestHeaders": { "remove": ["x-plan"] } });
+    let by_plan = json!({ "dispatch": { "by": { "header": "x-plan" }, "rules": { "a": "cell" } } });
     let facts = Stored::of(&[
-        ("api", rule("a", "/api", &[token, limit])),
+        ("api", rule("a", "/api", &[token, limit, by_plan])),
         ("open", rule("a", "", &[])),
         ("careful", rule("a", "/hooks", &[removal])),
         ("older", site("b", &[cache("5m")])),
@@ -332,6 +344,7 @@ fn upgrade_names_each_rule_that_behaves_differently() {
     let expected = [
         (ChangeKind::Audience, "api"),
         (ChangeKind::RemovedHeader, "open"),
+        (ChangeKind::DispatchKey, "api"),
         (ChangeKind::ClaimItems, "api"),
         (ChangeKind::DormantSetting, "newer"),
     ];

@@ -3,6 +3,7 @@
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::outline::host_text;
 use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::wire::header_use::Reader;
 use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::warnings::lacks_audience;
 
@@ -27,6 +28,7 @@ pub struct UpgradeChange {
 pub enum ChangeKind {
     Audience,
     RemovedHeader,
+    DispatchKey,
     ClaimItems,
     DormantSetting,
 }
@@ -42,6 +44,7 @@ impl ChangeKind {
             ChangeKind::ClaimItems => {
                 "limit more tokens, because `onlyFor` matches any item of a claim"
             }
+            ChangeKind::DispatchKey => "dispatch by the authenticated value of `by.header`",
             ChangeKind::DormantSetting => "apply settings that an older site used to suppress",
         }
     }
@@ -52,6 +55,7 @@ impl ChangeKind {
             ChangeKind::Audience => "set `audience` to the aud claim of your tokens",
             ChangeKind::RemovedHeader => "use another header if clients send it on purpose",
             ChangeKind::ClaimItems => "check that the limit is meant for those tokens",
+            ChangeKind::DispatchKey => "check that every value has a cell, or remove `dispatch`",
             ChangeKind::DormantSetting => "delete the settings that you do not want",
         }
     }
@@ -66,38 +70,10 @@ pub fn upgrade_changes(rules: &[&SafetyFacts]) -> Vec<UpgradeChange> {
     };
 
     for &rule in rules {
-        if !rule.protection.is_empty() {
-            let version = RuleVersion::newest(&rule.data);
-            if version.filters().iter().flat_map(|filter| &filter.jwt).any(lacks_audience) {
-                let effect = "refuses every token that has an aud claim, because its `jwt` filter \
-                              has no audience";
-                add(ChangeKind::Audience, rule, effect.to_owned());
-            }
-
-            let limits = version.filters().iter().flat_map(|filter| &filter.rate_limit);
-            for header in limits.flat_map(|limit| limit.only_for.keys()) {
-                if setters.meeting(rule, header).any(|setter| copies_claim(setter, header)) {
-                    let effect = format!(
-                        "matches `onlyFor` against each item of the claim in {header}, so the limit \
-                         also applies to tokens with a list or several scopes"
-                    );
-                    add(ChangeKind::ClaimItems, rule, effect);
-                }
-            }
-        }
-
-        if rule.purpose == Purpose::Forwards {
-            for header in setters.headers().filter(|it| !rule.headers.replaces(it)) {
-                if !setters.is_set_for(rule, header)
-                    && let Some(setter) = setters.meeting(rule, header).next()
-                {
-                    let effect = format!(
-                        "removes the client's header {header}, which the authentication of {} sets",
-                        setter.name()
-                    );
-                    add(ChangeKind::RemovedHeader, rule, effect);
-                }
-            }
+        for (kind, effect) in
+            of_tokens(rule, &setters).into_iter().chain(of_headers(rule, &setters))
+        {
+            add(kind, rule, effect);
         }
     }
 
@@ -117,6 +93,64 @@ pub fn upgrade_changes(rules: &[&SafetyFacts]) -> Vec<UpgradeChange> {
 
     found.sort_by_key(|change| change.kind);
     found.dedup();
+    found
+}
+
+/// The changes in how a rule reads tokens, each with its effect.
+fn of_tokens(rule: &SafetyFacts, setters: &HeaderSetters<'_>) -> Vec<(ChangeKind, String)> {
+    let mut found = Vec::new();
+    if rule.protection.is_empty() {
+        return found;
+    }
+    let version = RuleVersion::newest(&rule.data);
+
+    if version.filters().iter().flat_map(|filter| &filter.jwt).any(lacks_audience) {
+        let effect =
+            "refuses every token that has an aud claim, because its `jwt` filter has no audience";
+        found.push((ChangeKind::Audience, effect.to_owned()));
+    }
+
+    let limits = version.filters().iter().flat_map(|filter| &filter.rate_limit);
+    for header in limits.flat_map(|limit| limit.only_for.keys()) {
+        if setters.meeting(rule, header).any(|setter| copies_claim(setter, header)) {
+            let effect = format!(
+                "matches `onlyFor` against each item of the claim in {header}, so the limit also \
+                 applies to tokens with a list or several scopes"
+            );
+            found.push((ChangeKind::ClaimItems, effect));
+        }
+    }
+    found
+}
+
+/// The changes in how a rule treats the headers that authentication sets, each with its effect.
+fn of_headers(rule: &SafetyFacts, setters: &HeaderSetters<'_>) -> Vec<(ChangeKind, String)> {
+    let mut found = Vec::new();
+    if rule.purpose != Purpose::Forwards {
+        return found;
+    }
+
+    for header in setters.headers().filter(|header| !rule.headers.replaces(header)) {
+        if !setters.is_set_for(rule, header)
+            && let Some(setter) = setters.meeting(rule, header).next()
+        {
+            let effect = format!(
+                "removes the client's header {header}, which the authentication of {} sets",
+                setter.name()
+            );
+            found.push((ChangeKind::RemovedHeader, effect));
+        }
+    }
+
+    for (reader, header) in &rule.headers.read {
+        if *reader == Reader::Dispatch && setters.is_set_for(rule, header) {
+            let effect = format!(
+                "dispatches by the authenticated value of {header}, instead of sending every \
+                 request to its own targets"
+            );
+            found.push((ChangeKind::DispatchKey, effect));
+        }
+    }
     found
 }
 
