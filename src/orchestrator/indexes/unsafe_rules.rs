@@ -13,6 +13,7 @@ use tradewind_control::wire::rules::safety::hazard::{Hazard, hazards, of_setting
 use tradewind_control::wire::rules::safety::upgrade::{
     SAFE_DEFAULTS_FORMAT, UpgradeChange, upgrade_changes,
 };
+use tradewind_control::wire::rules::safety::write_check::is_synced;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{ClauseRole, Finding, named};
@@ -30,8 +31,8 @@ use crate::view::PublishedView;
 /// After a search, the task rests for this many times its duration, so that a stream of writes
 /// cannot keep a core busy.
 const REST_FACTOR: u32 = 10;
-/// The most causes that the problem of one rule spells out.
-const MAX_CAUSES: usize = 3;
+/// The most causes of one rule, and the most rules with one remedy, that are spelt out.
+const MAX_LISTED: usize = 3;
 
 /// The latest result of the search.
 #[derive(Default)]
@@ -113,14 +114,10 @@ impl UnsafeRules {
             });
         }
 
-        // Collect the causes by rule, so that each rule is reported once.
         let rules = Vec::from_iter(facts.rules.values());
-        let mut causes: BTreeMap<RuleId, Vec<Hazard>> = BTreeMap::new();
-        for hazard in settings.rules.values().flatten().cloned().chain(hazards(&rules)) {
-            causes.entry(hazard.rule.clone()).or_default().push(hazard);
-        }
+        let found = settings.rules.values().flatten().cloned().chain(hazards(&rules));
+        self.problems.store(Arc::new(errors(found, ledger)));
 
-        self.problems.store(Arc::new(causes.into_iter().filter_map(unsafe_rule).collect()));
         let changes = upgrade_changes(&rules);
         let alike = changes.chunk_by(|one, next| one.kind == next.kind);
         let warnings = alike.flat_map(|changes| Finding::each(changes, upgrade_warning));
@@ -132,15 +129,55 @@ fn newest(record: &Record) -> Option<RuleVersion> {
     record.body.data().filter(|_| record.is_live_rule()).map(RuleVersion::newest)
 }
 
-fn unsafe_rule((id, causes): (RuleId, Vec<Hazard>)) -> Option<Finding> {
-    let more = causes.len().saturating_sub(MAX_CAUSES);
-    let mut listed = causes.into_iter().take(MAX_CAUSES);
-    let Hazard { text, remedy, .. } = listed.next()?;
+/// Returns one error for each unsafe rule. Many rules with the same remedy are shown as one line, so
+/// that they do not displace other problems.
+fn errors(found: impl Iterator<Item = Hazard>, ledger: &Ledger) -> Vec<Finding> {
+    let mut by_rule: BTreeMap<RuleId, Vec<Hazard>> = BTreeMap::new();
+    for hazard in found {
+        by_rule.entry(hazard.rule.clone()).or_default().push(hazard);
+    }
 
-    let finding = Finding::new(Severity::Error, ProblemKind::RuleUnsafe, text, remedy)
-        .with(ClauseRole::Evidence, listed.map(|hazard| hazard.text))
-        .with(ClauseRole::Evidence, (more > 0).then(|| format!("and {more} more")));
-    Some(finding.with_rule(id))
+    let mut by_remedy: BTreeMap<String, Vec<Vec<Hazard>>> = BTreeMap::new();
+    for causes in by_rule.into_values() {
+        by_remedy.entry(remedy(&causes[0], ledger)).or_default().push(causes);
+    }
+
+    let mut errors = Vec::new();
+    for (remedy, rules) in &by_remedy {
+        let error = |rules: &[Vec<Hazard>]| unsafe_rules(rules, remedy);
+        if rules.len() > MAX_LISTED {
+            errors.extend(Finding::each(rules, error));
+        } else {
+            errors.extend(rules.chunks(1).map(error));
+        }
+    }
+    errors
+}
+
+fn remedy(hazard: &Hazard, ledger: &Ledger) -> String {
+    let exists = |id: &RuleId| ledger.record(id).is_some_and(|record| record.is_live_rule());
+    if is_synced(&hazard.rule, exists) || is_synced(&hazard.other, exists) {
+        return format!("{}; change a rule of `sync` in its source", hazard.remedy);
+    }
+    hazard.remedy.clone()
+}
+
+/// Describes the hazards of one rule, or names several rules with an example.
+fn unsafe_rules(rules: &[Vec<Hazard>], remedy: &str) -> Finding {
+    let error = |text| Finding::new(Severity::Error, ProblemKind::RuleUnsafe, text, remedy);
+    let first = &rules[0][0];
+
+    let [causes] = rules else {
+        let ids = Vec::from_iter(rules.iter().map(|causes| causes[0].rule.as_str()));
+        let text = format!("{} are unsafe; for example, {}", named(&ids, "rules"), first.text);
+        return error(text).with_rules(rules.iter().map(|causes| &causes[0].rule));
+    };
+
+    let more = causes.len().saturating_sub(MAX_LISTED);
+    error(first.text.clone())
+        .with(ClauseRole::Evidence, causes.iter().take(MAX_LISTED).skip(1).map(|it| &it.text))
+        .with(ClauseRole::Evidence, (more > 0).then(|| format!("and {more} more")))
+        .with_rule(first.rule.clone())
 }
 
 /// Describes one change, or several of the same kind.

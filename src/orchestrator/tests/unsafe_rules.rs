@@ -6,6 +6,7 @@ use tradewind_control::wire::commit_note::mark_restoring;
 use tradewind_control::wire::rules::safety::upgrade::SAFE_DEFAULTS_FORMAT;
 use tradewind_engine::fleet::problem::{Finding, Urgency};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_engine::problems::assessment::presentation::shown;
 use tradewind_proto::v1 as proto;
 
 use super::fixtures::{Node, rules, start};
@@ -105,6 +106,19 @@ async fn stored_filter_without_issuer_stays_until_its_rule_changes() {
     assert!(problem.line().contains("anyIssuer"), "{}", problem.line());
     write("app").await.unwrap();
     assert!(write("new").await.unwrap_err().message().contains("has no issuer"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_unsafe_rules_with_one_remedy_take_one_line() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let stored = (0..200).map(|number| (format!("api-{number}"), without_issuer("app")));
+    restore(&orchestrator, stored.collect()).await;
+
+    let found = problems(&orchestrator, ProblemKind::RuleUnsafe);
+
+    assert_eq!(found.len(), 200);
+    assert_eq!(shown(&found).len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
