@@ -297,20 +297,13 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     }
 
     // Build the finding.
-    let since = match first.verdict {
-        RefusalVerdict::Rise(Rise { onset, .. })
-        | RefusalVerdict::CredentialsRefused(onset)
-        | RefusalVerdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
-        _ => None,
-    };
-
     let mut found = Finding { clauses, ..Finding::new(first.severity(), first.kind(), text, next) }
         .with(ClauseRole::Place, location.clauses(&[]));
     found.harm = first.incident.map(|it| it.harm);
     found.share = Some(share);
     found.rule = Some(subject.clone());
     found.revision = first.revision();
-    found.since = since;
+    found.since = onset(&first.verdict);
 
     // Count the requests as affected only for an error, an uncertain rise or a loss. Other refusals
     // are probably intended.
@@ -325,6 +318,16 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     }
 
     found.located(&location).about(subject).with_rules(group.iter().map(|it| it.rule))
+}
+
+/// When the refusals began, if the verdict knows.
+fn onset(verdict: &RefusalVerdict<'_>) -> Option<Moment> {
+    match *verdict {
+        RefusalVerdict::Rise(Rise { onset, .. })
+        | RefusalVerdict::CredentialsRefused(onset)
+        | RefusalVerdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
+        _ => None,
+    }
 }
 
 /// Returns the share of refused requests, and a phrase such as `40 % of the requests for shop` or

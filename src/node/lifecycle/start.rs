@@ -4,6 +4,7 @@
 //! rules file are active, so no request reaches a node without its rules. Traffic also waits,
 //! up to a limit, for the password files, keys and first health checks of those rules.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -91,10 +92,7 @@ impl Node {
         let (ended, over) = watch::channel(false);
 
         let [seeds, fixed] = [&options.seeds, &options.neighbours].map(|at| names::literals(at));
-        let own = options.own_address(peer, takes_only_v6(peer, &peer_socket));
-        if let Some(joined) = &options.joined {
-            joined.set_peer_port(own);
-        }
+        let own = announce_peer_port(&options, peer, takes_only_v6(peer, &peer_socket));
 
         // Build the route table, the engine and the clients.
         let serving = DataPlane::start(&options, peer, &disk, opened.fallback, &messages)?;
@@ -166,6 +164,15 @@ impl Node {
 
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
     }
+}
+
+/// Returns the addresses of the peer port, and tells a joined node's identity about them.
+fn announce_peer_port(options: &NodeOptions, peer: SocketAddr, is_only_v6: bool) -> OwnAddress {
+    let own = options.own_address(peer, is_only_v6);
+    if let Some(joined) = &options.joined {
+        joined.set_peer_port(own);
+    }
+    own
 }
 
 fn own_process(
