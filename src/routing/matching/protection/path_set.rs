@@ -14,6 +14,8 @@ use crate::matching::matcher::covers;
 
 /// A path segment that no condition is likely to name.
 const UNNAMED: &str = "/zqx";
+/// How many endings of an expression's sample path are tried below another path.
+const MAX_TAILS: usize = 16;
 
 /// The paths that a condition matches. The default is all paths.
 #[derive(Debug, Default)]
@@ -104,9 +106,11 @@ impl PathSet {
 
         // Try the path itself, and then paths below it.
         let has_sibling = own.matches(&sibling) || own.matches(&[&sibling, ending].concat());
-        let below = [ending.to_owned(), [UNNAMED, ending].concat()];
+        let in_directory = [UNNAMED, ending].concat();
+        let tails = ending.match_indices('/').map(|(at, _)| &ending[at..]).take(MAX_TAILS);
+        let mut below = tails.chain([in_directory.as_str()]);
         is_shared(&theirs.start) && has_sibling
-            || below.iter().any(|rest| {
+            || below.any(|rest| {
                 is_shared(&format!("{}{rest}", theirs.start))
                     && own.matches(&format!("{sibling}{rest}"))
             })
