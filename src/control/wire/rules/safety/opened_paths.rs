@@ -164,7 +164,7 @@ impl ProtectedPaths<'_> {
             ),
             remedy: format!(
                 "move the {kind} to a site; if {path} is meant to be open, list it in `match.any` of \
-                 rule {other}, beside an entry for the rule's other paths"
+                 rule {other}, alongside an entry for the rule's other paths"
             ),
         }
     }
