@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use clap::Command;
+use clap::{Arg, Command};
 use tradewind_rules::schema::problems::closest;
 
 const PREFIX: &str = "TRADEWIND_";
@@ -36,9 +36,10 @@ impl Variables {
         self.0.get(name).cloned()
     }
 
-    /// Makes each flag read its older variable if only that is set, and no ignored variable.
+    /// Makes each flag read its older variable if only that is set, and no ignored variable. The
+    /// help shows both names.
     pub(super) fn bind(&self, command: Command) -> Command {
-        let command = command.mut_args(|argument| {
+        let command = command.mut_args(with_older_name_in_help).mut_args(|argument| {
             let Some(name) = argument.get_env().and_then(|name| name.to_str()) else {
                 return argument;
             };
@@ -82,6 +83,13 @@ impl Variables {
         }
         warnings
     }
+}
+
+fn with_older_name_in_help(argument: Arg) -> Arg {
+    let names = OLDER_NAMES.iter().find(|(own, _)| argument.get_env().is_some_and(|it| it == *own));
+    let Some(((_, older), help)) = names.zip(argument.get_help()) else { return argument };
+    let help = format!("{help} [env alias: {older}]");
+    argument.help(help)
 }
 
 fn add_names<'a>(command: &'a Command, names: &mut BTreeSet<&'a str>) {
@@ -158,6 +166,19 @@ mod tests {
             let mut flags = root.find_subcommand("node").unwrap().get_arguments();
             let flag = flags.find(|it| it.get_long() == Some("hot-restart")).unwrap();
             assert_eq!(flag.get_env().unwrap(), expected, "{all:?}");
+        }
+    }
+
+    #[test]
+    fn help_shows_older_variables() {
+        let mut root = variables(&[]).bind(Arguments::command());
+        let node = root.find_subcommand_mut("node").unwrap().render_long_help();
+        let sync = root.find_subcommand_mut("sync").unwrap();
+        let docker = sync.find_subcommand_mut("docker").unwrap().render_long_help();
+
+        let help = format!("{node}{docker}");
+        for (_, older) in OLDER_NAMES {
+            assert!(help.contains(older), "{older}");
         }
     }
 
