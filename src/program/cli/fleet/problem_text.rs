@@ -38,9 +38,14 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     text
 }
 
-/// Returns the JSON of a problem, in which the next step names this command's destination.
+/// Returns the JSON of a problem, in which the next step names this command's destination. An ended
+/// problem has no next step to take, so it is shown as the journal recorded it.
 pub(super) fn problem_json(problem: &ProblemEntry) -> Value {
     let mut entry = problem.with_nulls();
+    if problem.ended.is_some() {
+        return entry;
+    }
+
     for key in ["next", "command"] {
         if let Some(Value::String(advice)) = entry.get_mut(key) {
             *advice = addressed(advice);
