@@ -224,13 +224,22 @@ fn debug_log_traces_rule_propagation() {
     let orchestrator = fleet.orchestrator.as_ref().unwrap();
     let commit = line(orchestrator, "committing a rule");
     assert_eq!(commit["rule"], "demo");
-    assert_eq!(line(orchestrator, "streamed a delta")["revision"], commit["revision"]);
     assert_eq!(line(&streaming, "received a rule")["path"], "stream");
 
+    // These lines may also exist for the empty ledger, and may be written after the rule has arrived.
+    for (process, message) in [
+        (orchestrator, "streamed a delta"),
+        (&pulling, "a peer has a newer revision"),
+        (&streaming, "answering a pull"),
+    ] {
+        eventually(DEADLINE, message, || {
+            let lines = lines_with(&process.log(), message);
+            lines.into_iter().find(|line| line["revision"] == commit["revision"])
+        });
+    }
+
     let source = fleet.nodes[0].peer.to_string();
-    assert_eq!(line(&pulling, "a peer has a newer revision")["revision"], commit["revision"]);
     assert_eq!(line(&pulling, "pulling changes from a peer")["stream"], "lost");
-    assert_eq!(line(&streaming, "answering a pull")["revision"], commit["revision"]);
     let received = line(&pulling, "received a rule");
     assert_eq!(received["rule"], "demo");
     assert_eq!(received["version"], commit["version"]);
