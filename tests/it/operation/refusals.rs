@@ -158,6 +158,13 @@ fn check_blames_site_for_refusals_even_after_restart() {
     );
 
     shop.undo(&problem, "tradewind rule delete office");
+    let ended = eventually(TIMEOUT, "the journal has the ended problem", || {
+        let output = run(&["check", "--since=1h", "-o=json", "--orchestrator", &shop.fleet.url()]);
+        let printed: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let is_ended = |it: &&Value| it["id"] == problem["id"] && !it["ended"].is_null();
+        printed["details"].as_array()?.iter().find(is_ended).cloned()
+    });
+    assert_eq!(ended["command"], "tradewind rule delete office");
 }
 
 #[test]
