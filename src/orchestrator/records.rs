@@ -97,12 +97,13 @@ impl LedgerRecords {
     }
 
     /// Returns the state for parsing the rules of a write. With it, the parser recognises rules
-    /// that are already stored unchanged.
+    /// that are stored unchanged, or that return to an earlier version.
     pub(crate) fn read_state(&self) -> ReadState {
         let view = self.view();
+        let store = self.store.clone();
         ReadState::of_write(Arc::new(move |id, data| {
             let held = view.ledger.record(id).and_then(|record| record.body.data());
-            held.is_some_and(|held| versions(held).contains(data))
+            held.is_some_and(|held| versions(held).contains(data)) || store.remembers(id, data)
         }))
     }
 

@@ -21,9 +21,9 @@ use crate::records::LedgerRecords;
 /// Where the rules of a write come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Provenance {
-    /// A client has composed them, so they are refused if they are unsafe.
+    /// A client has composed them, so they are refused if they are unsafe and not a rollback.
     Composed,
-    /// They were stored before, as in a rollback, or the orchestrator has built them.
+    /// They were stored before, as in a recovery, or the orchestrator has built them.
     Known,
 }
 
@@ -49,7 +49,9 @@ pub(crate) async fn write_and_warn(
         let written = written.map(|intent| (&intent.id, intent.body.data())).collect();
         let mut found = match check_write(&written, &reading.view().hosts) {
             Ok(warnings) => warnings,
-            Err(refusal) if provenance == Provenance::Known => refusal.into_warnings(&written),
+            Err(refusal) if provenance == Provenance::Known || is_rollback(&reading, &write) => {
+                refusal.into_warnings(&written)
+            }
             Err(refusal) => return Err(DriverError::Unsafe(refusal)),
         };
         found.extend(warnings(&reading, &fleet, &write));
@@ -69,6 +71,15 @@ pub(crate) async fn write_and_warn(
         }
     }
     Ok((answer, warnings))
+}
+
+/// Whether a write only returns rules to earlier versions. A rollback names the versions that it
+/// replaces, unlike a file that happens to bring back a deleted rule.
+fn is_rollback(records: &LedgerRecords, write: &Write) -> bool {
+    write.intents.iter().all(|intent| {
+        let is_earlier = |data| records.store.remembers(&intent.id, data);
+        intent.expected.is_some() && intent.body.data().is_none_or(is_earlier)
+    })
 }
 
 fn warnings(records: &LedgerRecords, fleet: &FleetState, write: &Write) -> Vec<Warning> {

@@ -12,6 +12,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
 use tradewind_control::wire::ledger_proto::decode_record;
@@ -21,7 +22,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::wire::rollout_proto::{rollout_of, versions};
 
 use super::error::StoreError;
 use super::{RECORDS, Store, corrupt};
@@ -40,6 +41,13 @@ pub(crate) struct HistoryCursor {
 }
 
 impl Store {
+    /// Whether a remembered version of the rule has this data. An unreadable history has none.
+    pub(crate) fn remembers(&self, id: &RuleId, data: &Bytes) -> bool {
+        let history = self.history(id).unwrap_or_default();
+        let mut earlier = history.iter().filter_map(|entry| entry.filed.record.body.data());
+        earlier.any(|earlier| versions(earlier).contains(data))
+    }
+
     /// The remembered versions of a rule, newest first.
     pub(crate) fn history(&self, id: &RuleId) -> Result<Vec<HistoryEntry>, StoreError> {
         let transaction = self.database()?.begin_read()?;

@@ -1,12 +1,13 @@
 //! Unsafe rules at the orchestrator: refused when they are written, and reported once stored.
 
 use serde_json::{Value, json};
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 use tradewind_control::wire::commit_note::mark_restoring;
 use tradewind_control::wire::rules::safety::upgrade::SAFE_DEFAULTS_FORMAT;
 use tradewind_engine::fleet::problem::{Finding, Urgency};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::assessment::presentation::shown;
+use tradewind_model::samples;
 use tradewind_proto::v1 as proto;
 
 use super::fixtures::{Node, rules, start};
@@ -31,7 +32,7 @@ fn without_issuer(target: &str) -> Value {
     rule
 }
 
-/// Stores rules as a rollback does, and returns the warnings.
+/// Stores rules as a recovery does, and returns the warnings.
 async fn restore(orchestrator: &Orchestrator, by_id: Value) -> Vec<String> {
     let mut request = Request::new(request(&by_id));
     mark_restoring(request.metadata_mut());
@@ -106,6 +107,43 @@ async fn stored_filter_without_issuer_stays_until_its_rule_changes() {
     assert!(problem.line().contains("anyIssuer"), "{}", problem.line());
     write("app").await.unwrap();
     assert!(write("new").await.unwrap_err().message().contains("has no issuer"));
+}
+
+/// Writes one rule on the condition that it has its current version, as a rollback does.
+async fn replace(orchestrator: &Orchestrator, id: &str, data: Value) -> Result<(), Status> {
+    let view = orchestrator.shared().records.view();
+    let held = view.ledger.record(&samples::id(id)).filter(|it| it.body.data().is_some());
+    let mut request = request(&json!({ id: data }));
+    request.writes[0].expected_version = Some(held.map_or(0, |record| record.version.get()));
+    rules(orchestrator).await.apply_rules(request).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_to_unsafe_setting_is_accepted() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    restore(&orchestrator, json!({ "api": without_issuer("app") })).await;
+    apply(&orchestrator, json!({ "api": forwarding("api.example", "app") })).await.unwrap();
+
+    replace(&orchestrator, "api", without_issuer("new")).await.unwrap_err();
+    replace(&orchestrator, "api", without_issuer("app")).await.unwrap();
+
+    assert_eq!(problems(&orchestrator, ProblemKind::RuleUnsafe).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_rollback_brings_back_rule_that_opens_path() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let open = forwarding("acme.shop.example", "app");
+    apply(&orchestrator, json!({ "acme": open })).await.unwrap();
+    apply(&orchestrator, json!({ "acme": null, "backoffice": backoffice() })).await.unwrap();
+
+    apply(&orchestrator, json!({ "acme": open })).await.unwrap_err();
+    replace(&orchestrator, "acme", forwarding("acme.shop.example", "new")).await.unwrap_err();
+    replace(&orchestrator, "acme", open).await.unwrap();
+
+    assert_eq!(problems(&orchestrator, ProblemKind::RuleUnsafe).len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,7 @@ impl ReadState {
         ReadState { is_stored: Some(is_stored), ..ReadState::of_new_rules() }
     }
 
-    /// Creates the state for a write whose rules have all been stored before, such as a rollback.
+    /// Creates the state for a write whose rules have all been stored before, such as a recovery.
     pub fn of_stored_rules() -> ReadState {
         ReadState::of_write(Arc::new(|_, _| true))
     }

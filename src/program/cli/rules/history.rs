@@ -168,7 +168,7 @@ pub(super) async fn roll_back(
     arguments: &FleetArguments,
 ) -> Result<(), CommandFailure> {
     let rule = rule_id(id)?;
-    let client = arguments.connect_to_write().await?.with_note(note.note()).restoring();
+    let client = arguments.connect_to_write().await?.with_note(note.note());
 
     let versions = client.history(id).await?;
     let was_site = versions

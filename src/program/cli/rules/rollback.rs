@@ -69,7 +69,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
         (None, to) => format!("return to revision {}", to.unwrap_or(0)),
     };
     let client = arguments.client.connect_to_write().await?;
-    let client = client.with_note(arguments.note.note_or(&message)).restoring();
+    let client = client.with_note(arguments.note.note_or(&message));
 
     // Find the rules that the one revision has changed, or with `--to`, all that changed since.
     let (before, next_only) = match revision {
