@@ -11,6 +11,7 @@ use super::lookups::{Lookups, ResolverAnswer};
 
 /// The maximum number of concurrent resolver threads. `limit_threads` can lower it.
 const MAX_THREADS: usize = 768;
+const UNKNOWN_OR_OUTAGE: &str = "the name is unknown, or DNS is unavailable";
 
 static LOOKUPS: LazyLock<Arc<Lookups>> = LazyLock::new(|| Lookups::new(query, MAX_THREADS));
 
@@ -43,6 +44,13 @@ pub fn is_unknown_name(error: &io::Error) -> bool {
     texts.iter().any(|text| error.to_string().contains(text))
 }
 
+/// Whether a lookup may have failed because the name has no address, at a resolver that reports an
+/// outage in the same way.
+pub fn may_be_unknown_name(error: &io::Error) -> bool {
+    let of_macos = "nodename nor servname provided, or not known";
+    [UNKNOWN_OR_OUTAGE, of_macos].iter().any(|text| error.to_string().contains(text))
+}
+
 /// Limits the threads for lookups, for a process that may have only few threads or descriptors.
 pub fn limit_threads(threads: usize) {
     LOOKUPS.set_max_threads(threads.min(MAX_THREADS));
@@ -54,9 +62,8 @@ fn query(name: &str) -> ResolverAnswer {
     let mut addresses = (name, 0).to_socket_addrs().map(Iterator::collect);
 
     if addresses.as_ref().is_err_and(is_unknown_name) && may_hide_outage() {
-        addresses = Err(io::Error::other(
-            "failed to lookup address information: the name is unknown, or DNS is unavailable",
-        ));
+        let text = format!("failed to lookup address information: {UNKNOWN_OR_OUTAGE}");
+        addresses = Err(io::Error::other(text));
     }
     ResolverAnswer { addresses, duration: begun.elapsed() }
 }

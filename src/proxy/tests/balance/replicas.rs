@@ -180,6 +180,24 @@ fn target_is_demoted_on_nxdomain_but_not_temporary_failure() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn name_that_may_be_unknown_is_demoted_but_never_removed() {
+    let ((port, _servers), other) = (servers(&[named]), Origin::start(named));
+    let mut data = policy("round_robin");
+    data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
+    let mut proxy = start(rule(port, json!({}), data), &[2]);
+
+    for _ in 0..3 {
+        let ambiguous = std::io::Error::other("the name is unknown, or DNS is unavailable");
+        answer(&mut proxy, Err(ambiguous));
+    }
+
+    assert_eq!(used(&proxy), [1]);
+    proxy.put("one", rule(port, json!({}), json!({})));
+    assert_eq!(used(&proxy), [2]);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn removed_name_gets_no_request_on_kept_connection() {
     let (port, _servers) = servers(&[named]);
     let mut proxy = start(rule(port, json!({}), json!({})), &[2]);
