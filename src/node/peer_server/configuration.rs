@@ -32,7 +32,7 @@ use tradewind_rules::wire::document::rollout_json;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::secrets::{has_secrets, hide_json};
-use tradewind_rules::wire::unknown_fields::is_later_rule;
+use tradewind_rules::wire::unknown_fields::complete_rule_json;
 
 use super::super::view::NodeView;
 use super::preconditions::{is_not_modified, rule_tag};
@@ -324,9 +324,7 @@ fn entry_json(set: &RuleSet, effective: &Effective, here: Here<'_>, now: Moment)
         Origin::Override(node) => format!("override:{node}"),
         Origin::File => "file".to_string(),
     };
-    // Omit the data of a later release, because a client could write the incomplete rule back.
-    let known = effective.body.data().filter(|data| !is_later_rule(data));
-    let data = known.and_then(|data| rule_data_to_json(data).ok());
+    let data = effective.body.data().and_then(|data| complete_rule_json(data));
     let mut entry = json!({ "version": effective.version.get(), "origin": origin, "data": data });
 
     if let Some(rollout) = effective.body.data().and_then(rollout_of) {

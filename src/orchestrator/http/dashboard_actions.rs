@@ -21,9 +21,9 @@ use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_rules::wire::document::rollout_json;
-use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;
+use tradewind_rules::wire::unknown_fields::complete_rule_json;
 
 use super::{incident, problems, tap};
 use crate::fleet_document;
@@ -115,7 +115,7 @@ fn version_json(id: &RuleId, entry: &HistoryEntry, caller: &Caller) -> Value {
         "author": filed.note.author(),
         "message": filed.note.message(),
         "kind": filed.kind.as_str(),
-        "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
+        "data": record.body.data().and_then(|data| complete_rule_json(data)),
     });
 
     if let Some(rollout) = record.body.data().and_then(rollout_of) {

@@ -25,9 +25,9 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
 use tradewind_rules::wire::document::rollout_json;
-use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::secrets::hide_json;
+use tradewind_rules::wire::unknown_fields::complete_rule_json;
 
 use super::explain::{Explainer, explain};
 use super::{dashboard_actions, discovery, metrics, purges};
@@ -222,7 +222,7 @@ async fn rules(
 
 /// Describes a rule, hiding what the caller may not see.
 fn rule_json(record: &Record, caller: &Caller) -> Value {
-    let data = record.body.data().and_then(|data| rule_data_to_json(data).ok());
+    let data = record.body.data().and_then(|data| complete_rule_json(data));
     let mut rule = json!({
         "version": record.version.get(),
         "revision": record.revision.0,

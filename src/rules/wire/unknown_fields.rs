@@ -52,6 +52,12 @@ pub fn is_later_rule(stored: &[u8]) -> bool {
     has_later_fields("RuleData", &shown(stored))
 }
 
+/// The JSON form of a stored rule. A rule of a later release has none, because a client could write
+/// the incomplete rule back.
+pub fn complete_rule_json(stored: &[u8]) -> Option<serde_json::Value> {
+    if is_later_rule(stored) { None } else { super::document::rule_data_to_json(stored).ok() }
+}
+
 /// Returns every unknown field of a rule, as the pointer to its message and its field number.
 pub(super) fn later_fields(bytes: &[u8]) -> Vec<(String, u64)> {
     let mut found = Vec::new();
