@@ -25,7 +25,7 @@ use tradewind_routing::matching::regex_sizes::RegexSizes;
 use tradewind_routing::matching::table::guards::{Guard, Guards, MatchedRequest};
 use tradewind_routing::matching::table::reservations::Reservation;
 use tradewind_routing::matching::table::{Matched, Table};
-use tradewind_rules::filters::{self, ActiveFilters};
+use tradewind_rules::filters::ActiveFilters;
 use tradewind_rules::wire::readable_part::ReadablePart;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
@@ -181,8 +181,7 @@ impl ActiveProtection {
         };
 
         let created = readable.has_precedence_of_rule().then_some(created);
-        let filters = readable.filters.filter(|_| expressions == RegexMode::Compiled);
-        let headers = identity_headers(&filters::activate(id, &filters.unwrap_or_default()));
+        let headers = readable.identity_headers.iter().filter_map(|it| it.parse().ok()).collect();
         let guard = Guard::new(id.clone(), Arc::new(readable.rule), created, expressions, rejected);
         self.rejected.insert(guard.reserving(headers));
     }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
+use super::header_use::HeaderUse;
 use super::protection::UNPROTECTING_FILTERS;
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
@@ -35,6 +36,8 @@ pub struct ReadablePart {
     pub refusable: Vec<Alternative>,
     /// The rule's protecting filters, or `None` if any of them is unreadable.
     pub filters: Option<Vec<Filter>>,
+    /// The headers that the rule's authentication sets, even if its filters are unreadable.
+    pub identity_headers: BTreeSet<String>,
 }
 
 /// A decoded rule, and the pointer and number of each unknown field that decoding skipped.
@@ -74,7 +77,15 @@ impl ReadablePart {
         let entries = (0..stored.list("/filters").len()).map(|index| format!("/filters/{index}"));
         let protecting: Vec<String> = entries.filter(|at| stored.may_protect(at)).collect();
         let refusable = protecting.iter().flat_map(|at| stored.refusable(at)).collect();
-        Some(ReadablePart { rule, is_exact, refusable, filters: stored.filters(&protecting) })
+        let filters = stored.filters(&protecting);
+        let headers = RuleVersion::oldest(bytes).message().map(HeaderUse::of).unwrap_or_default();
+        Some(ReadablePart {
+            rule,
+            is_exact,
+            refusable,
+            filters,
+            identity_headers: headers.authenticated,
+        })
     }
 
     /// Whether this rule is known to match the same requests as the version `other`.
