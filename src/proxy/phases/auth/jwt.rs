@@ -6,8 +6,8 @@ use http::StatusCode;
 use http::header::HeaderValue;
 use serde_json::Value;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::filters::TokenAuth;
 use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::filters::{ActiveLimit, TokenAuth};
 use tradewind_rules::identity_items::Items;
 
 use super::identity::Identity;
@@ -28,6 +28,10 @@ pub(super) async fn check(
     let claims = verify(sources, settings, exchange).await;
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
 
+    let needs_items = exchange.filters().is_some_and(|filters| {
+        filters.delegation.is_some() || filters.limits.all().any(ActiveLimit::needs_identity)
+    });
+
     let mut identity = Identity::new();
     for (name, header) in &settings.copied {
         let Some(claim) = claims::find(&claims, name).filter(|it| !it.is_null()) else { continue };
@@ -38,7 +42,9 @@ pub(super) async fn check(
             continue;
         }
 
-        exchange.copied_claims.push((header.clone(), Items::of_claim(name, claim)));
+        if needs_items {
+            exchange.copied_claims.push((header.clone(), Items::of_claim(name, claim)));
+        }
         let text = claim.as_str().map_or_else(|| claim.to_string(), str::to_owned);
         if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             identity.push((header.clone(), value));
