@@ -18,6 +18,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;
+use tradewind_rules::wire::header_use::HeaderUse;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::version::RuleVersions;
 
@@ -179,7 +180,11 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
         |listing, key: &str| Entry { listing, key: key.into(), id: Some(record.id.clone()) };
 
     for version in versions.iter() {
-        let facts = SafetyFacts::of_version(&record.id, None, version);
+        // Most rules have no role, and their facts are expensive to read.
+        let reads_headers =
+            || version.message().is_some_and(|it| !HeaderUse::of(it).read.is_empty());
+        let has_role = version.protects || reads_headers();
+        let facts = has_role.then(|| SafetyFacts::of_version(&record.id, None, version)).flatten();
         let with = |role| (RuleCategory::With(role), facts.as_ref().is_some_and(|it| it.has(role)));
 
         let version = NamedHosts::of(version);
