@@ -155,8 +155,8 @@ fn errors(found: impl Iterator<Item = Hazard>, ledger: &Ledger) -> Vec<Finding> 
 }
 
 fn remedy(hazard: &Hazard, ledger: &Ledger) -> String {
-    let exists = |id: &RuleId| ledger.record(id).is_some_and(|record| record.is_live_rule());
-    if is_synced(&hazard.rule, exists) || is_synced(&hazard.other, exists) {
+    let data_of = |id: &RuleId| ledger.record(id)?.body.data().cloned();
+    if is_synced(&hazard.rule, data_of) || is_synced(&hazard.other, data_of) {
         return format!("{}; change a rule of `sync` in its source", hazard.remedy);
     }
     hazard.remedy.clone()

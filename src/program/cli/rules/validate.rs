@@ -1,7 +1,7 @@
 //! `tradewind validate`: checks rule files without a fleet. For an export of a fleet, it also lists
 //! what an upgrade changes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use tradewind_control::wire::rules::readiness::check_health_checks;
 use tradewind_control::wire::rules::safety::facts::SafetyFacts;
@@ -54,8 +54,8 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
 
 /// Returns the hazards for which a write would be refused, and warns about the others.
 fn check_across_rules(rules: &[ParsedRule], facts: &[&SafetyFacts]) -> Vec<String> {
-    let ids: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
-    let is_synced = |id| is_synced(id, |mark| ids.contains(mark));
+    let by_id = BTreeMap::from_iter(rules.iter().map(|rule| (&rule.id, &rule.data)));
+    let is_synced = |id| is_synced(id, |marker| by_id.get(marker).copied().cloned());
 
     let mut errors = Vec::new();
     let found = hazards(facts);

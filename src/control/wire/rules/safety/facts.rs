@@ -177,13 +177,18 @@ impl SafetyFacts {
             return false;
         }
 
+        let may_overlap = || self.host_expressions().may_overlap(other.host_expressions());
         match pattern {
             Some(HostPattern::Exact(host)) => self.may_match(host) && other.may_match(host),
-            Some(HostPattern::Suffix(suffix)) => {
-                let host = format!("a.{suffix}");
-                self.may_match(&host) && other.may_match(&host)
+            Some(wildcard @ HostPattern::Suffix(suffix)) => {
+                let takes_any = |rule: &SafetyFacts| rule.may_match(&format!("a.{suffix}"));
+                // An expression beside the wildcard is meant for some of its hosts.
+                let takes_some =
+                    |rule: &SafetyFacts| rule.hosts.contains(wildcard) || takes_any(rule);
+                takes_any(self) && takes_any(other)
+                    || takes_some(self) && takes_some(other) && may_overlap()
             }
-            None => self.host_expressions().may_overlap(other.host_expressions()),
+            None => may_overlap(),
         }
     }
 

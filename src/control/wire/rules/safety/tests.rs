@@ -152,6 +152,11 @@ fn header_may_be_read_where_no_authentication_sets_it() {
     let corp_login = with(rule("", "", &[password()]), "match/any", of_corp);
     assert!(!conflict(&corp_login, &reads("a.example", "x-user")));
     assert!(conflict(&corp_login, &reads("a.corp", "x-user")));
+
+    let of_tenants = |rule| with(rule, "match/any", json!([{ "hostRegex": r"t[0-9]+\.example" }]));
+    let tenant_login = of_tenants(rule("*.example", "", &[password()]));
+    assert!(conflict(&tenant_login, &reads("*.example", "x-user")));
+    assert!(conflict(&tenant_login, &of_tenants(reads("*.example", "x-user"))));
 }
 
 #[test]
@@ -318,6 +323,9 @@ fn rules_of_sync_are_not_refused() {
     assert!(write(&stored[..1], &[stored[1].clone(), tenant("k8s-acme")]).is_ok());
     assert!(write(&stored, &[tenant("k8s-acme")]).is_ok());
     assert!(write(&stored, &[tenant("acme")]).is_err());
+
+    let namesake = [stored[0].clone(), ("k8s-sync.owner", rule("other.test", "", &[]))];
+    assert!(write(&namesake, &[tenant("k8s-acme")]).is_err());
 }
 
 #[test]

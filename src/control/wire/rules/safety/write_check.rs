@@ -14,6 +14,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::Marker;
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::rollout_proto::newest;
+use tradewind_rules::wire::version::RuleVersion;
 
 use super::facts::{Purpose, Role, SafetyFacts};
 use super::hazard::{Hazard, HazardKind, hazards};
@@ -66,8 +67,15 @@ pub fn check_write(
 ) -> Result<Vec<Warning>, UnsafeWrite> {
     let changes: Changes<'_> =
         written.iter().filter_map(|(id, data)| Some((*id, change(id, *data, rules)?))).collect();
-    let others = related_rules(&changes, rules);
+    let data_of = |id: &RuleId| match written.get(id) {
+        Some(data) => data.cloned(),
+        None => rules.existing(id).map(|(_, data)| data),
+    };
+    if changes.keys().all(|id| is_synced(id, data_of)) {
+        return Ok(Vec::new());
+    }
 
+    let others = related_rules(&changes, rules);
     let new_versions = changes.values().filter_map(|change| change.after.as_ref());
     let after = hazards(&Vec::from_iter(others.values().chain(new_versions)));
     if after.is_empty() {
@@ -75,12 +83,8 @@ pub fn check_write(
     }
 
     // Find the hazards that exist anyway, treating the changes of `sync` as already made.
-    let exists = |id: &RuleId| match written.get(id) {
-        Some(data) => data.is_some(),
-        None => rules.existing(id).is_some(),
-    };
     let (synced, own): (Changes<'_>, Changes<'_>) =
-        changes.into_iter().partition(|(id, _)| is_synced(id, exists));
+        changes.into_iter().partition(|(id, _)| is_synced(id, data_of));
     let synced = synced.values().filter_map(|change| change.after.as_ref());
     let old_versions = own.values().filter_map(|change| change.before.as_ref());
     let before = hazards(&Vec::from_iter(others.values().chain(synced).chain(old_versions)));
@@ -115,11 +119,12 @@ fn as_warnings<'h, T>(
     hazards.filter_map(warning).take(MAX_LISTED).collect()
 }
 
-/// Whether a `sync` process owns a rule. `exists` tells whether a rule with an id exists.
-pub fn is_synced(id: &RuleId, exists: impl Fn(&RuleId) -> bool) -> bool {
+/// Whether a `sync` process owns a rule. `data_of` looks up a rule.
+pub fn is_synced(id: &RuleId, data_of: impl Fn(&RuleId) -> Option<Bytes>) -> bool {
     let id = id.as_str();
     let prefixes = id.char_indices().map(|(end, _)| &id[..end]);
-    prefixes.filter_map(|prefix| Marker::Owner.id(prefix)).any(|mark| exists(&mark))
+    let is_marker = |id| data_of(&id).is_some_and(|data| RuleVersion::oldest(&data).is_marker());
+    prefixes.filter_map(|prefix| Marker::Owner.id(prefix)).any(is_marker)
 }
 
 /// Compares a written rule with the existing one. Returns `None` if no check reads the difference.
