@@ -23,7 +23,7 @@ use super::drain_arguments::{DrainArguments, SubjectArguments};
 use super::nodes;
 use crate::cli::rules::apply::print_written;
 use crate::cli::rules::commit::{CommitOptions, Wait, commit};
-use crate::cli::rules::differences::HeldRules;
+use crate::cli::rules::held_rules::HeldRules;
 use crate::cli::suggestions::addressed;
 use crate::console::client::{ClientWrite, FleetStatus, OrchestratorClient};
 use crate::console::failure::CommandFailure;

@@ -9,7 +9,8 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;
 use super::commit::{CommitOptions, commit};
-use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
+use super::differences::{NOT_IN_FILES, print_difference};
+use super::held_rules::HeldRules;
 use super::rule_files::{ParsedFiles, is_export, warn};
 use super::site_effects::SiteEffects;
 use super::{forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares};

@@ -10,7 +10,7 @@ use tradewind_rules::wire::version::RuleVersion;
 
 use super::apply::{condition, print_written};
 use super::commit::{CommitOptions, WaitArguments, commit};
-use super::differences::HeldRules;
+use super::held_rules::HeldRules;
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;

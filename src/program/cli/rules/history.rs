@@ -15,7 +15,7 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, Wait, commit};
-use super::differences::HeldRules;
+use super::held_rules::HeldRules;
 use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;

@@ -7,6 +7,7 @@ mod delete;
 pub(super) mod differences;
 pub(super) mod explain;
 mod forbidden_targets;
+pub(crate) mod held_rules;
 pub(super) mod history;
 mod lost_protection;
 pub(super) mod maintenance;

@@ -13,7 +13,7 @@ use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{EXPECTED_VERSION, ParsedRule};
 
-use super::differences::HeldRules;
+use super::held_rules::HeldRules;
 use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 use crate::console::output;

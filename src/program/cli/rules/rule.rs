@@ -16,7 +16,7 @@ use tradewind_rules::wire::yaml::to_yaml;
 
 use super::arguments::{GetArguments, RuleCommand};
 use super::commit::print_applied;
-use super::differences::HeldRules;
+use super::held_rules::HeldRules;
 use super::history::{self, stored_rule_json};
 use super::other_writers::SyncPrefixes;
 use super::{delete, pools, recovery, sites};
@@ -226,7 +226,8 @@ fn action_cell(data: &Value) -> String {
         };
     }
 
-    if list(&data["targets"]).is_empty() && data["pool"].is_null() {
+    let dispatches = list(&data["filters"]).iter().any(|filter| !filter["dispatch"].is_null());
+    if dispatches && list(&data["targets"]).is_empty() {
         return "dispatch".to_owned();
     }
 
