@@ -41,6 +41,7 @@ mod options;
 mod readiness;
 pub mod rules_file;
 mod view;
+pub mod watched_file;
 
 #[cfg(test)]
 mod tests;

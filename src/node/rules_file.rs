@@ -1,16 +1,9 @@
-//! Watches the rules file of a node (`--rules`).
+//! Loads the rules file of a node (`--rules`), and reloads it when it changes.
 //!
-//! A changed file is reloaded once it has stayed the same for two seconds, because a half-written
-//! file can end between two rules and still be valid. If the file is invalid, the last valid rules
-//! stay active, and the log and the status report the error. `file_edits` tracks the edits of rules
-//! that an override or the ledger hides.
-//!
-//! An unchanged file is rarely read. 100,000 rules are 10 MB, and reading them twice a second would
-//! take 3 % of a core and evict other data from the CPU's caches.
+//! If the file is invalid, the last valid rules stay active, and the log and the status report the
+//! error. `file_edits` tracks the edits of rules that an override or the ledger hides.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -41,6 +34,7 @@ use super::blocking::run_blocking;
 use super::file_edits::FileEdits;
 use super::message::DriverMessage;
 use super::view::NodeView;
+use super::watched_file::WatchedFile;
 
 /// Loads the rules file into a running node.
 pub(crate) struct RulesFileLoader {
@@ -209,6 +203,11 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
 
 /// What is unsafe about the rules of a file, all of which are equally old.
 fn hazards_of(rules: &FileRules) -> Vec<Hazard> {
+    let matters = |version: RuleVersion| version.protects || version.is_site;
+    if !rules.values().map(RuleVersion::newest).any(matters) {
+        return Vec::new();
+    }
+
     let mut found = Vec::new();
     let mut facts = Vec::new();
     for (id, data) in rules {
@@ -219,46 +218,6 @@ fn hazards_of(rules: &FileRules) -> Vec<Hazard> {
 
     found.extend(hazards(&Vec::from_iter(&facts)));
     found
-}
-
-/// A file that is read again when it has changed.
-pub struct WatchedFile {
-    path: PathBuf,
-    changes: ChangeDetector,
-    /// The hash of the content that was returned last. `Some(None)` means that an error was
-    /// returned.
-    last: Option<Option<blake3::Hash>>,
-}
-
-impl WatchedFile {
-    pub fn new(path: PathBuf) -> WatchedFile {
-        WatchedFile { path, changes: ChangeDetector::default(), last: None }
-    }
-
-    /// Returns the file's content. The first call returns at once. Later calls wait until the
-    /// content has changed and the file is no longer being written.
-    pub async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
-        loop {
-            // Read at once the first time. A half-written file does no harm then, because there are
-            // no earlier rules for it to replace.
-            let is_first = self.last.is_none();
-            if !is_first {
-                ticks::sleep(POLL_INTERVAL).await;
-            }
-            let is_due = self.changes.is_due(tokio::fs::metadata(&self.path).await.ok());
-            if !is_first && !is_due {
-                continue;
-            }
-
-            let content = tokio::fs::read(&self.path).await;
-            let is_whole = self.changes.is_same(tokio::fs::metadata(&self.path).await.ok());
-            let hash = Some(content.as_deref().ok().map(blake3::hash));
-            if is_first || is_whole && hash != self.last {
-                self.last = hash;
-                return content;
-            }
-        }
-    }
 }
 
 /// Checks that a starting node can load a rules file.
@@ -276,70 +235,14 @@ fn load(
     parse(&text, path.parent().unwrap_or(Path::new("")), loaded)
 }
 
-/// Detects from metadata when a changed file is to be read.
-#[derive(Debug, Default)]
-struct ChangeDetector {
-    last: Option<FileStamp>,
-    /// How many times in a row the metadata was the same.
-    same: u32,
-}
-
-/// The metadata that shows a change of a file: its inode, its length and its ctime. Unlike the
-/// mtime, the ctime cannot be set by programs.
-#[derive(Debug, PartialEq, Eq)]
-struct FileStamp {
-    file: (u64, u64),
-    length: u64,
-    changed: (i64, i64),
-}
-
-impl ChangeDetector {
-    /// Whether the file should be read, because it may have changed and is no longer being written.
-    ///
-    /// Timestamps are coarse, so the file is read repeatedly for a while after a change. Some file
-    /// systems keep no change time, so the file is also read once a minute.
-    fn is_due(&mut self, metadata: Option<Metadata>) -> bool {
-        let now = metadata.map(FileStamp::from);
-        self.same = if now == self.last { self.same.saturating_add(1) } else { 0 };
-        self.last = now;
-        (SETTLE_POLLS..RECENT_CHANGE_POLLS).contains(&self.same)
-            || (self.same > 0 && self.same.is_multiple_of(FORCED_READ_POLLS))
-    }
-
-    /// Whether the metadata is still that of the last check.
-    fn is_same(&self, metadata: Option<Metadata>) -> bool {
-        metadata.map(FileStamp::from) == self.last
-    }
-}
-
-impl From<Metadata> for FileStamp {
-    fn from(metadata: Metadata) -> FileStamp {
-        FileStamp {
-            file: (metadata.dev(), metadata.ino()),
-            length: metadata.len(),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
-        }
-    }
-}
-
 /// Interval between checks whether an edit is still hidden, and between attempts to write it.
 const HIDDEN_EDITS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the node waits for its disk to store edits as overrides. It serves no client until then
 /// if it is starting.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval between checks of the metadata.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of polls with unchanged metadata after which a write is complete (two seconds).
-const SETTLE_POLLS: u32 = 4;
-/// For this many polls after a change (five seconds), a settled file is read on every poll.
-const RECENT_CHANGE_POLLS: u32 = 10;
-/// The number of polls between two reads of an unchanged file (one minute).
-const FORCED_READ_POLLS: u32 = 120;
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{File, metadata, rename, write};
-
     use super::*;
 
     /// A rule that is refused if it is new, because it can never match.
@@ -386,50 +289,5 @@ mod tests {
         assert_eq!(hazards_of(&start(&both).unwrap()).len(), 1);
         assert!(reload(admin, &both).unwrap_err().contains("rule shop serves /admin"));
         assert!(reload(&both, &both.replace("http://app", "http://new")).is_ok());
-    }
-
-    #[test]
-    fn rules_file_is_reread_on_change_and_every_minute() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("rules.yaml");
-        write(&path, "one").unwrap();
-        let mut changes = ChangeDetector::default();
-        let mut reads = || -> Vec<u32> {
-            (0..FORCED_READ_POLLS).filter(|_| changes.is_due(metadata(&path).ok())).collect()
-        };
-        let after_a_change: Vec<u32> = (SETTLE_POLLS..RECENT_CHANGE_POLLS).collect();
-        assert_eq!(reads(), after_a_change);
-        assert_eq!(reads(), [0], "once a minute in any case");
-
-        let before = metadata(&path).unwrap();
-        let changed = || metadata(&path).unwrap().ctime_nsec() != before.ctime_nsec();
-        // Some file systems have timestamps in steps of milliseconds.
-        while !changed() {
-            write(&path, "two").unwrap();
-            let file = File::options().write(true).open(&path).unwrap();
-            file.set_modified(before.modified().unwrap()).unwrap();
-        }
-        assert_eq!(reads(), after_a_change, "same length and modification time");
-
-        let other = directory.path().join("other");
-        write(&other, "six").unwrap();
-        rename(&other, &path).unwrap();
-        assert_eq!(reads(), after_a_change, "the file was replaced");
-        std::fs::remove_file(&path).unwrap();
-        assert_eq!(reads(), after_a_change, "a missing file may be about to be replaced");
-    }
-
-    #[test]
-    fn rules_file_is_not_read_while_growing() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("rules.yaml");
-        let mut changes = ChangeDetector::default();
-        for length in 1..100 {
-            write(&path, "a".repeat(length)).unwrap();
-            assert!(!changes.is_due(metadata(&path).ok()));
-            assert!(!changes.is_due(metadata(&path).ok()));
-        }
-        write(&path, "b").unwrap();
-        assert!(!changes.is_same(metadata(&path).ok()), "it changed while it was read");
     }
 }

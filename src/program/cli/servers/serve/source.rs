@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_node::rules_file::WatchedFile;
+use tradewind_node::watched_file::WatchedFile;
 use tradewind_orchestrator::{AcmeSettings, certifiable_name};
 use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::schema::section::Normal;
